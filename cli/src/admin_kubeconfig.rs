@@ -67,7 +67,9 @@ fn due(file: &Path) -> Result<Option<String>> {
     let text = std::fs::read_to_string(file)?;
     let certificate = kubeconfig::certificate(&text).filter(|certificate| certificate.user == "admin");
     let now = Timestamp::now();
-    let is_due = certificate.is_some_and(|it| now < it.not_before || it.not_after.duration_since(now) < MIN_LEFT);
+    let is_due = certificate.is_some_and(|certificate| {
+        now < certificate.not_before || certificate.not_after.duration_since(now) < MIN_LEFT
+    });
     Ok(is_due.then_some(text))
 }
 

@@ -276,14 +276,18 @@ mod tests {
                 let parsed = parser.try_get_matches_from_mut(words).and_then(|matches| parse(&matches));
                 parsed.unwrap_or_else(|error| panic!("{example}: {error}"));
             }
-            let below = next.get_subcommands().filter(|it| !it.is_hide_set());
-            open.extend(below.map(|it| ([&path[..], &[it.get_name()]].concat(), it)));
+            let below = next.get_subcommands().filter(|command| !command.is_hide_set());
+            open.extend(below.map(|command| ([&path[..], &[command.get_name()]].concat(), command)));
         }
     }
 
     #[test]
     fn help_lists_each_command_once_within_80_columns() {
-        let text = command().term_width(80).mut_arg("kubeconfig", |it| it.hide_env(true)).render_help().to_string();
+        let text = command()
+            .term_width(80)
+            .mut_arg("kubeconfig", |argument| argument.hide_env(true))
+            .render_help()
+            .to_string();
         assert_eq!(text.lines().find(|line| line.len() > 80), None);
         for it in command().get_subcommands() {
             let listed = text.matches(&format!("\n  {} ", it.get_name())).count();
@@ -300,7 +304,7 @@ mod tests {
             // Without a shortened help, the whole one fits.
             let help = help::brief(root.clone().term_width(100), &words).unwrap_or_default().to_string();
             assert!(help.lines().count() < 24, "{path:?}:\n{help}");
-            open.extend(next.get_subcommands().map(|it| ([&path[..], &[it.get_name()]].concat(), it)));
+            open.extend(next.get_subcommands().map(|command| ([&path[..], &[command.get_name()]].concat(), command)));
         }
     }
 

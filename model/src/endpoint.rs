@@ -182,7 +182,9 @@ impl Endpoint {
     /// alone do not count, because Fluvial puts nothing new into a Storage that a source takes up entirely.
     pub(crate) fn needs_filter(&self) -> bool {
         let SourceFilter { include, exclude, follow_links } = &self.filter;
-        *follow_links || !include.is_empty() || exclude.iter().any(|it| !RESERVED_PATTERNS.contains(&it.as_str()))
+        *follow_links
+            || !include.is_empty()
+            || exclude.iter().any(|pattern| !RESERVED_PATTERNS.contains(&pattern.as_str()))
     }
 
     /// The paths that a writable mount hides because they are other people's files in the mirror. Each exclude pattern
@@ -194,7 +196,8 @@ impl Endpoint {
     /// Why an agent must not open the endpoint, such as when it asks for the agent's identity and the hub has not lent
     /// that for this access.
     pub fn identity_refusal(&self, access: Access) -> Option<String> {
-        let (lent, cluster) = self.identity.as_ref().map_or((None, None), |it| (it.lent, it.cluster.as_deref()));
+        let (lent, cluster) =
+            self.identity.as_ref().map_or((None, None), |identity| (identity.lent, identity.cluster.as_deref()));
         let is_refused = lending::asks(&self.uri, &self.options) && lent < Some(access);
         let why = || match self.request(access) {
             Some(request) => request.refusal(cluster),

@@ -72,7 +72,8 @@ impl Minio {
         curl.args(["-d", "Action=AssumeRole&Version=2011-06-15", "--data-urlencode", &format!("Policy={policy}")]);
         let output = curl.arg(&self.endpoint).output().expect("failed to run curl");
         let answer = String::from_utf8_lossy(&output.stdout);
-        let value = |element: &str| answer.split_once(element).and_then(|it| it.1.split('<').next()).expect(&answer);
+        let value =
+            |element: &str| answer.split_once(element).and_then(|halves| halves.1.split('<').next()).expect(&answer);
         format!(
             "--option endpoint={} --option access_key_id={} --option secret_access_key={} --option session_token={}",
             self.endpoint,
@@ -239,7 +240,9 @@ impl Minio {
     pub fn headers<const N: usize>(&self, path: &str, names: [&str; N]) -> [String; N] {
         let response = self.agent.head(self.signed_url(Method::Head, path, &[], &[])).call();
         let response = response.unwrap_or_else(|e| panic!("asking for `{path}` failed: {e}"));
-        names.map(|name| response.headers().get(name).and_then(|it| it.to_str().ok()).unwrap_or_default().to_owned())
+        names.map(|name| {
+            response.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
+        })
     }
 
     fn tagging_url(&self, method: Method, bucket: &str, key: &str) -> String {
@@ -270,7 +273,7 @@ impl Minio {
     #[track_caller]
     pub fn keys(&self, bucket: &str) -> Vec<String> {
         let is_record =
-            |key: &String| ["claims", "catalog"].iter().any(|it| key.contains(&format!(".fluvial-versions/{it}/")));
+            |key: &String| ["claims", "catalog"].iter().any(|kind| key.contains(&format!(".fluvial-versions/{kind}/")));
         self.all_keys(bucket).into_iter().filter(|key| !is_record(key)).collect()
     }
 

@@ -136,8 +136,9 @@ fn the_manual_answers_the_usual_questions() {
 /// The datasets, then the files, that a search finds.
 fn search(api: &Api, arguments: &[&str]) -> String {
     let found: Value = serde_json::from_str(&run(api, "search -o json", arguments)).unwrap();
-    let list =
-        |of: &str, field: &'static str| found[of].as_array().unwrap().iter().map(move |it| it[field].as_str().unwrap());
+    let list = |of: &str, field: &'static str| {
+        found[of].as_array().unwrap().iter().map(move |item| item[field].as_str().unwrap())
+    };
     list("datasets", "name").chain(list("files", "path")).collect::<Vec<_>>().join(" ")
 }
 

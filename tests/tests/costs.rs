@@ -199,7 +199,7 @@ fn a_second_operation_reads_the_copy_that_the_first_is_making() {
     api.path_storage("disk", "aws", &clouds.up.folder().join("disk"));
     clouds.minio.hang();
     run(api, "migrate d --to one --to two --name first", 0, "");
-    let has = |text: &'static str| move |message: &Value| message.as_str().is_some_and(|it| it.contains(text));
+    let has = |text: &'static str| move |message: &Value| message.as_str().is_some_and(|shown| shown.contains(text));
     api.wait_until("datamigrate", "first", "/status/targets/0/reason", has("Planning"));
     api.begin_migration("second", "d", "disk");
     api.wait_until("datamigrate", "second", "/status/message", has("will be cheaper to read"));

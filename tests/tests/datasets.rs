@@ -55,7 +55,7 @@ fn manifest_survives_loss_of_the_hub_it_was_pushed_to() {
             let files = fs::read_dir(federation.hub_dir(hub).join("blocks")).into_iter().flatten().flatten();
             files
                 .filter_map(|file| fs::read(file.path()).ok())
-                .any(|bytes| bytes.windows(name.len()).any(|it| it == name.as_bytes()))
+                .any(|bytes| bytes.windows(name.len()).any(|window| window == name.as_bytes()))
         };
         wait_for(DEADLINE, name, || Some([1, 2, 3].map(has)).filter(|found| *found != [true; 3]).map_or(Ok(()), Err));
     };

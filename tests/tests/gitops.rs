@@ -42,7 +42,7 @@ fn helm_and_argo_cd_pass_what_is_ready_and_nothing_else() {
         let list = api.read(&format!("/apis/{}/{}", info.api_version(), info.plural)).unwrap();
         let list: Value = serde_json::from_str(&list).unwrap();
         // The mounts of jobs come and go.
-        let is_lasting = |it: &&Value| info.kind != "DatasetMount" || it["metadata"]["name"] == "here";
+        let is_lasting = |object: &&Value| info.kind != "DatasetMount" || object["metadata"]["name"] == "here";
         let objects: Vec<_> = list["items"].as_array().unwrap().iter().filter(is_lasting).collect();
         kinds += usize::from(!objects.is_empty());
         for object in objects {

@@ -174,7 +174,10 @@ fn a_proxy_and_an_architecture_reach_both_workloads_and_the_password_only_a_secr
     }
     for name in [r#""Deployment" "fluvial-member""#, r#""DaemonSet" "fluvial-node""#] {
         let pod = ours[name]["spec"]["template"]["spec"].to_string();
-        assert!(["HTTPS_PROXY", ".example", r#"["arm64"]"#, r#"["linux"]"#].iter().all(|it| pod.contains(it)), "{pod}");
+        assert!(
+            ["HTTPS_PROXY", ".example", r#"["arm64"]"#, r#"["linux"]"#].iter().all(|expected| pod.contains(expected)),
+            "{pod}"
+        );
     }
 }
 

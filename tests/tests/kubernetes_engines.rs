@@ -264,7 +264,7 @@ impl Bed {
 
     #[track_caller]
     fn wait_for_condition(&self, kind: &str, name: &str, condition: &str) {
-        let holds = |it: &Value| it["type"] == condition && it["status"] == "True";
+        let holds = |found: &Value| found["type"] == condition && found["status"] == "True";
         let is_met = |conditions: &Value| conditions.as_array().is_some_and(|all| all.iter().any(holds));
         self.installation.cluster.wait_long(LONG, kind, name, "/status/conditions", is_met);
     }

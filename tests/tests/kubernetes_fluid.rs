@@ -126,8 +126,9 @@ fn leaves_fluid(cluster: &Cluster) {
     assert_eq!(left, "pod/ended\njob.batch/done-loader-job\n");
 
     let federation = cluster.start_hub_and_agent("k", &[]);
-    let has_reason =
-        |all: &Value, reason: &str| all.as_array().is_some_and(|all| all.iter().any(|it| it["reason"] == reason));
+    let has_reason = |all: &Value, reason: &str| {
+        all.as_array().is_some_and(|all| all.iter().any(|condition| condition["reason"] == reason))
+    };
     let set = cluster.wait_until("dataset", "set", "/status/conditions", |all| has_reason(all, "Served"));
     assert!(set["status"]["root"].is_string() && set["status"]["hcfs"].is_null(), "{set}");
     let volume = cluster.get("pvc", "set").unwrap()["spec"]["volumeName"].clone();

@@ -638,8 +638,10 @@ fn runtime_replicas_set_the_number_of_caching_nodes() {
 
     cluster.kubectl(&["label", "node/n2", "disk=hdd", "--overwrite"]).unwrap();
     cluster.wait_until("alluxioruntime", "set", "/status/conditions", |all| {
-        let lacks_nodes = |it: &Value| it["status"] == "False" && it["message"].to_string().contains("no node matches");
-        all.as_array().unwrap().iter().any(|it| it["type"] == "WorkersReady" && lacks_nodes(it))
+        let lacks_nodes = |condition: &Value| {
+            condition["status"] == "False" && condition["message"].to_string().contains("no node matches")
+        };
+        all.as_array().unwrap().iter().any(|condition| condition["type"] == "WorkersReady" && lacks_nodes(condition))
     });
     cluster.kubectl(&["label", "node/n2", "disk=ssd", "--overwrite"]).unwrap();
     cluster.wait_until("alluxioruntime", "set", "/status/workerNumberReady", |ready| *ready == 1);

@@ -125,7 +125,7 @@ fn results_are_readable_at_once_and_their_lineage_outlives_the_jobs() {
 
     let events = [(); 4].map(|()| events.recv_timeout(DEADLINE).unwrap());
     assert_eq!(
-        events.each_ref().map(|it| it["eventType"].as_str().unwrap()),
+        events.each_ref().map(|event| event["eventType"].as_str().unwrap()),
         ["START", "COMPLETE", "START", "COMPLETE"]
     );
     let version =

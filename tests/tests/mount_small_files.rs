@@ -78,7 +78,8 @@ fn located_files_survive_eviction_a_new_version_and_a_takeover() {
     // The file that a descriptor of the mount process names is in `objects/XX` of the tier.
     let descriptors = fs::read_dir(format!("/proc/{}/fd", mount_processes(federation.folder())[0])).unwrap();
     let mut files = descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
-    let objects = files.find_map(|file| file.ancestors().find(|it| it.ends_with("objects")).map(ToOwned::to_owned));
+    let objects =
+        files.find_map(|file| file.ancestors().find(|ancestor| ancestor.ends_with("objects")).map(ToOwned::to_owned));
     for directory in fs::read_dir(objects.unwrap()).unwrap().flatten() {
         fs::read_dir(directory.path()).unwrap().flatten().for_each(|file| fs::remove_file(file.path()).unwrap());
     }

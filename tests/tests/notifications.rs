@@ -154,7 +154,8 @@ fn a_quiet_follower_lists_both_ends_without_a_write_to_the_store() {
     api.fluvial_with(&create, &MemoryS3::options(&source.endpoint())).unwrap();
     api.path_storage("disk", "a", &up.folder().join("disk"));
     api.fluvial(&["sync", "set", "--to=disk", "--name=follower", "--follow", "--interval=1s"]).unwrap();
-    let quiet = || api.wait_until("datamigrate", "follower", "/status/follow/polls/replacePasses", |it| *it == true);
+    let quiet =
+        || api.wait_until("datamigrate", "follower", "/status/follow/polls/replacePasses", |value| *value == true);
     // On a machine that stalls, the agent counts as away for a moment.
     wait_for(2 * DEADLINE, "three listings at one revision", || {
         let before = quiet();

@@ -145,9 +145,9 @@ fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
     let minio = Minio::start();
     fleet.member_arguments = vec!["--listen".to_owned(), "127.0.0.1:0".to_owned()];
     fleet.add_member("b");
-    fleet
-        .api
-        .wait_until("cluster", "b", "/status/address", |address| address.as_str().is_some_and(|it| !it.is_empty()));
+    fleet.api.wait_until("cluster", "b", "/status/address", |address| {
+        address.as_str().is_some_and(|address| !address.is_empty())
+    });
     fleet.add_node("b", "worker");
     let api = &fleet.api;
     let folder = fleet.folder();

@@ -43,7 +43,7 @@ fn running(is_it: impl Fn(&str) -> bool) -> Vec<u32> {
 
 #[track_caller]
 fn until_gone(command: &str) {
-    wait_for(DEADLINE, "a process to exit", || match running(|it| it.starts_with(command)) {
+    wait_for(DEADLINE, "a process to exit", || match running(|line| line.starts_with(command)) {
         none if none.is_empty() => Ok(()),
         some => Err(format!("{some:?}")),
     });
@@ -195,7 +195,7 @@ fn a_process_outlives_its_agent_and_is_never_run_twice() {
     // As if the machine had gone down.
     federation.kill_member("m");
     let own = format!("--folder {}", federation.member_dir("m").display());
-    for process in [running(|it| it.contains(&own)), running(|it| it.contains("sleep 1000.53"))].concat() {
+    for process in [running(|line| line.contains(&own)), running(|line| line.contains("sleep 1000.53"))].concat() {
         let _ = Command::new("kill").args(["-KILL", &process.to_string()]).status();
     }
     until_gone("sleep 1000.53");

@@ -108,7 +108,8 @@ fn psql_lists_describes_and_queries_tables(catalog: &Catalog) {
         ("\\d datasets", "created_at|timestamp with time zone"),
         (
             "\\d+ public.datasets",
-            fluvial_model::catalog::TABLES.iter().find(|it| it.name == "datasets").unwrap().columns[1].description,
+            fluvial_model::catalog::TABLES.iter().find(|table| table.name == "datasets").unwrap().columns[1]
+                .description,
         ),
         ("\\l+", "fluvial|fluvial|UTF8"),
         ("\\dn+", "public"),

@@ -99,7 +99,7 @@ impl Connection {
     /// Lets the handler splice the connection, until the certificate expires or is revoked.
     pub(super) async fn splice(mut self) {
         let splicing = async {
-            let verified = self.peer.verified.as_ref().filter(|it| self.authenticator.denied.check(it).is_ok());
+            let verified = self.peer.verified.as_ref().filter(|peer| self.authenticator.denied.check(peer).is_ok());
             let Some(verified) = verified else { return "peer certificate was revoked, or none was presented" };
             let Ok(message) = receive(&mut self.stream).await else { return "the peer sent no request" };
             let outcome = self.handler.splice(verified.identity.clone(), message).await;

@@ -47,8 +47,9 @@ pub fn accept_namespaces(command: Command) -> Command {
     if command.has_subcommands() {
         return command.mut_subcommands(accept_namespaces);
     }
-    let has =
-        |short, long| command.get_arguments().any(|it| it.get_short() == Some(short) || it.get_long() == Some(long));
+    let has = |short, long| {
+        command.get_arguments().any(|argument| argument.get_short() == Some(short) || argument.get_long() == Some(long))
+    };
     // Skip a command that has its own -n, where -A would be misleading; hidden commands; and `kubectl`, which passes
     // its arguments on.
     if (has('n', "namespace") && command.get_name() != "search")

@@ -189,7 +189,8 @@ mod tests {
     fn documents_are_split_numbered_and_lists_taken_apart() {
         let text = "---\na: 1\n---\n# nothing\n---\nkind: List\nitems: [{b: 2}, {c: 3}]\n";
         let found = documents("f", text).unwrap();
-        let shown: Vec<(&str, Value)> = found.iter().map(|it| (it.at.as_str(), it.body.clone())).collect();
+        let shown: Vec<(&str, Value)> =
+            found.iter().map(|document| (document.at.as_str(), document.body.clone())).collect();
         assert_eq!(
             shown,
             [
@@ -224,7 +225,7 @@ mod tests {
             ),
             ("{apiVersion: v1, kind: SecretList, items: [{}]}", json!([{ "apiVersion": "v1", "kind": "Secret" }])),
         ] {
-            let found: Value = documents("f", text).unwrap().into_iter().map(|it| it.body).collect();
+            let found: Value = documents("f", text).unwrap().into_iter().map(|document| document.body).collect();
             assert_eq!(found, expected, "{text}");
         }
     }
@@ -235,7 +236,7 @@ mod tests {
         for (name, text) in [("b.json", "{\"b\": 1}"), ("a.yaml", "a: 1"), ("README.md", ": [")] {
             std::fs::write(folder.path().join(name), text).unwrap();
         }
-        let found: Value = load(folder.path()).unwrap().into_iter().map(|it| it.body).collect();
+        let found: Value = load(folder.path()).unwrap().into_iter().map(|document| document.body).collect();
         assert_eq!(found, json!([{ "a": 1 }, { "b": 1 }]));
     }
 }

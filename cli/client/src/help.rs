@@ -151,7 +151,7 @@ fn meant_argument(command: &Command, word: &str, words: &[OsString]) -> Option<S
         }
         return (has("to") && !word.starts_with('-')).then(|| format!("a target comes after --to: try '--to {word}'"));
     };
-    let is_meant = |(words, long, _): &&(&str, &str, &str)| words.split(' ').any(|it| it == given) && has(long);
+    let is_meant = |(words, long, _): &&(&str, &str, &str)| words.split(' ').any(|word| word == given) && has(long);
     OPTION_SYNONYMS.iter().find(is_meant).map(|(.., usage)| format!("try {usage}"))
 }
 
@@ -166,7 +166,10 @@ fn meant(root: &Command, path: &str, word: &str) -> Vec<String> {
                 .try_fold(root, Command::find_subcommand)
                 .is_some()
     };
-    let synonyms = SYNONYMS.iter().filter(|(words, _)| words.split(' ').any(|it| it == word)).flat_map(|(_, it)| *it);
+    let synonyms = SYNONYMS
+        .iter()
+        .filter(|(words, _)| words.split(' ').any(|synonym| synonym == word))
+        .flat_map(|(_, commands)| *commands);
     let mut found: Vec<String> = synonyms.map(|line| format!("{path}{line}")).filter(exists).collect();
     if found.is_empty() {
         if path.is_empty() {

@@ -17,7 +17,7 @@ pub(crate) fn is_location(text: &str) -> bool {
 /// The URI of a location. A folder gets its real path on this machine, and need not exist.
 pub(crate) fn parse(text: &str) -> Result<Uri> {
     let folder = match text.split_once("://") {
-        Some((scheme, path)) if backends::find(scheme).is_some_and(|it| it.scheme == "file") => path,
+        Some((scheme, path)) if backends::find(scheme).is_some_and(|backend| backend.scheme == "file") => path,
         Some(_) => return Ok(Uri::parse(text)?),
         None => {
             refuse_mistyped(text)?;

@@ -55,11 +55,12 @@ pub fn config(file: &Kubeconfig) -> Result<Config, KubeconfigError> {
 /// If the context, its cluster or its server is missing, or a URL or certificate is invalid.
 pub fn current_context(file: &Kubeconfig) -> Result<Config, KubeconfigError> {
     let name = file.current_context.as_ref().ok_or(KubeconfigError::CurrentContextNotSet)?;
-    let context = file.contexts.iter().find(|it| it.name == *name).and_then(|it| it.context.as_ref());
+    let context = file.contexts.iter().find(|named| named.name == *name).and_then(|named| named.context.as_ref());
     let context = context.ok_or_else(|| KubeconfigError::LoadContext(name.clone()))?;
-    let cluster = file.clusters.iter().find(|it| it.name == context.cluster).and_then(|it| it.cluster.as_ref());
+    let cluster =
+        file.clusters.iter().find(|named| named.name == context.cluster).and_then(|named| named.cluster.as_ref());
     let cluster = cluster.ok_or_else(|| KubeconfigError::LoadClusterOfContext(context.cluster.clone()))?;
-    let user = file.auth_infos.iter().find(|it| Some(&it.name) == context.user.as_ref());
+    let user = file.auth_infos.iter().find(|named| Some(&named.name) == context.user.as_ref());
     let server = cluster.server.as_ref().ok_or(KubeconfigError::MissingClusterUrl)?;
     let proxy = cluster.proxy_url.as_deref().filter(|url| !url.is_empty());
     // This conversion loads the CA's certificates, whether they are inline or in a file.

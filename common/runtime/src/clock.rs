@@ -60,7 +60,7 @@ impl State {
         if offset.signum() != self.jump.signum() {
             return Self { trusted, jump: offset, lasted: 0 };
         }
-        let jump = std::cmp::min_by_key(self.jump, offset, |it| it.unsigned_abs());
+        let jump = std::cmp::min_by_key(self.jump, offset, |shift| shift.unsigned_abs());
         let lasted = self.lasted.saturating_add(micros(elapsed));
         if lasted < micros(settle) {
             return Self { trusted, jump, lasted };

@@ -121,10 +121,10 @@ impl QueryEngine {
 
     /// The tables and their columns.
     pub fn schema(&self) -> Value {
-        let column = |it: &Column| json!({ "name": it.name, "type": it.kind.as_str(), "description": it.description });
-        let table = |it: &Table| {
-            let columns: Value = it.columns.iter().map(column).collect();
-            json!({ "name": it.name, "description": it.description, "columns": columns })
+        let column = |column: &Column| json!({ "name": column.name, "type": column.kind.as_str(), "description": column.description });
+        let table = |table: &Table| {
+            let columns: Value = table.columns.iter().map(column).collect();
+            json!({ "name": table.name, "description": table.description, "columns": columns })
         };
         json!({ "tables": TABLES.iter().map(table).collect::<Value>() })
     }

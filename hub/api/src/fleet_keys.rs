@@ -40,7 +40,11 @@ fn names(value: &Value, secret: (&str, &str), is_reference: bool) -> bool {
     match value {
         Value::String(text) => is_reference && text == secret.1,
         Value::Array(items) => items.iter().any(|item| names(item, secret, is_reference)),
-        Value::Object(_) if is_reference && value["namespace"].as_str().is_some_and(|it| it != secret.0) => false,
+        Value::Object(_)
+            if is_reference && value["namespace"].as_str().is_some_and(|namespace| namespace != secret.0) =>
+        {
+            false
+        }
         Value::Object(fields) => fields
             .iter()
             .any(|(key, field)| names(field, secret, is_reference || key.to_lowercase().contains("secret"))),

@@ -102,7 +102,7 @@ pub(super) async fn admit(
         Some(old) if !all.is_empty() => wanted(state, info, old).await.unwrap_or_default(),
         _ => Vec::new(),
     };
-    for new in all.iter().filter(|it| !before.contains(it)) {
+    for new in all.iter().filter(|wanted| !before.contains(wanted)) {
         // This option controls the environment of a program that the agent runs. A Storage needs no grant that could
         // limit it, so only an administrator may set the option there.
         if new.borrower.namespace.is_empty() && new.options.contains_key(DIGEST_OPTION) && !is_administrator(extensions)
@@ -119,22 +119,24 @@ pub(super) async fn admit(
         warnings.push(why);
     }
     // From here on, only the locations that use an agent's cloud identity on behalf of a namespace matter.
-    all.retain(|it| {
-        lending::is_agent(&it.options) && lending::takes_identity(&it.uri) && !it.borrower.namespace.is_empty()
+    all.retain(|wanted| {
+        lending::is_agent(&wanted.options)
+            && lending::takes_identity(&wanted.uri)
+            && !wanted.borrower.namespace.is_empty()
     });
-    if all.iter().all(|it| before.contains(it)) {
+    if all.iter().all(|wanted| before.contains(wanted)) {
         return Ok(None);
     }
 
     let stored = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
-    let grants = stored.iter().map(|it| &it.object.spec);
+    let grants = stored.iter().map(|stored| &stored.object.spec);
     let uid = stored::meta(object, "uid");
-    let is_covered = |it: &Wanted| {
+    let is_covered = |wanted: &Wanted| {
         // A grant that was made for one object covers only that object, or the sources of that dataset.
-        let counts = |owner: &GrantOwner| owner.uid == uid || Some(&owner.uid) == it.source_of.as_ref();
-        grants.clone().any(|grant| grant.owner.as_ref().is_none_or(counts) && it.request().is_covered_by(grant))
+        let counts = |owner: &GrantOwner| owner.uid == uid || Some(&owner.uid) == wanted.source_of.as_ref();
+        grants.clone().any(|grant| grant.owner.as_ref().is_none_or(counts) && wanted.request().is_covered_by(grant))
     };
-    let is_missing = |it: &&Wanted| !before.contains(it) && !is_covered(it);
+    let is_missing = |wanted: &&Wanted| !before.contains(wanted) && !is_covered(wanted);
     let Some(missing) = all.iter().find(is_missing) else { return Ok(None) };
     // A grant is missing. In a local fleet, the hub creates it for an administrator instead of refusing.
     let clusters = local_clusters(state, extensions).await?;
@@ -146,7 +148,8 @@ pub(super) async fn admit(
     }
     // The new grant replaces the object's earlier one, so it keeps the locations that are still in use.
     let own = grants.clone().find(|grant| grant.owner.as_ref().is_some_and(|owner| owner.uid == uid));
-    let granted = all.iter().filter(|it| is_missing(it) || own.is_some_and(|own| it.request().is_covered_by(own)));
+    let granted =
+        all.iter().filter(|wanted| is_missing(wanted) || own.is_some_and(|own| wanted.request().is_covered_by(own)));
     let mut grant = own_grant(info, object, clusters, granted.map(Wanted::granted).collect());
     grant.metadata.creation_timestamp = Some(state.clock.now());
     Ok(Some(Op::Put { key: grant.key(), value: state.objects.encode(&grant)? }))
@@ -158,7 +161,7 @@ async fn local_clusters(state: &ApiState, extensions: &Extensions) -> Result<Vec
     if !is_administrator(extensions) {
         return Ok(Vec::new());
     }
-    let clusters = state.objects.list::<Cluster>(Consistency::Stale).await?.into_iter().map(|it| it.object);
+    let clusters = state.objects.list::<Cluster>(Consistency::Stale).await?.into_iter().map(|stored| stored.object);
     Ok(clusters.filter(Cluster::has_local_identity).map(|cluster| cluster.metadata.name).collect())
 }
 
@@ -250,7 +253,9 @@ async fn import_target(state: &ApiState, migrate: &DataMigrate) -> Result<Option
     let Some(into) = &migrate.spec.to.dataset else { return Ok(None) };
     let found =
         state.objects.get::<Dataset>(&migrate.metadata.namespace, &into.name, Consistency::Linearizable).await?;
-    let Some(dataset) = found.map(|it| it.object).filter(|it| it.cutover().is_none()) else { return Ok(None) };
+    let Some(dataset) = found.map(|stored| stored.object).filter(|dataset| dataset.cutover().is_none()) else {
+        return Ok(None);
+    };
     let path = std::path::Path::new(into.path.trim_matches('/'));
     let above = dataset.spec.readable_mounts().into_iter().filter(|(mount, _)| path.starts_with(mount.tree_path()));
     let source = above.max_by_key(|(mount, _)| mount.tree_path().len());

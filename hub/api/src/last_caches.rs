@@ -63,7 +63,9 @@ impl Affected {
         visit_datasets(state, &Dataset::INFO.key(namespace, name.unwrap_or_default()), |dataset| {
             if name.is_none_or(|name| name == dataset.metadata.name) {
                 let versions = dataset.status.iter().flat_map(|status| &status.versions);
-                lost.extend(versions.filter(|it| it.only_cached).map(|version| last_caches::name(dataset, version)));
+                lost.extend(
+                    versions.filter(|version| version.only_cached).map(|version| last_caches::name(dataset, version)),
+                );
             }
         })
         .await?;

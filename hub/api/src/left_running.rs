@@ -23,7 +23,7 @@ const MAX_NAMED: usize = 20;
 
 fn is_running(info: &KindInfo, object: &Value) -> bool {
     let spec = &object["spec"];
-    let is_operation = OPERATIONS.iter().any(|it| it.kind == info.kind);
+    let is_operation = OPERATIONS.iter().any(|operation| operation.kind == info.kind);
     // A schedule shows the phase of its last run, so a final phase does not mean that it has ended.
     let recurs = matches!(spec["policy"].as_str(), Some("Cron" | "OnEvent"));
     let has_ended = OperationPhase::deserialize(&object["status"]["phase"]).is_ok_and(OperationPhase::is_final);
@@ -39,7 +39,9 @@ pub async fn warn_of_work(objects: &Objects, extensions: &Extensions, user: &str
     for info in OPERATIONS.iter().chain(&others) {
         let pages = |page: Vec<KeyValue>| {
             let all = page.iter().filter_map(|kv| serde_json::from_slice::<Value>(&kv.value).ok());
-            for object in all.filter(|it| it["metadata"]["annotations"][CREATOR] == user && is_running(info, it)) {
+            for object in
+                all.filter(|object| object["metadata"]["annotations"][CREATOR] == user && is_running(info, object))
+            {
                 let namespace = stored::meta(&object, "namespace");
                 let name = stored::meta(&object, "name");
                 let group = info.group;

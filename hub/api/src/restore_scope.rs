@@ -48,7 +48,8 @@ pub(super) fn record(extensions: &Extensions, target: &Target, object: &mut Valu
         authorize(&rights, &caller, Verb::Create, on)
     };
     let mut namespaces = BTreeSet::from([own]);
-    for (namespace, _) in restores.iter().filter_map(|it| it["spec"]["fromDataset"].as_str()?.split_once('/')) {
+    for (namespace, _) in restores.iter().filter_map(|restore| restore["spec"]["fromDataset"].as_str()?.split_once('/'))
+    {
         if !namespace.contains("${") && namespaces.insert(namespace) {
             may_restore_in(namespace).map_err(|denied| ApiError::Forbidden {
                 subject: None,

@@ -119,7 +119,9 @@ fn team_view(info: &KindInfo, object: &Value, grants: &Grants, namespaces: &[Str
     } else if is::<BackupRepository>(info) {
         let namespace_of = |snapshot: &Value| Some(snapshot["dataset"].as_str()?.split_once('/')?.0.to_owned());
         let snapshots = object["status"]["snapshots"].as_array().into_iter().flatten();
-        let own: Vec<&Value> = snapshots.filter(|it| namespace_of(it).is_some_and(|it| users.contains(&&it))).collect();
+        let own: Vec<&Value> = snapshots
+            .filter(|snapshot| namespace_of(snapshot).is_some_and(|namespace| users.contains(&&namespace)))
+            .collect();
         view["status"]["snapshotCount"] = json!(own.len());
         view["status"]["snapshots"] = json!(own);
     } else if view["status"]["outage"].is_object() {

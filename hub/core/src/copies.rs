@@ -61,8 +61,8 @@ pub(crate) async fn mark_namespace_deleted(objects: &Objects, namespace: &str) -
     let mut writes = Vec::new();
     visit_all(&*objects.store, orphan::PREFIX, Consistency::Linearizable, |page| {
         writes.extend(page.into_iter().filter_map(|kv| {
-            let orphan =
-                Orphan::from_bytes(&kv.value).filter(|it| it.namespace == namespace && !it.is_namespace_deleted)?;
+            let orphan = Orphan::from_bytes(&kv.value)
+                .filter(|orphan| orphan.namespace == namespace && !orphan.is_namespace_deleted)?;
             Some(Txn::replace(kv.key, kv.mod_revision, Orphan { is_namespace_deleted: true, ..orphan }.to_bytes()))
         }));
     })

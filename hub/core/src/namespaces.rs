@@ -23,7 +23,7 @@ pub(crate) fn tombstone(name: &str, uid: &str) -> Op {
 /// For each grant that names the namespace, returns the grant's kind and name, and the transaction that removes the
 /// namespace from the grant.
 async fn withdrawals(objects: &Objects, name: &str) -> Result<Vec<(String, Txn)>, ObjectError> {
-    let take_out = |names: &mut Vec<String>| names.extract_if(.., |it| it == name).count() > 0;
+    let take_out = |names: &mut Vec<String>| names.extract_if(.., |listed| listed == name).count() > 0;
     let mut found = Vec::new();
     for Stored { object: mut grant, revision } in objects.list::<AccessGrant>(Consistency::Linearizable).await? {
         if take_out(&mut grant.spec.namespaces) {
@@ -73,10 +73,15 @@ pub async fn deletion_warnings(objects: &Objects, name: &str) -> Result<Vec<Stri
     let grants = withdrawals(objects, name).await?.into_iter().map(|(grant, _)| grant).collect();
     let prefix = format!("{name}/");
     let has_snapshots = |repository: &BackupRepository| {
-        repository.status.iter().flat_map(|status| &status.snapshots).any(|it| it.dataset.starts_with(&prefix))
+        repository
+            .status
+            .iter()
+            .flat_map(|status| &status.snapshots)
+            .any(|snapshot| snapshot.dataset.starts_with(&prefix))
     };
-    let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?.into_iter().map(|it| it.object);
-    let repositories = repositories.filter(has_snapshots).map(|it| it.metadata.name).collect();
+    let repositories =
+        objects.list::<BackupRepository>(Consistency::Stale).await?.into_iter().map(|stored| stored.object);
+    let repositories = repositories.filter(has_snapshots).map(|repository| repository.metadata.name).collect();
     let grants =
         list(grants).map(|all| format!("namespace {name} is taken out of {all}: do the same in any manifests"));
     let snapshots = list(repositories).map(|all| {

@@ -249,7 +249,8 @@ fn find(set: &JwkSet, kid: Option<&str>, alg: Algorithm) -> Option<DecodingKey> 
 /// Fetches a provider's keys through the environment's proxy, and directly if that fails. The second attempt keeps
 /// users from being locked out when an internal provider is missing from `NO_PROXY`.
 async fn fetch(provider: &IdentityProvider) -> Result<JwkSet, String> {
-    let has_proxy = ["HTTPS_PROXY", "https_proxy"].into_iter().filter_map(std::env::var_os).any(|it| !it.is_empty());
+    let has_proxy =
+        ["HTTPS_PROXY", "https_proxy"].into_iter().filter_map(std::env::var_os).any(|value| !value.is_empty());
     let issuer = reqwest::Url::parse(&provider.spec.issuer);
     let mut earlier = String::new();
     if has_proxy && issuer.is_ok_and(|url| !proxy::is_bypassed(url.scheme(), url.host_str())) {

@@ -84,7 +84,8 @@ pub(crate) async fn priority_refusal(
         return Ok(None);
     }
     let quotas = in_namespace(objects, namespace, Consistency::Linearizable).await?;
-    let lowest = quotas.iter().filter_map(|it| Some((it.object.spec.max_priority?, &it.object.metadata.name))).min();
+    let lowest =
+        quotas.iter().filter_map(|quota| Some((quota.object.spec.max_priority?, &quota.object.metadata.name))).min();
     Ok(lowest.filter(|(max, _)| priority > i64::from(*max)).map(|(max, name)| {
         format!("priority {priority} is forbidden: quota \"{name}\" of namespace \"{namespace}\" allows at most {max}")
     }))

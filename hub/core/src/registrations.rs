@@ -277,7 +277,8 @@ impl Registrar<'_> {
         let mut is_placed = false;
         visit_all(self.objects.store.as_ref(), &prefix, Consistency::Linearizable, |page| {
             let mut caches = page.iter().filter_map(|item| self.objects.decode::<CacheLocation>(item).ok());
-            is_placed |= caches.any(|it| it.object.spec.dataset == meta.name && it.object.spec.cluster != self.cluster);
+            is_placed |=
+                caches.any(|cache| cache.object.spec.dataset == meta.name && cache.object.spec.cluster != self.cluster);
         })
         .await?;
         Ok(is_placed)

@@ -87,7 +87,8 @@ async fn expires_when_idle(objects: &Objects, dataset: &ObjectMeta) -> Result<bo
     let mut found = false;
     visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
         let mut placements = page.iter().filter_map(|kv| Placement::from_bytes(&kv.value).ok());
-        found |= placements.any(|it| it.spec.expire_after_idle.is_some() && it.spec.datasets.includes(dataset));
+        found |= placements
+            .any(|placement| placement.spec.expire_after_idle.is_some() && placement.spec.datasets.includes(dataset));
     })
     .await?;
     Ok(found)

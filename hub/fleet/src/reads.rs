@@ -49,7 +49,9 @@ pub async fn candidates(
     let clusters = clusters(objects, sources.iter().any(|source| need_identity(&source.endpoints))).await?;
     let mut found = reads::candidates(&sources, &clusters, &caches, client);
     let mut refusal = None;
-    found.retain(|it| permit.confine(&it.cluster, &it.source.endpoints).map_err(|error| refusal = Some(error)).is_ok());
+    found.retain(|reader| {
+        permit.confine(&reader.cluster, &reader.source.endpoints).map_err(|error| refusal = Some(error)).is_ok()
+    });
     match refusal {
         Some(refusal) if found.is_empty() => Err(refusal),
         _ => Ok(found),

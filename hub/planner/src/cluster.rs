@@ -63,7 +63,8 @@ pub(super) async fn update_liveness(
         let silence = context.liveness.time_since_heartbeat(name);
         // Heartbeats are recorded by name. Until this Cluster's agent has reported, any heartbeat belongs to an earlier
         // Cluster of the same name.
-        let has_agent = cluster.status.as_ref().is_some_and(|it| !it.instance.is_empty() || !it.platform.is_empty());
+        let has_agent =
+            cluster.status.as_ref().is_some_and(|status| !status.instance.is_empty() || !status.platform.is_empty());
         let silence = if has_agent || previous != ClusterState::Pending { silence } else { None };
         let leaving = cluster.metadata.deletion_timestamp.is_some();
         let state = if leaving { ClusterState::Leaving } else { liveness::state(previous, silence, leading) };
@@ -71,7 +72,7 @@ pub(super) async fn update_liveness(
         let seen = cluster.status.as_ref().and_then(|s| s.last_seen);
         let is_alive = silence.is_some_and(|silence| silence < liveness::SUSPECT_AFTER);
         let is_observed =
-            cluster.status.as_ref().is_some_and(|it| it.observed_generation == cluster.metadata.generation);
+            cluster.status.as_ref().is_some_and(|status| status.observed_generation == cluster.metadata.generation);
         if state != previous || !is_observed {
             changed.push(update);
         } else if is_alive && seen.is_none_or(|seen| now.duration_since(seen).unsigned_abs() >= LAST_SEEN_INTERVAL) {

@@ -278,7 +278,7 @@ pub(super) fn decide(
         reports: &reports,
         migrations: &migrations,
         syncs: &syncs,
-        followers: &running.iter().copied().filter(|it| it.follows()).collect::<Vec<_>>(),
+        followers: &running.iter().copied().filter(|operation| operation.follows()).collect::<Vec<_>>(),
         active: &active,
         paused: &paused.map(|m| m.metadata.uid.as_str()).collect::<Vec<_>>(),
         mounts: &mounts,
@@ -294,7 +294,10 @@ fn job_inputs<'a>(informer: &'a InformerCache, name: &DatasetName, dataset: &Dat
     let mut found = Vec::new();
     for job in informer.operations.unfinished_on::<DataProcess>(name) {
         let has_pinned_pods = |work: &Work| matches!(work.underlying(), Work::Process(work) if work.directory.is_empty() && !work.versions.is_empty());
-        let pods_in = informer.work_of(&job.metadata.uid).find(|it| has_pinned_pods(it.work)).map(|it| it.cluster);
+        let pods_in = informer
+            .work_of(&job.metadata.uid)
+            .find(|assigned| has_pinned_pods(assigned.work))
+            .map(|assigned| assigned.cluster);
         let inputs =
             job.status.iter().flat_map(|status| &status.inputs).filter(|input| input.uid == dataset.metadata.uid);
         found.extend(inputs.map(|input| JobInput { version: input.version, pods_in }));
@@ -316,7 +319,9 @@ fn put_runtimes(
         let read = |status: &Value| Vec::<Condition>::deserialize(&status["conditions"]).unwrap_or_default();
         let mut conditions = read(&status);
         // Start from the stored conditions, which have the transition times.
-        conditions.extend(read(&cached.object["status"]).into_iter().filter(|it| it.kind != engines::CONDITION));
+        conditions.extend(
+            read(&cached.object["status"]).into_iter().filter(|condition| condition.kind != engines::CONDITION),
+        );
         let generation = cached.object["metadata"]["generation"].as_i64().unwrap_or_default();
         cached.runtime.readiness(dataset).record(&mut conditions, generation, context.clock.now());
         status["conditions"] = json!(conditions);
@@ -355,7 +360,8 @@ fn retire_work<'a>(
         if let Some(known) = informer.clusters.get(cluster)
             && let Some(work) =
                 dataset_controller::paused_mount(&at.value, known, &informer.boundary(&at.value.metadata))
-            && let Some(assigned) = informer.dataset_work.get(cluster, &work.id()).and_then(|it| it.assigned.as_ref())
+            && let Some(assigned) =
+                informer.dataset_work.get(cluster, &work.id()).and_then(|known| known.assigned.as_ref())
             && keep.insert((cluster, work.id()))
             && !informer.dataset_work.is(assigned, &work)
         {

@@ -76,7 +76,11 @@ pub(super) async fn reconcile(
     decision.requeue_at = decision.requeue_at.into_iter().chain(expiry_check).min();
     let mut change = Change::default();
     if status.expired_at.is_some() && !placement.is_expired() {
-        let message = status.conditions.iter().find(|it| it.kind == EXPIRED).map_or("", |it| &it.message);
+        let message = status
+            .conditions
+            .iter()
+            .find(|condition| condition.kind == EXPIRED)
+            .map_or("", |condition| &condition.message);
         let notice = Notice { reason: EXPIRED, message, is_warning: false };
         event::record(context, &mut change, &key.0, placement.as_owner(), notice)?;
     }

@@ -64,7 +64,7 @@ pub(super) async fn tick(context: &PlannerContext, informer: &mut InformerCache)
         let storage_bytes = spec.storage_bytes.map(|_| informer.datasets.stored_by(namespace));
         let cache_bytes = spec.cache_bytes.map(|_| with_shares(informer, namespace, |all| all.total));
         let known = at.value.status.as_ref();
-        if known.map_or((None, None), |it| (it.storage_bytes, it.cache_bytes)) != (storage_bytes, cache_bytes) {
+        if known.map_or((None, None), |used| (used.storage_bytes, used.cache_bytes)) != (storage_bytes, cache_bytes) {
             let status = Some(QuotaStatus { storage_bytes, cache_bytes, ..known.cloned().unwrap_or_default() });
             outdated.push((Quota { status, ..at.value.clone() }, at.revision));
         }

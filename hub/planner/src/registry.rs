@@ -37,7 +37,9 @@ pub(super) async fn around(
     let loaded: BTreeSet<_> = nested.iter().map(|name| (name.namespace(), name.name())).collect();
     let scopes: BTreeSet<Place> = scopes.into_iter().map(|place| Place { path: String::new(), ..place }).collect();
     let beside = scopes.iter().flat_map(|scope| index.directories_beside(scope));
-    registry.occupants.extend(beside.filter(|it| !loaded.contains(&(it.namespace.as_str(), it.name.as_str()))));
+    registry
+        .occupants
+        .extend(beside.filter(|occupant| !loaded.contains(&(occupant.namespace.as_str(), occupant.name.as_str()))));
     registry.occupants.extend(informer.repositories.values().filter_map(|at| backup::occupant(&at.value)));
     Ok(registry)
 }

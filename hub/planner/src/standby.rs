@@ -27,7 +27,7 @@ pub(super) async fn until_elected(context: &PlannerContext) -> Result<(u64, Info
     let term = loop {
         let events = tokio::select! {
             biased;
-            Ok(term) = async { leadership.wait_for(|it| it.is_self).await.map(|it| it.term) } => break term,
+            Ok(term) = async { leadership.wait_for(|leadership| leadership.is_self).await.map(|leadership| leadership.term) } => break term,
             events = watch.next() => events.map_err(watching)?,
         };
         if queued_since.elapsed() > QUEUE_LIFETIME {

@@ -101,7 +101,10 @@ impl StorageController for HealthCheck {
     /// check, and its condition `Ready` says why.
     fn selects(storage: &Storage) -> bool {
         storage.status.as_ref().is_some_and(|status| {
-            let is_ready = status.conditions.iter().any(|it| it.kind == READY && it.status == ConditionStatus::True);
+            let is_ready = status
+                .conditions
+                .iter()
+                .any(|condition| condition.kind == READY && condition.status == ConditionStatus::True);
             is_ready || status.homes > 0 || status.outage.is_some()
         })
     }
@@ -143,10 +146,11 @@ pub(super) async fn relevant_clusters(
     state: &ViewsState,
     storage: &Storage,
 ) -> Result<BTreeMap<String, Cluster>, ApiError> {
-    let own = state.objects.get::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?.map(|it| it.object);
+    let own =
+        state.objects.get::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?.map(|stored| stored.object);
     let needs_identity = storage.spec.options.contains_key(lending::OPTION);
-    let is_enough =
-        !needs_identity && (storage.is_local() || own.as_ref().is_none_or(|it| it.state() == ClusterState::Ready));
+    let is_enough = !needs_identity
+        && (storage.is_local() || own.as_ref().is_none_or(|cluster| cluster.state() == ClusterState::Ready));
     let found = if is_enough { Vec::from_iter(own) } else { clusters(&state.objects, needs_identity).await? };
     let mut found: BTreeMap<_, _> = found.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
     if !is_enough {
@@ -320,7 +324,7 @@ async fn next_copies(
 /// Stores the beginning or the end of an outage. Nothing is written while the reason stays the same, because the
 /// message may differ with every failure.
 async fn record_outage(state: &ViewsState, checked: &Storage, outage: Option<Outage>) -> Result<(), ApiError> {
-    let reason = |outage: Option<&Outage>| outage.map(|it| it.reason.clone());
+    let reason = |outage: Option<&Outage>| outage.map(|outage| outage.reason.clone());
     if reason(checked.outage()) == reason(outage.as_ref()) {
         return Ok(());
     }

@@ -13,8 +13,9 @@ use crate::views::ViewsState;
 /// other.
 pub(super) async fn query<R: DeserializeOwned>(state: &ViewsState, sql: &str) -> Result<Vec<R>, ApiError> {
     let failed = |error: &dyn std::error::Error| ApiError::Internal { message: error.to_string() };
-    let answer = state.metrics.catalog.query(sql, Format::Json, &RowFilter::All).await.map_err(|it| failed(&it))?;
-    serde_json::from_slice(&answer.bytes).map_err(|it| failed(&it))
+    let answer =
+        state.metrics.catalog.query(sql, Format::Json, &RowFilter::All).await.map_err(|error| failed(&error))?;
+    serde_json::from_slice(&answer.bytes).map_err(|error| failed(&error))
 }
 
 /// Applies `change` to a stored object, and retries a few times on a conflict. `change` returns whether it modified the

@@ -39,7 +39,7 @@ async fn follow(state: &ViewsState) -> Result<(), ApiError> {
     let prefix = Dataset::INFO.prefix();
     let mut due = BTreeSet::new();
     let listed = visit_all(store, &prefix, Consistency::Stale, |page| {
-        due.extend(page.iter().filter_map(|it| if_due(state, it)))
+        due.extend(page.iter().filter_map(|dataset| if_due(state, dataset)))
     });
     let mut watch = store.watch(&prefix, listed.await?).await?;
     while is_leader(state) {

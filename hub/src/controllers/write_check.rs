@@ -39,9 +39,9 @@ impl StorageController for WriteCheck {
         let mut conditions = storage.status.iter().flat_map(|status| &status.conditions);
         let generation = storage.metadata.generation;
         storage.outage().is_none()
-            && !conditions.any(|it| {
-                let is_final = it.status == ConditionStatus::True || it.reason == CANNOT_DELETE;
-                it.kind == READY && it.observed_generation == generation && is_final
+            && !conditions.any(|condition| {
+                let is_final = condition.status == ConditionStatus::True || condition.reason == CANNOT_DELETE;
+                condition.kind == READY && condition.observed_generation == generation && is_final
             })
     }
 

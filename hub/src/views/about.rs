@@ -98,7 +98,8 @@ fn readers(extensions: &Extensions, namespace: &str, files: ActionTarget<'_>) ->
     let policy = rights.policy();
     let subjects = policy.subjects(namespace, Action { verb: Verb::Get.as_str(), on: files });
     let subjects = subjects.filter(|subject| subject.name != fluvial_model::access::MASTERS);
-    let readers: BTreeSet<_> = subjects.map(|it| Reader { kind: it.kind.clone(), name: it.name.clone() }).collect();
+    let readers: BTreeSet<_> =
+        subjects.map(|subject| Reader { kind: subject.kind.clone(), name: subject.name.clone() }).collect();
     readers.into_iter().collect()
 }
 

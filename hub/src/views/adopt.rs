@@ -63,11 +63,14 @@ pub(super) async fn adopt(
             .ok_or_else(|| ApiError::BadRequest("`continue` must be the value in the last answer".to_owned()))?,
     };
     let dry_run = options.dry_run()?;
-    let clusters =
-        clusters(&state.objects, false).await?.into_iter().map(|it| (it.metadata.name.clone(), it)).collect();
+    let clusters = clusters(&state.objects, false)
+        .await?
+        .into_iter()
+        .map(|cluster| (cluster.metadata.name.clone(), cluster))
+        .collect();
     let page = Box::pin(inventory_page(&state, &storage, &clusters, (&id, number), dry_run)).await?;
     let storages = state.objects.list::<Storage>(Consistency::Stale).await?;
-    let storages = storages.into_iter().map(|it| (it.object.metadata.name.clone(), it.object)).collect();
+    let storages = storages.into_iter().map(|stored| (stored.object.metadata.name.clone(), stored.object)).collect();
     let act = AuditAction::of_fleet("adopt", "storages", &name);
     let mut adopter = Adopter {
         occupants: occupants(&state.objects, &storage, &storages, &page.copies).await?,
@@ -101,7 +104,7 @@ pub(crate) async fn inventory_page(
     let meta = &storage.metadata;
     let not_now = |message: String| ApiError::NotNow { message };
     let needed = [features::DESCRIPTIONS.to_owned()];
-    if let Some(message) = clusters.get(cluster).and_then(|it| features::cluster_too_old(it, &needed)) {
+    if let Some(message) = clusters.get(cluster).and_then(|cluster| features::cluster_too_old(cluster, &needed)) {
         return Err(not_now(message));
     }
     let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
@@ -137,12 +140,13 @@ async fn occupants(
         return Ok(Vec::new());
     }
     let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
-    let mut found: Vec<Occupant> = repositories.iter().filter_map(|it| backup::occupant(&it.object)).collect();
-    let is_near =
-        |it: &Occupant| it.endpoint.place("").is_some_and(|own| places.iter().any(|place| place.is_nested_with(&own)));
+    let mut found: Vec<Occupant> = repositories.iter().filter_map(|stored| backup::occupant(&stored.object)).collect();
+    let is_near = |occupant: &Occupant| {
+        occupant.endpoint.place("").is_some_and(|own| places.iter().any(|place| place.is_nested_with(&own)))
+    };
     visit_all(&*objects.store, &Dataset::INFO.prefix(), Consistency::Linearizable, |page| {
         let datasets = page.iter().filter_map(|kv| objects.decode::<Dataset>(kv).ok());
-        found.extend(datasets.flat_map(|it| overlaps::of_dataset(&it.object, storages)).filter(is_near));
+        found.extend(datasets.flat_map(|stored| overlaps::of_dataset(&stored.object, storages)).filter(is_near));
     })
     .await?;
     Ok(found)
@@ -192,7 +196,7 @@ impl Adopter<'_> {
             if self.dry_run || matches!(self.objects.txn(txn).await?, TxnOutcome::Committed { .. }) {
                 let home = dataset.status.as_ref().and_then(|status| status.homes.last()).map(kinds::Home::id);
                 let places = overlaps::of_dataset(&dataset, &self.storages).into_iter();
-                self.occupants.extend(places.filter(|it| Some(&it.copy) == home.as_ref()));
+                self.occupants.extend(places.filter(|occupant| Some(&occupant.copy) == home.as_ref()));
                 return Ok(adoption);
             }
         }

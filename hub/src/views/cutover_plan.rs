@@ -55,8 +55,10 @@ pub(super) async fn lost_sources(
         ..ListRequest::page(PAGE)
     };
     let page = objects.store.list(request).await?;
-    let storages: Vec<_> = objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|it| it.object).collect();
-    let clusters = clusters(objects, true).await?.into_iter().map(|it| (it.metadata.name.clone(), it)).collect();
+    let storages: Vec<_> =
+        objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|stored| stored.object).collect();
+    let clusters =
+        clusters(objects, true).await?.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
     let search = Search::new(place, &clusters, &storages);
     let mut items = Vec::new();
     for kv in &page.items {

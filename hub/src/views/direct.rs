@@ -102,7 +102,9 @@ async fn endpoints(state: &ViewsState, agents: &[Candidate], named: &str) -> Vec
     let asked = agents.iter().map(|agent| async move {
         // A loopback endpoint is usable from the agent's own machine, or by a user who names the cluster and may have a
         // tunnel to it.
-        endpoint(state, &agent.cluster).await.filter(|it| agent.local || agent.cluster == named || !it.is_loopback())
+        endpoint(state, &agent.cluster)
+            .await
+            .filter(|endpoint| agent.local || agent.cluster == named || !endpoint.is_loopback())
     });
     without_stragglers(asked.collect()).await
 }

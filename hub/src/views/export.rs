@@ -174,7 +174,7 @@ async fn check_place(state: &ViewsState, storage: &Storage, uri: Uri) -> Result<
     let storages = by_name(objects.list::<Storage>(Consistency::Linearizable).await?);
     let clusters = by_name(objects.list::<Cluster>(Consistency::Stale).await?);
     let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
-    let mut occupants: Vec<_> = repositories.iter().filter_map(|it| backup::occupant(&it.object)).collect();
+    let mut occupants: Vec<_> = repositories.iter().filter_map(|stored| backup::occupant(&stored.object)).collect();
     for Row { namespace, dataset } in serde_json::from_slice::<Vec<Row>>(&answer.bytes).map_err(internal)? {
         let found = objects.get::<Dataset>(&namespace, &dataset, Consistency::Stale).await?;
         occupants.extend(found.iter().flat_map(|found| overlaps::of_dataset(&found.object, &storages)));

@@ -211,7 +211,8 @@ async fn body(
     let permit = Permit::of(&state.objects, dataset).await?;
     let mut candidates = candidates(&state.objects, dataset, &permit, root, client).await?;
     // Avoid the damaged sources only if some agent can read one of the others.
-    let has_others = others.len() < sources.len() && candidates.iter().any(|it| others.contains(&it.source));
+    let has_others =
+        others.len() < sources.len() && candidates.iter().any(|candidate| others.contains(&candidate.source));
     if has_others {
         candidates.retain(|candidate| others.contains(&candidate.source));
     }

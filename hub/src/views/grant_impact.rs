@@ -40,10 +40,10 @@ pub(super) async fn show(
     if !grants.specs.contains_key(&name) {
         return Err(ApiError::NotFound(Subject::new(&AccessGrant::INFO, &name)));
     }
-    let storages = objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|it| it.object).collect();
+    let storages = objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|stored| stored.object).collect();
     let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
     let mut analysis =
-        ImpactAnalysis::new(grants, &name, storages, repositories.into_iter().map(|it| it.object).collect());
+        ImpactAnalysis::new(grants, &name, storages, repositories.into_iter().map(|stored| stored.object).collect());
     for kind in KINDS {
         if names_places(kind.info.kind) {
             add_objects(objects, kind.info.kind, &kind.info.prefix(), &mut analysis).await?;

@@ -52,7 +52,7 @@ pub(super) async fn show(
     let get = state.blocks.getter();
     let compare = move || {
         let all = uncompared.iter_mut().chain([&mut *asked]);
-        all.filter_map(|it| it.status.as_mut()).for_each(|status| unchanged_files::compare(status, &get));
+        all.filter_map(|dataset| dataset.status.as_mut()).for_each(|status| unchanged_files::compare(status, &get));
         Ok((uncompared, asked))
     };
     let (compared, asked) = tree::reading(&state, compare).await?;
@@ -76,7 +76,8 @@ async fn connected_namespaces(state: &ViewsState, namespace: &str) -> Result<BTr
     const EDGES: &str = "select distinct input_namespace, namespace from lineage where input_namespace != namespace";
     let edges: Vec<Edge> = state.rows(EDGES, &RowFilter::All).await?;
     let mut found = BTreeSet::from([namespace.to_owned()]);
-    while let Some(edge) = edges.iter().find(|it| found.contains(&it.namespace) != found.contains(&it.input_namespace))
+    while let Some(edge) =
+        edges.iter().find(|edge| found.contains(&edge.namespace) != found.contains(&edge.input_namespace))
     {
         found.extend([edge.namespace.clone(), edge.input_namespace.clone()]);
     }
@@ -119,7 +120,8 @@ async fn visit<R: Resource>(
 ) -> Result<(), ApiError> {
     let prefix = R::INFO.key(namespace, "");
     let may_get = |name: &str| may_get::<R>(caller, namespace, name);
-    let has_field = |value: &[u8]| str::from_utf8(value).is_ok_and(|text| fields.iter().any(|it| text.contains(it)));
+    let has_field =
+        |value: &[u8]| str::from_utf8(value).is_ok_and(|text| fields.iter().any(|field| text.contains(field)));
     visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
         let chosen = page.iter().filter(|kv| has_field(&kv.value) && kv.key.strip_prefix(&prefix).is_some_and(may_get));
         chosen.filter_map(|kv| objects.decode::<R>(kv).ok()).for_each(|stored| visit(&stored.object));

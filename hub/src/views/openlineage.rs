@@ -139,8 +139,11 @@ impl Report<'_> {
             own.inputs.iter_mut().filter(|id| id.namespace == namespace).for_each(|id| id.namespace.clear());
             let edit = |dataset: &mut Dataset| {
                 let status = dataset.status.get_or_insert_default();
-                let number = version.as_deref().map(|it| status.resolve(it).map(|it| it.number)).transpose()?;
-                let start_version = version_at(status, started).filter(|_| has_start).map(|it| it.number);
+                let number = version
+                    .as_deref()
+                    .map(|reference| status.resolve(reference).map(|version| version.number))
+                    .transpose()?;
+                let start_version = version_at(status, started).filter(|_| has_start).map(|version| version.number);
                 let run = Producer { start_version, ..own.clone() };
                 reported::record(status, &run, number, rescan::request_soon).map_err(Refusal::Busy)?;
                 Ok(status.version)
@@ -162,7 +165,7 @@ impl Report<'_> {
                 ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "", namespace, name };
             allowed(self.extensions, Verb::Update, on, None)
         };
-        let (permitted, refused): (Vec<_>, Vec<_>) = matches.into_iter().partition(|it| check(it).is_ok());
+        let (permitted, refused): (Vec<_>, Vec<_>) = matches.into_iter().partition(|matched| check(matched).is_ok());
         refused.iter().filter(|_| permitted.is_empty()).try_for_each(check)?;
         Ok(permitted)
     }
@@ -176,7 +179,7 @@ impl Report<'_> {
     ) -> Result<Vec<VersionId>, ApiError> {
         let mut wanted = BTreeSet::new();
         for (place, mut matches) in self.find(&run.inputs, true).await? {
-            matches.retain(|it| self.filter.shows_dataset(&it.namespace, &it.name));
+            matches.retain(|matched| self.filter.shows_dataset(&matched.namespace, &matched.name));
             if matches.is_empty() {
                 others.push(place.to_string());
             }
@@ -198,7 +201,7 @@ impl Report<'_> {
                 Some(id) => _ = inputs.insert(id),
                 None => others.push(format!(
                     "fluvial://{namespace}/{name}{}",
-                    version.map(|it| format!("@{it}")).unwrap_or_default()
+                    version.map(|number| format!("@{number}")).unwrap_or_default()
                 )),
             }
         }

@@ -132,7 +132,7 @@ async fn respond(
 ) -> Result<Response, ApiError> {
     let get = state.blocks.getter();
     stream_lines(state, move |send| {
-        if !cutover.iter().flat_map(|it| &it.excluded).all(|path| send(excluded_row(path))) {
+        if !cutover.iter().flat_map(|cutover| &cutover.excluded).all(|path| send(excluded_row(path))) {
             return;
         }
         for (copy, summary) in reports {

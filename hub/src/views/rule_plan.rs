@@ -59,7 +59,8 @@ pub(super) async fn create(
     let unreadable =
         |error: &dyn std::error::Error| ApiError::BadRequest(format!("the body must be a CopyRule: {error}"));
     let body: Value = serde_json::from_slice(&body).map_err(|error| unreadable(&error))?;
-    let old = state.objects.get::<CopyRule>(&namespace, &name, Consistency::Linearizable).await?.map(|it| it.object);
+    let old =
+        state.objects.get::<CopyRule>(&namespace, &name, Consistency::Linearizable).await?.map(|stored| stored.object);
     let stored = ActionTarget::Resource {
         group: CopyRule::INFO.group,
         resource: CopyRule::INFO.plural,
@@ -92,7 +93,11 @@ pub(super) async fn create(
 
 /// The rules that protect these datasets now. They may name the paths of the copies.
 fn rule_names(datasets: &[Dataset]) -> BTreeSet<String> {
-    let states = datasets.iter().flat_map(|it| &it.status).flat_map(|it| &it.protection).flat_map(|it| &it.rules);
+    let states = datasets
+        .iter()
+        .flat_map(|dataset| &dataset.status)
+        .flat_map(|status| &status.protection)
+        .flat_map(|protection| &protection.rules);
     states.map(|state| state.rule.clone()).filter(|name| !name.is_empty()).collect()
 }
 
@@ -113,7 +118,9 @@ pub(super) async fn plan(
     if choice.selector.is_some() || choice.names.len() > MAX_ITEMS {
         visit_all(&*objects.store, &Dataset::INFO.namespace_prefix(namespace), Consistency::Linearizable, |page| {
             let all = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
-            for dataset in all.filter(|it| choice.includes(&it.metadata) && !given.contains(&it.metadata.name)) {
+            for dataset in
+                all.filter(|dataset| choice.includes(&dataset.metadata) && !given.contains(&dataset.metadata.name))
+            {
                 plan.datasets += 1;
                 if selected.len() < MAX_ITEMS {
                     selected.push(dataset);
@@ -124,33 +131,40 @@ pub(super) async fn plan(
     } else {
         let names: BTreeSet<&String> = choice.names.iter().filter(|name| !given.contains(name)).collect();
         for name in names {
-            selected
-                .extend(objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?.map(|it| it.object));
+            selected.extend(
+                objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?.map(|stored| stored.object),
+            );
         }
         plan.datasets = selected.len() as u64;
     }
     // The rules that already protect these datasets may determine the paths of the copies.
     let mut others = Vec::new();
     for name in rule_names(&selected) {
-        others.extend(objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?.map(|it| it.object));
+        others.extend(objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?.map(|stored| stored.object));
     }
     let grants = &fluvial_hub_core::grants::load(objects).await?;
     let storages = by_name(
-        objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|it| it.object).chain(given_storages),
+        objects
+            .list::<Storage>(Consistency::Stale)
+            .await?
+            .into_iter()
+            .map(|stored| stored.object)
+            .chain(given_storages),
     );
-    let links = by_name(objects.list::<Link>(Consistency::Stale).await?.into_iter().map(|it| it.object));
+    let links = by_name(objects.list::<Link>(Consistency::Stale).await?.into_iter().map(|stored| stored.object));
     let clusters = by_name(clusters(objects, true).await?);
     let now = state.issuer.clock.now();
 
     // Each planned copy takes room in its Storage, which the following datasets then cannot use.
-    let used = storages.iter().map(|(name, it)| (name.clone(), it.allocated_bytes()));
+    let used = storages.iter().map(|(name, storage)| (name.clone(), storage.allocated_bytes()));
     let used = RefCell::new(used.collect::<BTreeMap<String, u64>>());
     let used_bytes = |storage: &str| used.borrow().get(storage).copied().unwrap_or_default();
     for dataset in &selected {
         let storages = &storages;
         let clusters = &clusters;
         let steady_since = Some(now);
-        let rules: Vec<&CopyRule> = others.iter().filter(|it| it.spec.datasets.includes(&dataset.metadata)).collect();
+        let rules: Vec<&CopyRule> =
+            others.iter().filter(|rule| rule.spec.datasets.includes(&dataset.metadata)).collect();
         let inputs = Inputs {
             dataset,
             rules: &rules,

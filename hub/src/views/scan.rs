@@ -64,7 +64,7 @@ pub(super) async fn wait(
 
 /// A message if the cluster that scans the dataset is not Ready.
 async fn absent_scanner(state: &ViewsState, dataset: &Dataset) -> Result<Option<String>, ApiError> {
-    let Some(name) = dataset.status.as_ref().and_then(|it| it.source_cluster.as_ref()) else { return Ok(None) };
+    let Some(name) = dataset.status.as_ref().and_then(|status| status.source_cluster.as_ref()) else { return Ok(None) };
     let cluster = state.objects.get::<Cluster>("", name, Consistency::Stale).await?;
     let found = cluster.map(|cluster| cluster.object.state()).filter(|found| *found != ClusterState::Ready);
     Ok(found.map(|found| format!("its cluster {name} is {}", found.as_str())))

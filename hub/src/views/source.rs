@@ -304,7 +304,7 @@ pub(super) async fn list(
     }
     let call = if query.stat { Call::Stat } else { Call::List { after: query.after } };
     let mut listing = writable.readable(&path).await?.call(call, Bytes::new()).await?;
-    listing.items.retain(|item| query.stat || path.join(&item.name).is_ok_and(|it| !writable.sources.hides(&it)));
+    listing.items.retain(|item| query.stat || path.join(&item.name).is_ok_and(|path| !writable.sources.hides(&path)));
     Ok(Json(listing))
 }
 

@@ -118,9 +118,13 @@ async fn ask_agent(
     }
     let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, uri)]).await?;
     let mut lent_on = if need_identity(&endpoints) { clusters(&state.objects, true).await? } else { Vec::new() };
-    lent_on.retain(|it| it.status.is_some() && lending::refusal_in(it, &endpoints, Access::Write).is_none());
-    let checker = lent_on.iter().find(|it| it.metadata.name == *cluster);
-    if let Some(message) = checker.and_then(|it| features::cluster_too_old(it, &features::needed_to_read(&endpoints))) {
+    lent_on.retain(|cluster| {
+        cluster.status.is_some() && lending::refusal_in(cluster, &endpoints, Access::Write).is_none()
+    });
+    let checker = lent_on.iter().find(|lender| lender.metadata.name == *cluster);
+    if let Some(message) =
+        checker.and_then(|cluster| features::cluster_too_old(cluster, &features::needed_to_read(&endpoints)))
+    {
         return Err(ApiError::NotNow { message });
     }
     let secrets = secrets(&state.objects, &endpoints).await?;
@@ -154,7 +158,7 @@ async fn ask_agent(
         Err(AgentRequestError::NoAgent) => (None, format!("the agent of cluster \"{cluster}\" is not connected")),
         Err(error) => (None, error.to_string()),
     };
-    let lent_on: Vec<_> = lent_on.iter().map(|it| &it.metadata.name).collect();
+    let lent_on: Vec<_> = lent_on.iter().map(|cluster| &cluster.metadata.name).collect();
     Ok(json!({
         "cluster": cluster, "writable": writable, "message": message,
         "calls": report.calls, "leftBehind": report.left_behind, "cannotDelete": cannot_delete, "lentOn": lent_on,

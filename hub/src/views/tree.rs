@@ -172,7 +172,8 @@ pub(super) async fn diff(
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
     let (empty, empty_block) = empty_tree();
-    let is_new = dataset.status.as_ref().is_some_and(|it| it.is_newer_than(&query.from, jiff::Timestamp::now()));
+    let is_new =
+        dataset.status.as_ref().is_some_and(|status| status.is_newer_than(&query.from, jiff::Timestamp::now()));
     let from = if is_new {
         empty
     } else {

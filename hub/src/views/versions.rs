@@ -111,8 +111,8 @@ pub(super) async fn tag(
     Query(TagQuery { tag, version, force, allow_loss }): Query<TagQuery>,
     caller: Extensions,
 ) -> Result<Json<VersionInfo>, ApiError> {
-    let edit = |it: &mut Dataset| {
-        let status = it.status.get_or_insert_default();
+    let edit = |dataset: &mut Dataset| {
+        let status = dataset.status.get_or_insert_default();
         let named =
             version.as_deref().map(|reference| status.resolve_at(reference, state.issuer.clock.now())).transpose()?;
         let number = named.map(|version| version.number);
@@ -132,8 +132,8 @@ pub(super) async fn untag(
     Query(query): Query<TagQuery>,
     caller: Extensions,
 ) -> Result<Json<VersionInfo>, ApiError> {
-    let edit = |it: &mut Dataset| {
-        let status = it.status.get_or_insert_default();
+    let edit = |dataset: &mut Dataset| {
+        let status = dataset.status.get_or_insert_default();
         if !query.allow_loss {
             requests::check_loss(status, &query.tag, None)?;
         }
@@ -151,9 +151,11 @@ pub(super) async fn roll_back(
 ) -> Result<Json<VersionInfo>, ApiError> {
     let missing = || ApiError::BadRequest("`version` must name the version to go back to".to_owned());
     let reference = query.version.ok_or_else(missing)?;
-    let mounts = state.objects.list::<DatasetMount>(Consistency::Linearizable).await?.into_iter().map(|it| it.object);
-    let mounts: Vec<_> = mounts.filter(|it| it.metadata.namespace == namespace && it.spec.dataset == name).collect();
-    let edit = |it: &mut Dataset| requests::roll_back(it, &reference, &mounts, state.issuer.clock.now());
+    let mounts =
+        state.objects.list::<DatasetMount>(Consistency::Linearizable).await?.into_iter().map(|stored| stored.object);
+    let mounts: Vec<_> =
+        mounts.filter(|mount| mount.metadata.namespace == namespace && mount.spec.dataset == name).collect();
+    let edit = |dataset: &mut Dataset| requests::roll_back(dataset, &reference, &mounts, state.issuer.clock.now());
     update(&state, Path((namespace, name)), &caller, ("update", "datasets/rollback"), &edit).await
 }
 
@@ -164,7 +166,8 @@ pub(super) async fn release(
     _: Query<VersionQuery>,
     caller: Extensions,
 ) -> Result<Json<VersionInfo>, ApiError> {
-    let edit = |it: &mut Dataset| Ok(requests::release(it.status.get_or_insert_default(), state.issuer.clock.now()));
+    let edit =
+        |dataset: &mut Dataset| Ok(requests::release(dataset.status.get_or_insert_default(), state.issuer.clock.now()));
     update(&state, name, &caller, ("delete", "datasets/rollback"), &edit).await
 }
 

@@ -291,7 +291,8 @@ impl Repository {
         if let Some(keep) = keep_options(retention) {
             let mut datasets: BTreeMap<Dataset, Vec<SnapshotFile>> = BTreeMap::new();
             for snapshot in self.all()? {
-                if let Some(dataset) = Dataset::of_tags(&snapshot.tags).filter(|it| only.is_none_or(|only| only == it))
+                if let Some(dataset) =
+                    Dataset::of_tags(&snapshot.tags).filter(|dataset| only.is_none_or(|only| only == dataset))
                 {
                     datasets.entry(dataset).or_default().push(snapshot);
                 }
@@ -430,7 +431,7 @@ fn by_maker(snapshots: Vec<SnapshotFile>) -> Vec<Vec<SnapshotFile>> {
     let makers: BTreeSet<Incarnation> = snapshots.iter().filter_map(|snapshot| maker(&snapshot.tags)).collect();
     let mut groups: BTreeMap<_, Vec<SnapshotFile>> = BTreeMap::new();
     for snapshot in snapshots {
-        groups.entry(makers.iter().rfind(|it| owns(it, &snapshot))).or_default().push(snapshot);
+        groups.entry(makers.iter().rfind(|incarnation| owns(incarnation, &snapshot))).or_default().push(snapshot);
     }
     groups.into_values().collect()
 }
@@ -446,7 +447,9 @@ fn expired(keep: &KeepOptions, all: &[SnapshotFile]) -> rustic_core::RusticResul
     let mut kept = BTreeSet::from_iter(fullest.map(|snapshot| snapshot.id));
     let now = library_time::Zoned::now();
     for snapshots in [complete, all.to_vec()].into_iter().filter(|snapshots| !snapshots.is_empty()) {
-        kept.extend(keep.apply(snapshots, &now)?.into_iter().filter(|judged| judged.keep).map(|it| it.snapshot.id));
+        kept.extend(
+            keep.apply(snapshots, &now)?.into_iter().filter(|judged| judged.keep).map(|judged| judged.snapshot.id),
+        );
     }
     Ok(all.iter().map(|snapshot| snapshot.id).filter(|id| !kept.contains(id)).collect())
 }

@@ -266,8 +266,9 @@ impl Room {
         let Some(left) = self.bytes.checked_sub(size) else { return };
         self.bytes = left;
         let pattern = group.map_or_else(|| table.path.clone(), Group::pattern);
-        let mut paths =
-            [table.path.clone(), pattern.clone()].into_iter().chain((2..).map(|it| format!("{pattern} ({it})")));
+        let mut paths = [table.path.clone(), pattern.clone()]
+            .into_iter()
+            .chain((2..).map(|number| format!("{pattern} ({number})")));
         table.path = paths.find(|path| self.paths.insert(path.clone())).unwrap_or_default();
         self.tables.push(table);
     }

@@ -196,7 +196,8 @@ impl Grouping {
         // The only shape below each directory, or `None` if there are several.
         let mut shapes: BTreeMap<(Format, String), Option<i64>> = BTreeMap::new();
         for ((format, path), directory) in &directories {
-            for (shape, above) in directory.by_shape.keys().flat_map(|it| ancestors(path).map(move |above| (it, above)))
+            for (shape, above) in
+                directory.by_shape.keys().flat_map(|shape| ancestors(path).map(move |above| (shape, above)))
             {
                 let known = shapes.entry((*format, above.to_owned())).or_insert(Some(*shape));
                 known.take_if(|known| known != shape);

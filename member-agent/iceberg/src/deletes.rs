@@ -62,7 +62,7 @@ pub(crate) fn for_each_value<T: DataType>(
     mut each: impl FnMut(T::T) -> Parsed<()>,
 ) -> Parsed<()> {
     let columns = file.metadata().file_metadata().schema_descr().columns();
-    let Some(at) = columns.iter().position(|it| it.path().string() == column) else { return Ok(()) };
+    let Some(at) = columns.iter().position(|other| other.path().string() == column) else { return Ok(()) };
     for group in 0..file.num_row_groups() {
         let reader = T::get_column_reader(file.get_row_group(group)?.get_column_reader(at)?);
         let mut reader = reader.ok_or_else(|| format!("the column {column} has the wrong type"))?;

@@ -167,7 +167,7 @@ fn find_candidates<'a>(
             let metadata = match in_file(path, Metadata::parse(path, &files.read(path)?)) {
                 // Skip an unreadable file if a newer candidate exists: a writer that crashed left it behind, and
                 // another writer committed that version.
-                Err(_) if candidates.iter().any(|it| version(it.path) > version(path)) => continue,
+                Err(_) if candidates.iter().any(|candidate| version(candidate.path) > version(path)) => continue,
                 metadata => metadata?,
             };
             let json = &metadata.json;
@@ -186,19 +186,19 @@ fn find_candidates<'a>(
             superseded.extend(log.filter_map(|entry| Some(split_name(entry["metadata-file"].as_str()?).1.to_owned())));
             if *highest.entry(json["table-uuid"].to_string()).or_insert(rank(path)) == rank(path) {
                 candidates.push(metadata);
-                candidates.sort_by_key(|it| std::cmp::Reverse(it.json["last-updated-ms"].as_i64()));
+                candidates.sort_by_key(|candidate| std::cmp::Reverse(candidate.json["last-updated-ms"].as_i64()));
                 candidates.truncate(MAX_CANDIDATES);
             }
         }
     }
-    candidates.retain(|it| !superseded.contains(split_name(it.path).1));
+    candidates.retain(|candidate| !superseded.contains(split_name(candidate.path).1));
     // After an undone cutover, the source may have newer commits on top of a relocated file, which make that relocation
     // outdated.
     relocated.retain(|done| !superseded.contains(&done.from));
     // If the original of a relocated file has been cleaned up, do not mistake older files for the current one.
     let is_gone = |done: &&Relocated| paths.iter().all(|path| split_name(path).1 != done.from);
     let oldest = relocated.iter().filter(is_gone).map(|done| version(&done.from)).max();
-    candidates.retain(|it| Some(version(it.path)) > oldest);
+    candidates.retain(|candidate| Some(version(candidate.path)) > oldest);
     Ok((candidates, relocated))
 }
 
@@ -241,10 +241,12 @@ fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &s
 }
 
 fn rewrite_snapshots(rewriter: &mut Rewriter<'_>, json: &mut Value) -> Result<(), Error> {
-    let refs = json["refs"].as_object().into_iter().flatten().map(|(_, it)| &it["snapshot-id"]);
+    let refs = json["refs"].as_object().into_iter().flatten().map(|(_, reference)| &reference["snapshot-id"]);
     let needed: Vec<Value> = refs.chain([&json["current-snapshot-id"]]).cloned().collect();
     for is_needed in [true, false] {
-        for snapshot in items(json, "snapshots").filter(|it| needed.contains(&it["snapshot-id"]) == is_needed) {
+        for snapshot in
+            items(json, "snapshots").filter(|snapshot| needed.contains(&snapshot["snapshot-id"]) == is_needed)
+        {
             // Early writers of format 1 have no manifest lists.
             for manifest in items(snapshot, "manifests") {
                 *manifest =

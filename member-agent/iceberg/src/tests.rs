@@ -159,7 +159,8 @@ fn paths_sizes_and_bounds_are_those_of_the_new_files() {
         assert_eq!(manifest["manifest_length"], tree.at(&manifest["manifest_path"]).len());
         assert_eq!(metadata["snapshots"][1]["manifests"][0], manifest["manifest_path"]);
 
-        let files: Vec<_> = tree.records(&manifest["manifest_path"]).iter().map(|it| it["data_file"].clone()).collect();
+        let files: Vec<_> =
+            tree.records(&manifest["manifest_path"]).iter().map(|record| record["data_file"].clone()).collect();
         let size = |file: &Json| tree.at(&file["file_path"]).len();
         assert!(files.iter().all(|file| file["file_size_in_bytes"] == size(file)));
         assert_eq!(snapshot["summary"]["total-files-size"], files.iter().map(size).sum::<usize>().to_string());

@@ -52,7 +52,9 @@ impl ChartSettings {
     /// selected, because virtual nodes may lack these labels.
     fn other_platforms(&self) -> Vec<(&'static str, Vec<&'static str>)> {
         let own = self.architectures.as_deref().unwrap_or_default();
-        let others = ARCHITECTURES.into_iter().filter(|other| !own.is_empty() && !own.iter().any(|it| it == other));
+        let others = ARCHITECTURES
+            .into_iter()
+            .filter(|other| !own.is_empty() && !own.iter().any(|architecture| architecture == other));
         [(OS, vec!["windows"]), (ARCHITECTURE, others.collect())]
             .into_iter()
             .filter(|(_, values)| !values.is_empty())
@@ -64,7 +66,7 @@ impl ChartSettings {
         !self
             .other_platforms()
             .iter()
-            .any(|(key, values)| node.get(*key).is_some_and(|it| values.contains(&it.as_str())))
+            .any(|(key, values)| node.get(*key).is_some_and(|value| values.contains(&value.as_str())))
     }
 
     /// The node selector requirements that keep a pod off the nodes that cannot run the image.

@@ -91,8 +91,9 @@ pub(crate) fn node_for(
     let mut needed: Option<&String> = None;
     for claim in claims {
         let name = claim.name_any();
-        let has_mode =
-            |mode: &str| claim.spec.iter().flat_map(|it| it.access_modes.iter().flatten()).any(|it| it == mode);
+        let has_mode = |mode: &str| {
+            claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|offered| offered == mode)
+        };
         let is_bound = claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_some());
         let has_one_node = has_mode("ReadWriteOnce") && !has_mode("ReadWriteMany");
         for user in users.iter().filter(|user| !user.gives_way && !is_own(user) && user.claims.contains(&name)) {

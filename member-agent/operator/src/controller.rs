@@ -172,7 +172,7 @@ impl Context {
         let served_by = self.runtime(&meta.namespace, &meta.name);
         if dataset.spec.owner.is_none() && !is_from_hub(&dataset) {
             dataset.spec.owner =
-                served_by.as_ref().and_then(|(_, it)| RunAs::deserialize(&it.data["spec"]["runAs"]).ok());
+                served_by.as_ref().and_then(|(_, runtime)| RunAs::deserialize(&runtime.data["spec"]["runAs"]).ok());
         }
         // A failure here is returned only at the end, so that the claim and the statuses are still updated.
         let exporter = self.reconcile_pvc_exporter(&dataset).await;
@@ -313,7 +313,7 @@ impl Context {
             Ok(_) if self.dataset_states.borrow().is_none() => true,
             Ok(_) => {
                 self.started.elapsed() < SETTLING
-                    && state.is_none_or(|it| it.cache_report.is_none() && it.problem.is_none())
+                    && state.is_none_or(|state| state.cache_report.is_none() && state.problem.is_none())
             }
         };
         let status = dataset.status.as_ref().filter(|status| status.observed_generation == dataset.metadata.generation);
@@ -323,7 +323,7 @@ impl Context {
     /// Whether the agents fail to reach a dataset's exporter.
     fn is_cut_off(&self, state: Option<&DatasetState>) -> bool {
         let is_unreachable =
-            |state: &DatasetState| state.problem.as_ref().is_some_and(|it| it.reason == Reason::Unreachable);
+            |state: &DatasetState| state.problem.as_ref().is_some_and(|problem| problem.reason == Reason::Unreachable);
         state.is_some_and(|state| is_unreachable(state) || (state.lacks_exporter && self.started.elapsed() > SETTLING))
     }
 

@@ -257,7 +257,9 @@ pub fn is_from_hub(dataset: &Dataset) -> bool {
 pub(crate) fn is_applied_over_placed(dataset: &Dataset) -> bool {
     let applied = dataset.metadata.annotations.get("kubectl.kubernetes.io/last-applied-configuration");
     let applied = applied.filter(|_| is_from_hub(dataset)).and_then(|json| serde_json::from_str::<Value>(json).ok());
-    applied.is_some_and(|it| it["spec"]["mounts"].is_array() && it["metadata"]["labels"][FROM_HUB].is_null())
+    applied.is_some_and(|applied| {
+        applied["spec"]["mounts"].is_array() && applied["metadata"]["labels"][FROM_HUB].is_null()
+    })
 }
 
 pub(crate) fn is_dataset(owner: &OwnerReference) -> bool {
@@ -350,7 +352,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
         let is_native =
             dataset_state.and_then(|dataset_state| dataset_state.cache.as_ref()?.external.as_ref()).is_none();
         if let Some(capacities) =
-            dataset_state.map(|state| &state.worker_capacities).filter(|it| is_native && !it.is_empty())
+            dataset_state.map(|state| &state.worker_capacities).filter(|capacities| is_native && !capacities.is_empty())
         {
             status.cache_states.insert("cacheCapacity".to_owned(), fluid_bytes(capacities.values().sum()));
         }

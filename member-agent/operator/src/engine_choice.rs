@@ -66,7 +66,9 @@ impl Choice {
     pub(crate) fn set_condition(&self, status: &mut DatasetStatus, now: Timestamp) {
         let fallbacks = match self {
             Self::Fallback(why) => std::slice::from_ref(why),
-            _ if status.engines.is_empty() => return status.conditions.retain(|it| it.kind != engines::CONDITION),
+            _ if status.engines.is_empty() => {
+                return status.conditions.retain(|condition| condition.kind != engines::CONDITION);
+            }
             _ => &[],
         };
         let summary = engines::summary(&status.engines, fallbacks);

@@ -105,8 +105,10 @@ impl Context {
         let known = original.and_then(|(namespace, name)| Some((self.hub_name_of(&namespace, &name)?, namespace)));
         known.map(|(name, namespace)| (namespace, name)).ok_or_else(|| {
             let condition = local.status.as_ref().and_then(|status| status.conditions.first());
-            let why = condition
-                .map_or_else(|| "it is not registered yet".to_owned(), |it| format!("{}: {}", it.reason, it.message));
+            let why = condition.map_or_else(
+                || "it is not registered yet".to_owned(),
+                |condition| format!("{}: {}", condition.reason, condition.message),
+            );
             format!("waiting for Dataset \"{name}\" ({why})")
         })
     }
@@ -125,7 +127,7 @@ impl Context {
         }
         let mut next = own.clone();
         let of_operations = |rule: &EventRule| rule.event == EventKind::OperationEnded;
-        if repetition.is_some_and(|it| it.trigger.events.iter().any(of_operations)) {
+        if repetition.is_some_and(|repetition| repetition.trigger.events.iter().any(of_operations)) {
             let message = "OperationEnded is not supported in a member cluster: use SourceChanged, or runAfter";
             if own.phase() != OperationPhase::Failed {
                 idle(&mut next, OperationPhase::Failed, Reason::NotRun, message, now());

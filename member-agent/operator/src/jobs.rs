@@ -165,8 +165,9 @@ pub(crate) struct JobEnd {
 /// The outcome of a Job; `None` while it runs.
 pub(crate) fn ended(job: &Job, pods: &[Pod]) -> Option<JobEnd> {
     let conditions = job.status.as_ref()?.conditions.as_ref()?;
-    let condition =
-        conditions.iter().find(|it| it.status == "True" && ["Complete", "Failed"].contains(&it.type_.as_str()))?;
+    let condition = conditions
+        .iter()
+        .find(|condition| condition.status == "True" && ["Complete", "Failed"].contains(&condition.type_.as_str()))?;
     if condition.type_ == "Complete" {
         return Some(JobEnd {
             phase: OperationPhase::Complete,

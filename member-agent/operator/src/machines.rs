@@ -96,9 +96,11 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
                 .chain(engines)
                 .map(|nodes| (nodes.rule(), nodes));
             let with_affinity =
-                context.datasets.state().into_iter().filter(|it| it.data["spec"].get("nodeAffinity").is_some());
-            let folders: Vec<_> =
-                with_affinity.filter_map(|it| read(&it).ok()).flat_map(|it| context.folder_rules_of(&it)).collect();
+                context.datasets.state().into_iter().filter(|object| object.data["spec"].get("nodeAffinity").is_some());
+            let folders: Vec<_> = with_affinity
+                .filter_map(|object| read(&object).ok())
+                .flat_map(|dataset| context.folder_rules_of(&dataset))
+                .collect();
             let untainted = WorkerNodes::default();
             let others =
                 folders.iter().map(|(rule, nodes)| (rule.clone(), nodes)).chain([(UNTAINTED.to_owned(), &untainted)]);

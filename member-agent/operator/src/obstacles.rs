@@ -17,7 +17,9 @@ fn in_status(pod: &Pod) -> Option<Obstacle> {
     let status = pod.status.as_ref()?;
     let name = pod.name_any();
     let mut conditions = status.conditions.iter().flatten();
-    if let Some(unscheduled) = conditions.find(|it| it.type_ == "PodScheduled" && it.status == "False") {
+    if let Some(unscheduled) =
+        conditions.find(|condition| condition.type_ == "PodScheduled" && condition.status == "False")
+    {
         let why = unscheduled.message.as_deref().unwrap_or_default();
         return Some(Obstacle::new("Unschedulable", format!("pod {name} cannot be scheduled: {why}")));
     }
@@ -37,7 +39,8 @@ fn in_status(pod: &Pod) -> Option<Obstacle> {
 
 /// Whether none of a pod's containers has started yet.
 fn is_unstarted(pod: &Pod) -> bool {
-    let statuses = pod.status.iter().flat_map(|it| it.init_container_statuses.iter().chain(&it.container_statuses));
+    let statuses =
+        pod.status.iter().flat_map(|status| status.init_container_statuses.iter().chain(&status.container_statuses));
     statuses.flatten().all(|container| container.state.as_ref().is_none_or(|state| state.waiting.is_some()))
 }
 
@@ -57,7 +60,10 @@ pub(crate) async fn pod_obstacle(client: &Client, pod: &Pod) -> Result<Option<Ob
     let warning = last_warning(client, &pod.namespace().unwrap_or_default(), &pod.uid().unwrap_or_default()).await?;
     // Ignore an old scheduling failure: the pod's status shows that it has been scheduled since.
     let warning = warning.filter(|warning| warning.reason != "FailedScheduling");
-    Ok(warning.map(|it| Obstacle { message: format!("pod {} does not start: {}", pod.name_any(), it.message), ..it }))
+    Ok(warning.map(|event| Obstacle {
+        message: format!("pod {} does not start: {}", pod.name_any(), event.message),
+        ..event
+    }))
 }
 
 /// The newest warning about the object with this uid. `None` also if the agent's role is too old to list events.
@@ -96,8 +102,8 @@ mod tests {
         ] {
             let pod: Value = json!({ "metadata": { "name": "p" }, "status": status });
             let found = in_status(&serde_json::from_value(pod).unwrap());
-            assert_eq!(found.as_ref().map(|it| it.reason.as_str()), expected, "{status}");
-            assert!(found.is_none_or(|it| it.message.ends_with(": why")));
+            assert_eq!(found.as_ref().map(|obstacle| obstacle.reason.as_str()), expected, "{status}");
+            assert!(found.is_none_or(|obstacle| obstacle.message.ends_with(": why")));
         }
     }
 }

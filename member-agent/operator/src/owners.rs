@@ -44,14 +44,15 @@ impl Context {
         }
         let dataset = self.datasets.get(&reference(&self.kind, &object.namespace().unwrap_or_default(), dataset));
         // A hub Dataset is created and deleted with its Placement, which must not delete users' objects.
-        let dataset =
-            dataset.filter(|it| it.metadata.deletion_timestamp.is_none() && !it.labels().contains_key(FROM_HUB));
+        let dataset = dataset.filter(|dataset| {
+            dataset.metadata.deletion_timestamp.is_none() && !dataset.labels().contains_key(FROM_HUB)
+        });
         let Some(dataset) = dataset else { return };
         let patched = async {
             // The informer cache may still show a deleted Dataset, and Kubernetes would delete whatever that Dataset
             // owns. So ask the API server, unless the Dataset was created at about the same time as the object, or
             // later. That exception saves a request.
-            let created = |it: &DynamicObject| it.creation_timestamp().map_or(0, |time| time.0.as_second());
+            let created = |object: &DynamicObject| object.creation_timestamp().map_or(0, |time| time.0.as_second());
             if created(object) > created(&dataset) + 1 && !self.still_exists(&dataset).await? {
                 return Ok(());
             }
@@ -68,7 +69,7 @@ impl Context {
         let datasets = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, &self.kind);
         let named = ListParams::default().fields(&format!("metadata.name={}", dataset.name_any()));
         let found = datasets.list(&named).await.map_err(Error::api("look up the Dataset"))?;
-        Ok(found.iter().any(|it| it.uid() == dataset.uid()))
+        Ok(found.iter().any(|found| found.uid() == dataset.uid()))
     }
 
     /// Why a runtime serves no Dataset, or `None` if it serves one.

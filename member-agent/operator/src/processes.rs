@@ -219,14 +219,15 @@ impl Context {
             // A crash loop is no obstacle: the container does run, until the Job's retries are used up.
             return Ok(pod_obstacle(&self.client, pod).await?.filter(|obstacle| obstacle.reason != CRASH_LOOP));
         }
-        if pods.iter().any(|pod| pod.status.as_ref().is_some_and(|it| it.phase.as_deref() == Some("Succeeded"))) {
+        if pods.iter().any(|pod| pod.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Succeeded")))
+        {
             return Ok(None);
         }
         let refusal = last_warning(&self.client, &namespace, &job.uid().unwrap_or_default())
             .await?
-            .filter(|it| it.reason == "FailedCreate");
-        Ok(refusal.map(|it| {
-            Obstacle::new("PodRefused", format!("Job {} cannot create its pod: {}", job.name_any(), it.message))
+            .filter(|event| event.reason == "FailedCreate");
+        Ok(refusal.map(|event| {
+            Obstacle::new("PodRefused", format!("Job {} cannot create its pod: {}", job.name_any(), event.message))
         }))
     }
 
@@ -237,7 +238,8 @@ impl Context {
         let security = security(&self.client, namespace).await?;
         if security.is_restricted {
             let dataset = self.datasets.get(&reference(&self.kind, namespace, claim));
-            let owner = dataset.and_then(|it| it.data["spec"]["owner"]["uid"].as_i64()).filter(|user| *user != 0);
+            let owner =
+                dataset.and_then(|dataset| dataset.data["spec"]["owner"]["uid"].as_i64()).filter(|user| *user != 0);
             container["securityContext"] = restricted_context(owner.or(security.default_user));
         }
         let defaults = self.agent.sidecar().unwrap_or_default().settings.resources();
@@ -282,7 +284,7 @@ fn refusal(process: &DataProcess) -> Option<(Reason, String)> {
     }
     if process
         .repetition()
-        .is_some_and(|it| it.trigger.events.iter().any(|rule| rule.event != EventKind::SourceChanged))
+        .is_some_and(|repetition| repetition.trigger.events.iter().any(|rule| rule.event != EventKind::SourceChanged))
     {
         let message =
             "in a cluster, only a schedule or SourceChanged triggers a process: for other events, create it on the hub";

@@ -87,8 +87,8 @@ fn wanted(context: &Context) -> BTreeMap<NamespacedName, String> {
 
 async fn create(context: &Context, (namespace, name): &NamespacedName, mount_point: &str) -> Result<(), Error> {
     let existing = context.datasets.get(&reference(&context.kind, namespace, name));
-    if existing.is_some_and(|it| {
-        !it.labels().contains_key(VERSION_CLAIM) || it.data["spec"]["mounts"][0]["mountPoint"] == mount_point
+    if existing.is_some_and(|claim| {
+        !claim.labels().contains_key(VERSION_CLAIM) || claim.data["spec"]["mounts"][0]["mountPoint"] == mount_point
     }) {
         return Ok(());
     }

@@ -364,7 +364,7 @@ impl Nodes {
         let entry = ledger.entry(id)?;
         let Work::Cache(work) = &entry.assignment.work else { return None };
         work.write_targets.first()?;
-        let earlier = entry.last_report.as_deref().and_then(writers_of).into_iter().flat_map(|it| &it.nodes);
+        let earlier = entry.last_report.as_deref().and_then(writers_of).into_iter().flat_map(|writers| &writers.nodes);
         let exists = |node: &&String| !self.shared.workers.as_ref().is_some_and(|workers| workers.is_deleted(node));
         let earlier = earlier.filter(exists).cloned().collect();
         Some(self.table().merge_writers(id, work.hold.as_ref(), earlier))

@@ -92,7 +92,7 @@ impl Dispatcher {
                 .core
                 .ledger
                 .assignment(id)
-                .is_some_and(|it| matches!(it.work, Work::Migrate(copy) if !copy.cancel));
+                .is_some_and(|assignment| matches!(assignment.work, Work::Migrate(copy) if !copy.cancel));
             let mut attempt = Box::pin(trace::attempt(id, Box::pin(self.attempt(id, generation, &cancel)), |ended| {
                 let Err((_, WorkError::Problem(problem))) = ended else { return None };
                 Some(problem.message.clone())

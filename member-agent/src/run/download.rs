@@ -134,7 +134,7 @@ impl Downloader {
         let nodes = NodesBackend::new(self.sharing.clone(), blocks.clone(), &self.dataset, root);
         let is_wanted = |path: &RelativePath| {
             paths.is_empty()
-                || paths.iter().any(|it| path.strip_prefix(it).is_some() || it.strip_prefix(path).is_some())
+                || paths.iter().any(|chosen| path.strip_prefix(chosen).is_some() || chosen.strip_prefix(path).is_some())
         };
         // Directories are created here, in the order of the walk, so each exists before its files are downloaded.
         let create = |entry: Result<(RelativePath, Entry), ReadError>| {

@@ -249,7 +249,7 @@ impl Ledger {
             let known = known.filter(|known| known.generation <= generation);
             let is_changed = |known: &&Assignment| !known.unassigned || known.generation < generation;
             let unassigned = known.filter(is_changed).map(|known| Assignment { generation, ..as_unassigned(known) });
-            ((), unassigned.map(|it| Change::Assign(it.into())))
+            ((), unassigned.map(|assignment| Change::Assign(assignment.into())))
         })
     }
 

@@ -72,7 +72,8 @@ impl Meter {
     /// Saves the usage report of a node or a reader pod. A pod may report only on its own dataset, whose uid is `only`.
     pub(crate) async fn receive(self: &Arc<Self>, report: &UsageReport, only: Option<&str>) -> Result<(), Status> {
         let Batch { id, entries, .. } = decode(&report.batch, Timestamp::now()).map_err(Status::invalid_argument)?;
-        let is_allowed = |it: &Consumer| only.is_none_or(|uid| it.dataset.uid == uid && it.reader.is_empty());
+        let is_allowed =
+            |consumer: &Consumer| only.is_none_or(|uid| consumer.dataset.uid == uid && consumer.reader.is_empty());
         if !entries.iter().all(|entry| is_allowed(&entry.consumer)) {
             return Err(Status::invalid_argument("a pod reports only on its own dataset, and names no users"));
         }
@@ -153,8 +154,9 @@ impl Meter {
         let _sending = self.sending.lock().await;
         loop {
             let now = Instant::now();
-            let next =
-                self.with_outbox(move |meter, outbox| outbox.next_batch(|it| meter.throttle.locked().is_due(it, now)));
+            let next = self.with_outbox(move |meter, outbox| {
+                outbox.next_batch(|entry| meter.throttle.locked().is_due(entry, now))
+            });
             let Some(mut batch) = next.await? else { return Ok(()) };
             batch.sent_at = Timestamp::now();
             let report = UsageReport { batch: serde_json::json!(batch).to_string().into() };

@@ -74,8 +74,8 @@ impl End {
     pub(crate) fn of(backend: &dyn Reader) -> Self {
         match backend.capabilities() {
             _ if backend.as_relay().is_some() => Self::Relay,
-            it if it.is_local => Self::Local,
-            it if it.has_directories() => Self::FileServer,
+            capabilities if capabilities.is_local => Self::Local,
+            capabilities if capabilities.has_directories() => Self::FileServer,
             _ => Self::Store,
         }
     }
@@ -301,7 +301,9 @@ impl Flow {
 }
 
 fn processor_seconds() -> f64 {
-    getrusage(UsageWho::RUSAGE_SELF).map_or(0, |it| (it.user_time() + it.system_time()).num_microseconds()) as f64 / 1e6
+    getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| (usage.user_time() + usage.system_time()).num_microseconds())
+        as f64
+        / 1e6
 }
 
 /// A transfer's place in its window, and its memory.

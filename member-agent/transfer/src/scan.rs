@@ -307,7 +307,8 @@ impl Scanner<'_> {
             let mut has_rewrites = false;
             while let Some(row) = rows.next()? {
                 let digest = row.entry.digest();
-                has_rewrites |= digest.is_some() && kept.get(&row.path)?.is_none_or(|it| it.entry.digest() != digest);
+                has_rewrites |=
+                    digest.is_some() && kept.get(&row.path)?.is_none_or(|known| known.entry.digest() != digest);
             }
             // The listing gets a scratch directory of its own, because the scan's directory is removed if the scan is
             // stopped.

@@ -139,7 +139,7 @@ async fn scans_leave_no_listing_behind() {
     write(&bench.path("source"), "file", b"1", 0o644, 1);
     let root = scan(&source, &blocks, CancellationToken::new()).await.unwrap().root;
     let files: Vec<_> =
-        describe(blocks.directory()).into_keys().filter(|it| blocks.directory().join(it).is_file()).collect();
+        describe(blocks.directory()).into_keys().filter(|path| blocks.directory().join(path).is_file()).collect();
     assert!(
         files.iter().all(|file| file.to_string_lossy().starts_with("blocks.db")) && blocks.has(&root.block()),
         "{files:?}"

@@ -59,9 +59,9 @@ async fn changed_paths_give_the_version_the_plan_and_the_report_of_a_full_pass()
             let found = run(&job, false).await;
             let expected = run(&full, false).await;
             // Which of several equal files is renamed and which is copied depends on timing.
-            let facts = |it: &CopyReport| {
-                let Changes { unchanged, previous_files, .. } = it.changes;
-                (it.root, it.listed_root, it.totals, it.files.clone(), unchanged, previous_files)
+            let facts = |report: &CopyReport| {
+                let Changes { unchanged, previous_files, .. } = report.changes;
+                (report.root, report.listed_root, report.totals, report.files.clone(), unchanged, previous_files)
             };
             assert_eq!(facts(&found), facts(&expected), "{prefixes:?}");
             assert_same(&mirrors[1], &mirrors[0]);
@@ -154,8 +154,8 @@ fn one_change_costs_the_same_among_five_times_as_many_files() {
         let source = local(&root);
         let context = context.clone();
         let prefixes = Vec::from_iter(changed.map(str::to_owned));
-        let changes = changed.and(last).map(|it| (it.0.root, prefixes.clone()));
-        let last = last.map(|it| &it.1);
+        let changes = changed.and(last).map(|scanned| (scanned.0.root, prefixes.clone()));
+        let last = last.map(|scanned| &scanned.1);
         let keep = changed.and(last).map(|last| Keep { area: kept::area_of(&target), roots: vec![last.root] });
         let job = CopyJob { changed_prefixes: prefixes, keep, ..mirror(&source, &target, last) };
         counted(async move { (rescan(&context.blocks, &source, changes).await, copy(job, context).await.unwrap()) })

@@ -122,7 +122,8 @@ async fn with_listed_metadata_a_scan_asks_about_no_object_and_a_copy_keeps_all_m
 }
 
 async fn rescan(bench: &Bench, source: &Location, changes: Option<(&Scan, &[&str])>) -> Scan {
-    let changes = changes.map(|(last, prefixes)| (last.root, prefixes.iter().map(|it| (*it).to_owned()).collect()));
+    let changes =
+        changes.map(|(last, prefixes)| (last.root, prefixes.iter().map(|prefix| (*prefix).to_owned()).collect()));
     let history = ScanHistory {
         listing: Some(bench.blocks().scan_listing("source").unwrap()),
         changes,
@@ -189,7 +190,8 @@ async fn a_few_changes_to_a_large_mirror_are_verified_without_listing_it_again()
         take(&requests);
 
         let second = copy(mirror(&source, &target, Some(&first)), bench.context()).await.unwrap();
-        let first_pages = take(&requests).into_iter().filter(|it| it.contains("o?prefix=mirror%2F&maxResults=1000"));
+        let first_pages =
+            take(&requests).into_iter().filter(|request| request.contains("o?prefix=mirror%2F&maxResults=1000"));
         assert_eq!(first_pages.count(), number, "listings of the bucket");
         fs::remove_file(root.join("few/turns")).unwrap();
         write(&root, "few/turns/directory", b"new", 0o644, 2);

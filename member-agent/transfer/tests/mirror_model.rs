@@ -138,7 +138,9 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
                 files(&target).await,
                 wanted.iter().chain(&theirs).map(|(path, digest)| (path.clone(), *digest)).collect()
             );
-            assert!(report.inventory.iter().flat_map(|it| &it.versions).all(|(_, missing)| missing.is_none()));
+            assert!(
+                report.inventory.iter().flat_map(|inventory| &inventory.versions).all(|(_, missing)| missing.is_none())
+            );
             if versions.len() < 3 && random.random_bool(0.6) {
                 versions.push((report.root, kept::open(report.root, &target, &context.blocks)));
             }

@@ -525,7 +525,7 @@ async fn removals_can_come_first_and_renames_still_cost_nothing() {
     let done = copy(with_rules(rules, mirror(&source, &target, None)), bench.context()).await.unwrap();
     assert_eq!((counts(&done), done.bytes_copied), ([1, 0, 1, 1, 0], 8));
     let asked = proxy.asked.lock().unwrap();
-    let at = |request: &str| asked.iter().position(|it| it.starts_with(request)).unwrap();
+    let at = |request: &str| asked.iter().position(|asked| asked.starts_with(request)).unwrap();
     assert!(at("DELETE /bucket/mirror/dumps/old") < at("PUT /bucket/mirror/new"), "{asked:?}");
 }
 

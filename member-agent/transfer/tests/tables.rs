@@ -296,7 +296,7 @@ async fn a_notification_of_a_commit_brings_its_whole_table() {
     let notified = CopyJob { changed_prefixes: vec!["t/_delta_log/1.json".into()], ..job(Some(&first)) };
     assert!(copy(notified, bench.context()).await.unwrap().is_complete());
     assert_eq!(
-        ["t/a", "t/_delta_log/1.json", "t2"].map(|it| bench.path("mirror").join(it).exists()),
+        ["t/a", "t/_delta_log/1.json", "t2"].map(|path| bench.path("mirror").join(path).exists()),
         [true, true, false]
     );
 }

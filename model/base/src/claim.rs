@@ -164,7 +164,11 @@ impl Token {
     /// The value of [`Claim::shared_with`] when this work writes its claim over a stored one.
     pub fn other_sources(&self, found: &Claim) -> Vec<String> {
         let is_own = |source: &String| *source == self.claim.source || (self.is_own(found) && *source == found.source);
-        if self.replaces(found) { Vec::new() } else { found.sources().filter(|it| !is_own(it)).cloned().collect() }
+        if self.replaces(found) {
+            Vec::new()
+        } else {
+            found.sources().filter(|source| !is_own(source)).cloned().collect()
+        }
     }
 
     /// Whether two plain copies lie one inside the other. That does no harm, since each removes only its own files.
@@ -201,7 +205,7 @@ impl Token {
 
     /// Whether, despite a conflict, the copy still has the files and versions that the hub knows.
     pub fn has_known_files(&self, found: &Claim) -> bool {
-        let keeps = |known: &TaggedVersion| found.tags.iter().any(|it| it.root == known.root);
+        let keeps = |known: &TaggedVersion| found.tags.iter().any(|tagged| tagged.root == known.root);
         self.is_own(found) && found.changed_at <= self.known && !found.is_source && self.claim.tags.iter().all(keeps)
     }
 
@@ -243,8 +247,8 @@ impl Token {
             }
             Conflict::Foreign => format!("is claimed as {role} of {dataset}, which this restored hub does not know"),
         };
-        let unknown = found.tags.iter().filter(|it| found.namespace == own.namespace && !own.tags.contains(it));
-        let tags: Vec<String> = unknown.take(5).map(|it| it.tag.escape_debug().to_string()).collect();
+        let unknown = found.tags.iter().filter(|tagged| found.namespace == own.namespace && !own.tags.contains(tagged));
+        let tags: Vec<String> = unknown.take(5).map(|tagged| tagged.tag.escape_debug().to_string()).collect();
         let loss = if tags.is_empty() { String::new() } else { format!(" and give up the tags {}", tags.join(", ")) };
         let adoption = match conflict {
             Conflict::Ahead if is_same_fleet => {

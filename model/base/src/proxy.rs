@@ -125,7 +125,9 @@ mod tests {
     use super::*;
 
     fn proxies(variables: &[(&str, &str)]) -> Proxies {
-        Proxies::read(|name| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned()).ok_or(()))
+        Proxies::read(|name| {
+            variables.iter().find(|variable| variable.0 == name).map(|variable| variable.1.to_owned()).ok_or(())
+        })
     }
 
     #[test]

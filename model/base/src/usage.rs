@@ -75,7 +75,9 @@ impl Batch {
             return Err(format!("it has {} entries; at most {MAX_ENTRIES} are allowed", self.entries.len()));
         }
         let consumers = self.entries.iter().map(|entry| &entry.consumer);
-        let names = consumers.flat_map(|it| [&it.dataset.namespace, &it.dataset.name, &it.dataset.uid, &it.reader]);
+        let names = consumers.flat_map(|consumer| {
+            [&consumer.dataset.namespace, &consumer.dataset.name, &consumer.dataset.uid, &consumer.reader]
+        });
         if let Some(name) = names.chain([&self.id]).find(|name| name.len() > MAX_NAME_BYTES) {
             return Err(format!("it has a name of {} bytes; at most {MAX_NAME_BYTES} are allowed", name.len()));
         }

@@ -90,7 +90,10 @@ pub struct Reach(BTreeMap<String, BTreeSet<String>>);
 
 impl Reach {
     pub fn contains(&self, namespace: &str, name: &str) -> bool {
-        ["", namespace].iter().filter_map(|it| self.0.get(*it)).any(|names| names.contains("") || names.contains(name))
+        ["", namespace]
+            .iter()
+            .filter_map(|scope| self.0.get(*scope))
+            .any(|names| names.contains("") || names.contains(name))
     }
 
     /// All pairs of namespace and name in the set.

@@ -53,7 +53,8 @@ pub fn names(kind: &str, operation: &Value) -> BTreeSet<String> {
 
 /// Whether `dataset` has this uid now, or had it before it was renamed.
 pub fn is_same(uid: &str, dataset: &Dataset) -> bool {
-    dataset.metadata.uid == uid || dataset.status.iter().flat_map(|status| &status.earlier_uids).any(|it| it == uid)
+    dataset.metadata.uid == uid
+        || dataset.status.iter().flat_map(|status| &status.earlier_uids).any(|earlier| earlier == uid)
 }
 
 /// The datasets that an operation is bound to.

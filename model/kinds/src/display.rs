@@ -110,7 +110,7 @@ mod tests {
         assert_eq!(sizes, ["0 B", "1023 B", "1.0 KiB", "63.1 KiB", "115 MiB", "1.0 GiB"]);
         assert_eq!(fluid_bytes(3 << 29), "1.50GiB");
         let milliseconds = [260, 9960, 59_600, 3_590_000, 11_100_000, 345_600_000];
-        let times = milliseconds.map(|it| human_duration(Duration::from_millis(it)));
+        let times = milliseconds.map(|milliseconds| human_duration(Duration::from_millis(milliseconds)));
         assert_eq!(times, ["0.3 s", "10 s", "1 min", "1 h", "3 h 5 min", "4 days"]);
         let at = |second| Timestamp::from_second(second).unwrap();
         assert_eq!([-5, 59, 600].map(|now| ago(at(0), at(now))), ["just now", "just now", "10 min ago"]);

@@ -103,7 +103,7 @@ impl Grants {
         let known = &self.namespaces;
         self.specs
             .iter()
-            .filter(move |(_, it)| chooses(&it.namespaces, it.namespace_selector.as_ref(), known, namespace))
+            .filter(move |(_, spec)| chooses(&spec.namespaces, spec.namespace_selector.as_ref(), known, namespace))
     }
 
     fn any(&self, namespace: &str, allows: impl Fn(&AccessGrantSpec) -> bool) -> bool {
@@ -111,7 +111,7 @@ impl Grants {
     }
 
     pub fn allows_cluster(&self, namespace: &str, name: &str) -> bool {
-        self.any(namespace, |it| chooses(&it.clusters, it.cluster_selector.as_ref(), &self.clusters, name))
+        self.any(namespace, |spec| chooses(&spec.clusters, spec.cluster_selector.as_ref(), &self.clusters, name))
     }
 
     /// Whether the namespace's files may pass through hubs with these labels, on their way between two clusters.
@@ -120,10 +120,10 @@ impl Grants {
     /// excludes the hubs only if their labels put them where no granted cluster is.
     pub fn allows_hubs(&self, namespace: &str, labels: &Labels, ends: [&str; 2]) -> bool {
         let hubs = BTreeMap::from([(ALL.to_owned(), labels.clone())]);
-        if self.any(namespace, |it| chooses(&it.clusters, it.cluster_selector.as_ref(), &hubs, ALL)) {
+        if self.any(namespace, |spec| chooses(&spec.clusters, spec.cluster_selector.as_ref(), &hubs, ALL)) {
             return true;
         }
-        let is_listed = |cluster: &str| self.any(namespace, |it| it.clusters.iter().any(|name| name == cluster));
+        let is_listed = |cluster: &str| self.any(namespace, |spec| spec.clusters.iter().any(|name| name == cluster));
         let is_selected = |cluster: &str| self.allows_cluster(namespace, cluster) && !is_listed(cluster);
         let has_labels = |own: &Labels| labels.iter().all(|(key, value)| own.get(key) == Some(value));
         !ends.into_iter().any(is_selected)
@@ -132,15 +132,17 @@ impl Grants {
 
     /// Whether the namespace is granted any cluster, which need not have joined yet.
     pub fn has_cluster(&self, namespace: &str) -> bool {
-        self.any(namespace, |it| !it.clusters.is_empty() || it.cluster_selector.is_some())
+        self.any(namespace, |spec| !spec.clusters.is_empty() || spec.cluster_selector.is_some())
     }
 
     pub fn allows_storage(&self, namespace: &str, name: &str) -> bool {
-        self.any(namespace, |it| chooses(&it.storages, it.storage_selector.as_ref(), &self.storages, name))
+        self.any(namespace, |spec| chooses(&spec.storages, spec.storage_selector.as_ref(), &self.storages, name))
     }
 
     pub fn allows_repository(&self, namespace: &str, name: &str) -> bool {
-        self.any(namespace, |it| chooses(&it.repositories, it.repository_selector.as_ref(), &self.repositories, name))
+        self.any(namespace, |spec| {
+            chooses(&spec.repositories, spec.repository_selector.as_ref(), &self.repositories, name)
+        })
     }
 
     /// The namespace's folders on a cluster, sorted; `None` if it may use every folder there.
@@ -150,8 +152,8 @@ impl Grants {
         }
         let is_granted = self.allows_cluster(namespace, cluster);
         let folders = self.of(namespace).flat_map(|(_, spec)| &spec.folders);
-        let here = folders.filter(|it| is_granted && is_named(&it.cluster, cluster));
-        let paths: BTreeSet<String> = here.map(|it| format!("/{}", parts(&it.path).join("/"))).collect();
+        let here = folders.filter(|folder| is_granted && is_named(&folder.cluster, cluster));
+        let paths: BTreeSet<String> = here.map(|folder| format!("/{}", parts(&folder.path).join("/"))).collect();
         (!paths.contains("/")).then(|| paths.into_iter().collect())
     }
 
@@ -165,16 +167,18 @@ impl Grants {
             }
             Need::StoragePath { storage, path } | Need::DefaultMirror { storage, path } => {
                 let has_path = |spec: &AccessGrantSpec| {
-                    spec.storage_paths.iter().any(|it| is_named(&it.storage, storage) && covers(&it.path, path))
+                    spec.storage_paths
+                        .iter()
+                        .any(|granted| is_named(&granted.storage, storage) && covers(&granted.path, path))
                 };
                 let is_own = prefix_owner(path) == namespace && !parts(path).contains(&"..");
                 self.allows_storage(namespace, storage) && (is_own || self.any(namespace, has_path))
             }
             Need::Folder { cluster, path } => self.any(namespace, |spec| {
-                let around = spec.folders.iter().filter(|it| covers(&it.path, path));
-                around.filter(|it| path.starts_with('/') || it.path == "/").any(|it| match cluster {
-                    Some(cluster) => is_named(&it.cluster, cluster) && self.allows_cluster(namespace, cluster),
-                    None => it.cluster == ALL || self.allows_cluster(namespace, &it.cluster),
+                let around = spec.folders.iter().filter(|folder| covers(&folder.path, path));
+                around.filter(|folder| path.starts_with('/') || folder.path == "/").any(|folder| match cluster {
+                    Some(cluster) => is_named(&folder.cluster, cluster) && self.allows_cluster(namespace, cluster),
+                    None => folder.cluster == ALL || self.allows_cluster(namespace, &folder.cluster),
                 })
             }),
         }
@@ -191,7 +195,9 @@ impl Grants {
             _ => None,
         });
         selectors
-            .flat_map(|it| it.match_labels.keys().chain(it.match_expressions.iter().map(|it| &it.key)))
+            .flat_map(|selector| {
+                selector.match_labels.keys().chain(selector.match_expressions.iter().map(|expression| &expression.key))
+            })
             .find(|key| old.get(*key) != new.get(*key))
     }
 
@@ -267,7 +273,7 @@ impl Grants {
             Need::Repository(_) => ("repositories", granted(&self.repositories, Self::allows_repository)),
             Need::Folder { .. } => {
                 let folders = self.of(namespace).flat_map(|(_, spec)| &spec.folders);
-                ("folders", folders.map(|it| format!("{}:{}", it.cluster, it.path)).collect())
+                ("folders", folders.map(|folder| format!("{}:{}", folder.cluster, folder.path)).collect())
             }
         };
         let more = if names.len() > NAMED_PLACES { ", and more" } else { "" };
@@ -322,8 +328,9 @@ fn is_named(granted: &str, name: &str) -> bool {
 fn chooses(names: &[String], selector: Option<&LabelSelector>, known: &BTreeMap<String, Labels>, name: &str) -> bool {
     names.iter().any(|granted| is_named(granted, name))
         || selector.zip(known.get(name)).is_some_and(|(selector, labels)| {
-            let mut negated = selector.match_expressions.iter().filter(|it| it.operator == Operator::NotIn);
-            selector.matches(labels) && negated.all(|it| labels.contains_key(&it.key))
+            let mut negated =
+                selector.match_expressions.iter().filter(|expression| expression.operator == Operator::NotIn);
+            selector.matches(labels) && negated.all(|expression| labels.contains_key(&expression.key))
         })
 }
 

@@ -155,7 +155,10 @@ impl Loans {
                 && grant.clusters.iter().any(|named| named == ALL || self.share_identity(named, cluster))
         };
         self.grants.iter().any(lends)
-            || self.lenders.iter().any(|it| it.cluster.is_empty() || self.share_identity(&it.cluster, cluster))
+            || self
+                .lenders
+                .iter()
+                .any(|lender| lender.cluster.is_empty() || self.share_identity(&lender.cluster, cluster))
     }
 
     fn share_identity(&self, one: &str, other: &str) -> bool {

@@ -63,7 +63,7 @@ pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, elsewhere: &[&str]) -> 
         let copies = status
             .homes
             .iter()
-            .filter_map(|it| Some((Uri::parse(&it.uri).ok()?, Some(&*it.cluster), String::new(), true)));
+            .filter_map(|home| Some((Uri::parse(&home.uri).ok()?, Some(&*home.cluster), String::new(), true)));
         for (top, cluster, directory, is_copy) in sources.chain(copies).filter(|(top, ..)| top.contains(place)) {
             if top.is_folder() && cluster.is_some_and(|cluster| elsewhere.contains(&cluster)) {
                 continue;

@@ -22,7 +22,8 @@ pub fn prefix_of(storage: &str) -> String {
 
 /// Identifies where a copy lies, whichever Storage names that place.
 pub fn place_id(home: &Home) -> String {
-    let place = home.place().map_or_else(|| home.id(), |it| format!("{} {} {}", it.server, it.bucket, it.path));
+    let place =
+        home.place().map_or_else(|| home.id(), |place| format!("{} {} {}", place.server, place.bucket, place.path));
     Digest::of(place.as_bytes()).to_string()
 }
 

@@ -34,7 +34,7 @@ impl Readiness {
     /// Stores the readiness conditions, after all other conditions. This is for controllers that know more than can be
     /// derived from the object.
     pub fn record(&self, conditions: &mut Vec<Condition>, observed_generation: i64, now: Timestamp) {
-        let before: Vec<Condition> = conditions.extract_if(.., |it| is_derived(&it.kind)).collect();
+        let before: Vec<Condition> = conditions.extract_if(.., |condition| is_derived(&condition.kind)).collect();
         for (kind, status) in self.conditions() {
             let same = before.iter().find(|old| old.kind == kind && old.status == status);
             conditions.push(Condition {
@@ -83,8 +83,8 @@ pub fn derive(kind: &str, server: Server, object: &mut Value) {
         Value::Array(conditions) => conditions,
         _ => Vec::new(),
     };
-    conditions.retain(|it| !is_derived(text(&it["type"])) || (is_stored && it["type"] == READY));
-    if let Some(outcome) = outcome.filter(|outcome| conditions.iter().all(|it| it["type"] != *outcome)) {
+    conditions.retain(|condition| !is_derived(text(&condition["type"])) || (is_stored && condition["type"] == READY));
+    if let Some(outcome) = outcome.filter(|outcome| conditions.iter().all(|condition| condition["type"] != *outcome)) {
         conditions.push(condition(&outcome, ConditionStatus::True, &since));
     }
     let missing = readiness.conditions().into_iter().filter(|(kind, _)| !is_stored || *kind != READY);
@@ -112,7 +112,8 @@ pub fn schema(kind: &Kind) -> Value {
     if applies_to(kind.info.kind) {
         let fields = &mut schema["properties"]["status"]["properties"];
         if fields["conditions"].is_null() {
-            let mut generator = SchemaSettings::openapi3().with(|it| it.inline_subschemas = true).into_generator();
+            let mut generator =
+                SchemaSettings::openapi3().with(|settings| settings.inline_subschemas = true).into_generator();
             fields["conditions"] = generator.subschema_for::<Vec<Condition>>().to_value();
         }
         if fields["observedGeneration"].is_null() {

@@ -47,9 +47,11 @@ impl DatasetStatus {
     /// Why the sources cannot be read, if that is known.
     pub fn source_problem(&self) -> Option<&str> {
         let failed = || {
-            self.conditions.iter().find(|it| it.kind == scanned::CONDITION && it.reason == scanned::SOURCE_UNREADABLE)
+            self.conditions.iter().find(|condition| {
+                condition.kind == scanned::CONDITION && condition.reason == scanned::SOURCE_UNREADABLE
+            })
         };
-        self.source_outage.as_ref().map(|it| it.message.as_str()).or_else(|| Some(&failed()?.message))
+        self.source_outage.as_ref().map(|outage| outage.message.as_str()).or_else(|| Some(&failed()?.message))
     }
 
     /// The path of a lost file of a version, if every copy that has the version is known to have lost one.
@@ -61,7 +63,8 @@ impl DatasetStatus {
 
     /// Names the restore points of which every copy is known to have lost a file, if there are any.
     pub fn broken_restore_points(&self) -> Option<String> {
-        let broken: Vec<_> = self.restore_points().filter_map(|it| Some((it.number, self.lost_file_of(it)?))).collect();
+        let broken: Vec<_> =
+            self.restore_points().filter_map(|version| Some((version.number, self.lost_file_of(version)?))).collect();
         let path = broken.first()?.1;
         let numbers = broken.iter().map(|(number, _)| number.to_string());
         Some(format!(
@@ -73,8 +76,9 @@ impl DatasetStatus {
 
     /// Whether a copy's own files are the current version, and the copy can be read.
     pub fn has_current(&self, home: &Home) -> bool {
-        let is_current =
-            self.current_version().map_or(self.root.as_ref() == Some(&home.root), |it| it.has_root(&home.root));
+        let is_current = self
+            .current_version()
+            .map_or(self.root.as_ref() == Some(&home.root), |version| version.has_root(&home.root));
         is_current && home.state == HomeState::Ready && home.outage.is_none()
     }
 }
@@ -149,7 +153,9 @@ impl Dataset {
             let keepers = count(homes.iter().filter(|home| home.supplies(version)));
             let had = count(homes.iter().filter(|home| home.root == version.root || home.kept.contains(&version.root)));
             let places = keepers + u32::from(in_source(version));
-            places == 0 || (keepers < had && places == 1 && wanted.is_none()) || wanted.is_some_and(|it| keepers < it)
+            places == 0
+                || (keepers < had && places == 1 && wanted.is_none())
+                || wanted.is_some_and(|wanted| keepers < wanted)
         };
         let tagged = status.versions.iter().filter(|version| !version.tags.is_empty());
         let tags_at_risk: Vec<String> = tagged.filter(is_at_risk).flat_map(|version| version.tags.clone()).collect();
@@ -187,7 +193,8 @@ fn count<T>(items: impl Iterator<Item = T>) -> u32 {
 }
 
 fn unmet_rule(status: &DatasetStatus) -> Option<String> {
-    let mut rules = status.protection.iter().flat_map(|it| &it.rules).filter(|state| !state.rule.is_empty());
+    let mut rules =
+        status.protection.iter().flat_map(|protection| &protection.rules).filter(|state| !state.rule.is_empty());
     rules.find_map(|state| Some(format!("rule {} is not met: {}", state.rule, state.problem.as_ref()?)))
 }
 

@@ -33,7 +33,8 @@ impl RuleChange {
         if let Some(only) = datasets.only() {
             return only.to_owned();
         }
-        let labels = datasets.selector.iter().flat_map(|it| &it.match_labels).flat_map(|(key, value)| [key, value]);
+        let labels =
+            datasets.selector.iter().flat_map(|selector| &selector.match_labels).flat_map(|(key, value)| [key, value]);
         let words = datasets.names.iter().take(1).chain(labels);
         let words = words.map(|word| word.replace(|c: char| !c.is_ascii_alphanumeric(), ""));
         let words: String = words.filter(|word| !word.is_empty()).map(|word| word.to_lowercase() + "-").collect();
@@ -57,7 +58,8 @@ impl RuleChange {
             None if is_new => return Err("a new rule needs a number of copies (--copies) or their places (--to)"),
             None => old.copies,
         };
-        let text = |given: &Option<String>, old: Option<String>| given.clone().or(old).filter(|it| !it.is_empty());
+        let text =
+            |given: &Option<String>, old: Option<String>| given.clone().or(old).filter(|value| !value.is_empty());
         Ok(CopyRuleSpec {
             datasets: self.datasets.clone(),
             copies,

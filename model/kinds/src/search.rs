@@ -23,7 +23,7 @@ pub fn fold(text: &str) -> String {
         return text.to_ascii_lowercase();
     }
     let mut folded = String::with_capacity(text.len());
-    for letter in text.nfkd().filter(|it| !is_combining_mark(*it)).flat_map(char::to_lowercase) {
+    for letter in text.nfkd().filter(|character| !is_combining_mark(*character)).flat_map(char::to_lowercase) {
         // Unicode does not take these letters apart, but people type them without their marks.
         match letter {
             'ß' => folded += "ss",
@@ -122,7 +122,9 @@ pub fn texts(dataset: &Dataset, contents: Option<&Contents>) -> Vec<(Field, Stri
                 .extend(member_names(&column.data_type).map(|name| (Field::Column, format!("{}.{name}", column.name))));
         }
     }
-    texts.extend(contents.and_then(|it| it.readme.as_ref()).map(|readme| (Field::Readme, readme.text.clone())));
+    texts.extend(
+        contents.and_then(|contents| contents.readme.as_ref()).map(|readme| (Field::Readme, readme.text.clone())),
+    );
     texts.sort();
     texts.dedup();
     texts
@@ -258,8 +260,12 @@ fn excerpt(text: &str, word: &Word) -> String {
     let at = folded[..word.find(&folded).unwrap_or(0)].chars().count();
     let length = line.chars().count();
     let start = at.saturating_sub(CONTEXT).min(length.saturating_sub(3 * CONTEXT));
-    let shown: String =
-        line.chars().skip(start).take(3 * CONTEXT).map(|it| if it.is_control() { ' ' } else { it }).collect();
+    let shown: String = line
+        .chars()
+        .skip(start)
+        .take(3 * CONTEXT)
+        .map(|character| if character.is_control() { ' ' } else { character })
+        .collect();
     format!("{}{shown}{}", if start > 0 { "…" } else { "" }, if start + 3 * CONTEXT < length { "…" } else { "" })
 }
 

@@ -26,7 +26,7 @@ pub fn warnings(spec: &Value) -> Vec<String> {
     keys.retain(|key| backends::FILE.option(key).is_none() && *key != UNTRIMMED_PASSWORD && !is_ignored(key));
     let mut warnings: Vec<String> = keys.into_iter().take(MAX_WARNINGS).map(unknown_option).collect();
     warnings.extend(mounts().filter_map(|mount| left_to_engines(mount["mountPoint"].as_str()?)).take(MAX_WARNINGS));
-    warnings.extend(mounts().chain([spec]).filter_map(|it| refused_option(it, spec)).take(MAX_WARNINGS));
+    warnings.extend(mounts().chain([spec]).filter_map(|location| refused_option(location, spec)).take(MAX_WARNINGS));
     let modes = items(&spec["accessModes"]).filter_map(Value::as_str).filter(|mode| !ACCESS_MODES.contains(mode));
     warnings.extend(modes.take(MAX_WARNINGS).map(|mode| {
         format!("access mode `{}` is not known and allows nothing: use {}", printable(mode), ACCESS_MODES.join(", "))

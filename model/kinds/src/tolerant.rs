@@ -90,7 +90,7 @@ fn replace_unknown(schema: &Value, value: &mut Value, path: &str, unknown: &mut 
             stand_in.clone_into(text);
         }
         Value::Array(items) => {
-            let schema = inner(&|it| it.get("items")).unwrap_or(&Value::Null);
+            let schema = inner(&|schema| schema.get("items")).unwrap_or(&Value::Null);
             let mut number = 0;
             items.retain_mut(|item| {
                 number += 1;
@@ -99,7 +99,7 @@ fn replace_unknown(schema: &Value, value: &mut Value, path: &str, unknown: &mut 
         }
         Value::Object(fields) => fields.retain(|name, field| {
             let path = if path.is_empty() { printable(name) } else { format!("{path}.{}", printable(name)) };
-            inner(&|it| it["properties"].get(name).or(it.get("additionalProperties")))
+            inner(&|schema| schema["properties"].get(name).or(schema.get("additionalProperties")))
                 .is_none_or(|schema| replace_unknown(schema, field, &path, unknown))
         }),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
@@ -123,7 +123,7 @@ mod tests {
         let progress = &read.operation_status().unwrap().progress;
         assert_eq!((read.phase(), progress.bottleneck, progress.files_done), (OperationPhase::Pending, None, 2));
         unknown.sort();
-        let unknown = Vec::from_iter(unknown.iter().map(|it| (it.path.as_str(), it.value.as_str())));
+        let unknown = Vec::from_iter(unknown.iter().map(|field| (field.path.as_str(), field.value.as_str())));
         assert_eq!(unknown, [("status.phase", "Expired"), ("status.progress.bottleneck", "moon")]);
         migrate["spec"] = json!({ "mode": "teleport" });
         assert!(object::<DataMigrate>(&migrate).is_err());

@@ -62,14 +62,16 @@ pub fn redacted(text: &str) -> String {
     let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
     let backend = backends::of_uri(text);
     // A local path needs no redaction: `@`, `?` and `#` are ordinary characters in the name of a directory.
-    if rest.starts_with('/') && (scheme.is_empty() || backend.is_some_and(|it| matches!(it.authority, Authority::None)))
+    if rest.starts_with('/')
+        && (scheme.is_empty() || backend.is_some_and(|backend| matches!(backend.authority, Authority::None)))
     {
         return text.to_owned();
     }
     // People paste passwords with an unescaped `/`, `?` or `@`. So text after a colon may be the start of a password,
     // even if it looks like a port.
     let may_have_login = rest.split('/').next().is_some_and(|authority| authority.contains([':', '@']));
-    let is_login = |(login, _): &(&str, &str)| may_have_login && !backend.is_some_and(|it| it.is_name_before_at(login));
+    let is_login =
+        |(login, _): &(&str, &str)| may_have_login && !backend.is_some_and(|backend| backend.is_name_before_at(login));
     let (login, rest) = rest.rsplit_once('@').filter(is_login).map_or(("", rest), |(_, rest)| ("…@", rest));
     match backends::query_start(backend, rest) {
         Some(at) => format!("{scheme}{login}{}…", &rest[..=at]),

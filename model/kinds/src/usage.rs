@@ -118,7 +118,7 @@ impl Usage {
         }
         self.batches.push_front(id);
         self.batches.truncate(MAX_BATCHES);
-        for Entry { consumer, counts, at } in batch.entries.iter().filter(|it| it.consumer.dataset.uid == uid) {
+        for Entry { consumer, counts, at } in batch.entries.iter().filter(|entry| entry.consumer.dataset.uid == uid) {
             // The agent's clock may have been set forward since the read.
             let at = dataset.creation_timestamp.unwrap_or_default().max(*at).min(batch.sent_at);
             let at = Timestamp::from_second(at.as_second()).unwrap_or(at);

@@ -44,18 +44,21 @@ pub struct Inputs<'a> {
 /// Placement has expired. Returns when to decide again.
 pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timestamp> {
     let Inputs { placement, now, deletion_time, .. } = *inputs;
-    let previous = placement.status.as_ref().filter(|it| it.observed_generation == placement.metadata.generation);
+    let previous =
+        placement.status.as_ref().filter(|status| status.observed_generation == placement.metadata.generation);
     // An expired Placement stays expired, unless its expiry time is far in the future, which means that a wrong clock
     // has been corrected since.
-    if let Some(previous) = previous.filter(|it| it.expired_at.is_some_and(|at| at <= after(now, REFRESH_INTERVAL))) {
+    if let Some(previous) =
+        previous.filter(|status| status.expired_at.is_some_and(|at| at <= after(now, REFRESH_INTERVAL)))
+    {
         *status = PlacementStatus { datasets: status.datasets, ..previous.clone() };
         return None;
     }
     let may_idle = status.datasets > 0 && !status.clusters.is_empty();
     let idle_limit = if may_idle { placement.expire_after_idle() } else { None };
     status.idle_since = if idle_limit.is_some() {
-        let unchanged = previous.filter(|it| it.clusters == status.clusters && it.datasets >= status.datasets);
-        let since = unchanged.and_then(|it| it.idle_since).unwrap_or(now);
+        let unchanged = previous.filter(|other| other.clusters == status.clusters && other.datasets >= status.datasets);
+        let since = unchanged.and_then(|status| status.idle_since).unwrap_or(now);
         Some(whole_seconds(since.max(inputs.last_active.unwrap_or(since)).min(now)))
     } else {
         None

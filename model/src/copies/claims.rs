@@ -21,8 +21,10 @@ const OUTDATED: &str = "outdated";
 
 /// The claim that a copy should have in its Storage, without the counter.
 pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, home: &Home, registry: &Registry) -> Claim {
-    let held = status.versions.iter().filter(|it| it.root == home.root || home.kept.contains(&it.root));
-    let tags = held.flat_map(|it| it.tags.iter().map(|tag| TaggedVersion { tag: tag.clone(), root: it.root.clone() }));
+    let held = status.versions.iter().filter(|version| version.root == home.root || home.kept.contains(&version.root));
+    let tags = held.flat_map(|version| {
+        version.tags.iter().map(|tag| TaggedVersion { tag: tag.clone(), root: version.root.clone() })
+    });
     let tags: Vec<_> = tags.collect();
     let has_rule = !home.rule.is_empty() || status.protection.is_some();
     let is_plain =

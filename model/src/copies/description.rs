@@ -193,7 +193,9 @@ impl Description {
         });
         let reader = active.map_or(&status.source_cluster, |cutover| &cutover.previous_cluster);
         let reader = status.source_folders.first().map(|folder| folder.cluster.clone()).or_else(|| reader.clone());
-        let is_described = |it: &&Version| !it.tags.is_empty() || it.root == home.root || home.kept.contains(&it.root);
+        let is_described = |version: &&Version| {
+            !version.tags.is_empty() || version.root == home.root || home.kept.contains(&version.root)
+        };
         let has_local_source = spec.readable_mounts().iter().any(|(_, uri)| uri.is_local());
         let is_cut_over_to_folder = active.is_some_and(|cutover| cutover.source.mount_point.starts_with("file://"));
         let mut description = Self {
@@ -228,7 +230,7 @@ impl Description {
                 // it then changes nothing.
                 kept: home.kept.iter().filter(|root| !home.is_ready_with(root)).cloned().collect(),
                 damaged: home.keeping.damaged.clone(),
-                is_source: active.is_some_and(|it| cutover::is_mirror(it, home)),
+                is_source: active.is_some_and(|cutover| cutover::is_mirror(cutover, home)),
                 excluded_as_source: home.keeping.excluded_as_source.clone(),
                 counter: home.claim.counter,
             },
@@ -267,11 +269,13 @@ impl Description {
     /// A hash that changes when the description must be written again. Scans, and passes that change no file, do not
     /// affect it.
     pub(crate) fn fingerprint(&self, changed_at: u64) -> String {
-        let versions: Vec<_> = self.versions.iter().map(|it| (it.number, &it.root, &it.tags)).collect();
+        let versions: Vec<_> =
+            self.versions.iter().map(|version| (version.number, &version.root, &version.tags)).collect();
         let copy = DescribedCopy { verified_time: Timestamp::UNIX_EPOCH, counter: changed_at, ..self.copy.clone() };
         let settings = (&self.labels, &self.annotations, &self.access_modes, &self.sources, &self.source_cluster);
         let all = serde_json::json!([settings, self.cutover, self.cutover_cluster, self.rollback, versions, copy]);
-        let points = self.versions.iter().filter_map(|it| Some((it.number, it.restore_point?.keep_seconds)));
+        let points =
+            self.versions.iter().filter_map(|version| Some((version.number, version.restore_point?.keep_seconds)));
         let points: String = points.map(|point| format!("{point:?}")).collect();
         short_hash(&format!("{all}{points}"), 16)
     }
@@ -279,7 +283,7 @@ impl Description {
     /// The roots of the manifests that are stored with the description, starting with the copy's own.
     pub fn roots(&self) -> Vec<String> {
         let DescribedCopy { root, kept, .. } = &self.copy;
-        std::iter::once(root).chain(kept.iter().filter(|it| *it != root)).cloned().collect()
+        std::iter::once(root).chain(kept.iter().filter(|kept| *kept != root)).cloned().collect()
     }
 
     /// Whether a dataset's spec has the sources that are described.
@@ -345,7 +349,7 @@ impl Description {
                 })?;
             }
         }
-        let is_known = |rollback: &Rollback| self.versions.iter().any(|it| it.number == rollback.version);
+        let is_known = |rollback: &Rollback| self.versions.iter().any(|version| version.number == rollback.version);
         require(self.rollback.as_ref().is_none_or(is_known), || "it is rolled back to an unknown version".to_owned())
     }
 
@@ -366,7 +370,8 @@ impl Description {
 
     /// Checks the file and byte counts that the description states for a manifest against the manifest's actual totals.
     pub fn check_totals(&self, root: &str, totals: Totals) -> Result<(), String> {
-        let versions = self.versions.iter().filter(|it| it.root == root).map(|it| (it.files, it.bytes));
+        let versions =
+            self.versions.iter().filter(|version| version.root == root).map(|version| (version.files, version.bytes));
         let own = (self.copy.root == root).then_some((self.copy.files, self.copy.bytes));
         match versions.chain(own).find(|said| *said != (totals.files, totals.bytes)) {
             Some((files, bytes)) => Err(format!(

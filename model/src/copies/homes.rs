@@ -130,7 +130,8 @@ pub fn remove(
     let pending = earlier.as_deref().filter(|earlier| earlier.refusal.is_none() && earlier.approved_time.is_none());
     // A real request is merged with a real one that is still pending, so that the checks see all copies that will go.
     let is_leaving = |home: &&Home| {
-        let is_pending = pending.is_some_and(|it| !it.check_only && !check_only && it.copies.contains(&home.id()));
+        let is_pending =
+            pending.is_some_and(|pending| !pending.check_only && !check_only && pending.copies.contains(&home.id()));
         home.state != HomeState::Removing && (chosen.contains(home) || is_pending)
     };
     let leaving: Vec<Home> = status.homes.iter().filter(is_leaving).cloned().collect();
@@ -142,7 +143,8 @@ pub fn remove(
     let is_same =
         |earlier: &&Removal| (&earlier.copies, earlier.is_all, earlier.allow_loss) == (&copies, is_all, allow_loss);
     let is_recent = |time: Timestamp| now.duration_since(time) <= VERIFICATION_VALIDITY;
-    let is_fresh = |time: Timestamp| earlier.as_ref().is_some_and(|it| time > it.requested_time) && is_recent(time);
+    let is_fresh =
+        |time: Timestamp| earlier.as_ref().is_some_and(|earlier| time > earlier.requested_time) && is_recent(time);
     let is_approved = earlier.as_deref().filter(is_same).is_some_and(|earlier| {
         earlier.approved_time.is_some_and(is_recent) && unverified(dataset, &status, &leaving, earlier).is_none()
     });
@@ -159,7 +161,8 @@ pub fn remove(
         let mut verified: Vec<String> = fresh.map(Home::id).collect();
         // A user may verify several copies one after another, and repeat the request in between. So the verifications
         // for the previous request still count.
-        let before = earlier.as_deref().filter(|it| is_same(it) && !it.verify.is_empty() && !verified.is_empty());
+        let before =
+            earlier.as_deref().filter(|removal| is_same(removal) && !removal.verify.is_empty() && !verified.is_empty());
         verified.extend(before.iter().flat_map(|earlier| earlier.verified.clone()));
         // The sources need no scan if a copy that stays has just been verified, because that copy can replace them.
         let stands_in = |home: &Home| is_fresh(home.verified_time) || verified.contains(&home.id());
@@ -196,7 +199,8 @@ pub(crate) fn check_removal(
     is_scanning: bool,
     now: Timestamp,
 ) -> Option<PendingRemoval> {
-    let mut removal = status.removal.clone().filter(|it| it.refusal.is_none() && it.approved_time.is_none())?;
+    let mut removal =
+        status.removal.clone().filter(|removal| removal.refusal.is_none() && removal.approved_time.is_none())?;
     let is_late = now.duration_since(removal.requested_time) > SCAN_TIMEOUT;
     let is_answered = status.scan.has_answered(removal.scan);
     if !is_answered && is_scanning && !is_late {
@@ -291,8 +295,8 @@ fn source_problem(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home], i
     } else if !is_answered {
         "no cluster has listed its sources".to_owned()
     } else if !status.is_scanned() {
-        let condition = status.conditions.iter().find(|it| it.kind == scanned::CONDITION);
-        format!("its sources could not be listed ({})", condition.map_or("", |it| &it.message))
+        let condition = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION);
+        format!("its sources could not be listed ({})", condition.map_or("", |condition| &condition.message))
     } else if status.files == 0 && leaving.iter().any(|home| home.files > 0) {
         "its sources are empty".to_owned()
     } else if status.has_unreadable_files() && leaving.iter().any(|home| home.state != HomeState::Incomplete) {
@@ -318,7 +322,9 @@ fn at_stake<'a>(
     status: &'a DatasetStatus,
     leaving: &'a [Home],
 ) -> impl Iterator<Item = AtStake<'a>> {
-    let needed = status.kept_versions().filter(|it| !it.tags.is_empty() || status.version_at_sources() != Some(it));
+    let needed = status
+        .kept_versions()
+        .filter(|version| !version.tags.is_empty() || status.version_at_sources() != Some(version));
     needed.filter_map(move |version| {
         let keeps = |home: &&Home| matches!(keeping_in(dataset, home, version), Some(Keeping::Kept(_)));
         let holder = leaving.iter().find(|home| keeping_in(dataset, home, version).is_some())?;
@@ -329,7 +335,7 @@ fn at_stake<'a>(
 
 /// Refuses to remove the last copy that keeps a version.
 fn check_versions(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -> Result<(), Refusal> {
-    match at_stake(dataset, status, leaving).find(|it| it.keepers.is_empty()) {
+    match at_stake(dataset, status, leaving).find(|version| version.keepers.is_empty()) {
         Some(lost) => Err(Refusal::KeepsVersion(lost.holder.uri.clone(), kept::label(lost.version))),
         None => Ok(()),
     }
@@ -346,14 +352,16 @@ fn unverified<'a>(
     if removal.is_all {
         return None;
     }
-    at_stake(dataset, status, leaving).find(|it| !it.keepers.iter().any(|home| removal.verified.contains(&home.id())))
+    at_stake(dataset, status, leaving)
+        .find(|version| !version.keepers.iter().any(|home| removal.verified.contains(&home.id())))
 }
 
 fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -> Result<(), Refusal> {
     if dataset.metadata.deletion_timestamp.is_some() {
         return Err(Refusal::Deleting);
     }
-    for rule in status.protection.iter().flat_map(|it| &it.rules).filter(|state| !state.rule.is_empty()) {
+    for rule in status.protection.iter().flat_map(|protection| &protection.rules).filter(|state| !state.rule.is_empty())
+    {
         if let Some(home) = leaving.iter().find(|home| home.mirror && rule.storages.contains(&home.storage)) {
             return Err(Refusal::Protected(home.storage.clone(), rule.rule.clone()));
         }

@@ -60,7 +60,9 @@ pub(crate) fn serves_rule(status: &DatasetStatus, home: &Home) -> bool {
 /// The newest version that would be lost.
 pub(crate) fn check_removal<'a>(status: &'a DatasetStatus, leaving: &Home, staying: &Home) -> Result<(), Loss<'a>> {
     let has_rule = status.protection.as_ref().is_some_and(|protection| protection.wanted().is_some());
-    for version in status.versions.iter().rev().filter(|it| leaving.has_files_of(it) && !staying.supplies(it)) {
+    for version in
+        status.versions.iter().rev().filter(|version| leaving.has_files_of(version) && !staying.supplies(version))
+    {
         let is_unmoved = !has_rule && leaving.state == HomeState::Damaged && version.has_root(&leaving.root);
         let duty = match duty(status, leaving, version) {
             Some(duty) => duty,

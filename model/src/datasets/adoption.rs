@@ -142,7 +142,8 @@ pub fn catch_up(inputs: &Inputs<'_>, found: &FoundCopy) -> Option<Dataset> {
     let existing = inputs.existing?;
     let old = existing.status.as_ref()?.homes.iter().find(|home| home.is_in(inputs.storage) && home.uri == uri)?;
     let cutover_time = found.contents.as_ref().ok()?.description.cutover.as_ref().map(|cutover| cutover.time);
-    let has_other_source = found.claim.as_ref()?.is_source || cutover_time != existing.cutover().map(|it| it.time);
+    let has_other_source =
+        found.claim.as_ref()?.is_source || cutover_time != existing.cutover().map(|cutover| cutover.time);
     if old.claim.conflict.is_none() || old.claim.caught_up || has_other_source || !is_ahead(inputs, old, found) {
         return None;
     }
@@ -219,8 +220,13 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     status.forget_untracked(&home.uri);
     dataset_controller::derive_phase_and_sizes(&mut status, dataset.metadata.generation);
 
-    let tags = status.versions.iter().filter(|it| home.holds_whole(&it.root)).flat_map(|it| it.tags.clone()).collect();
-    let version = status.version_of(&home.root).map(|it| it.number);
+    let tags = status
+        .versions
+        .iter()
+        .filter(|version| home.holds_whole(&version.root))
+        .flat_map(|version| version.tags.clone())
+        .collect();
+    let version = status.version_of(&home.root).map(|version| version.number);
     dataset.status = Some(status);
     let adoption = Adoption {
         outcome: Outcome::Adopted,
@@ -239,7 +245,10 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
 fn follow_claim(description: &mut Description, claim: &Claim, uri: &Uri, notes: &mut Vec<String>) {
     history::add_claimed_tags(description, claim, notes);
     // A claim also says `is_source` without a cutover, if one of the sources in the spec lies inside the copy.
-    let has_source = description.sources.iter().any(|it| Uri::parse(&it.mount_point).is_ok_and(|it| uri.contains(&it)));
+    let has_source = description
+        .sources
+        .iter()
+        .any(|source| Uri::parse(&source.mount_point).is_ok_and(|mounted| uri.contains(&mounted)));
     if description.copy.is_source && !claim.is_source {
         description.cutover = None;
         description.copy.is_source = false;
@@ -320,7 +329,10 @@ fn check_place(
         dataset,
         advice: "it is not adopted while that is so",
     };
-    let others = inputs.occupants.iter().filter(|it| it.role != Role::Source || !it.is_of(dataset.0, dataset.1));
+    let others = inputs
+        .occupants
+        .iter()
+        .filter(|occupant| occupant.role != Role::Source || !occupant.is_of(dataset.0, dataset.1));
     overlaps::preconditions(target, others, inputs.clusters).map(drop)
 }
 
@@ -352,15 +364,17 @@ fn new_home(
     home.keeping.excluded_as_source.clone_from(&copy.excluded_as_source);
     let lacking = contents.inventory.versions.iter().filter_map(|(root, path)| Some((root.clone(), path.clone()?)));
     home.keeping.damaged =
-        copy.damaged.clone().into_iter().chain(lacking).filter(|it| copy.kept.contains(&it.0)).collect();
-    for version in description.versions.iter().filter(|it| copy.kept.contains(&it.root)) {
+        copy.damaged.clone().into_iter().chain(lacking).filter(|damaged| copy.kept.contains(&damaged.0)).collect();
+    for version in description.versions.iter().filter(|version| copy.kept.contains(&version.root)) {
         let path = home.keeping.damaged.get(&version.root);
         notes.extend(path.map(|path| format!("it lacks files of {}, such as {path:?}", kept::label(version))));
     }
     if claim.is_some_and(|claim| claim.changed_at > copy.counter) {
         // A pass has changed the copy since the description was written. If the described version is tagged or a
         // restore point, that pass has set aside the files that it replaced, so the copy still keeps the version.
-        let is_kept = |it: &Version| it.root == copy.root && (!it.tags.is_empty() || it.restore_point.is_some());
+        let is_kept = |version: &Version| {
+            version.root == copy.root && (!version.tags.is_empty() || version.restore_point.is_some())
+        };
         if contents.description.versions.iter().any(is_kept) && home.state == HomeState::Ready {
             kept::add(&mut home.kept, &copy.root);
         }
@@ -423,7 +437,7 @@ fn take_cutover(
     home: &mut Home,
     notes: &mut Vec<String>,
 ) {
-    let is_same = |known: &Cutover| description.cutover.as_ref().is_some_and(|it| it.time == known.time);
+    let is_same = |known: &Cutover| description.cutover.as_ref().is_some_and(|cutover| cutover.time == known.time);
     // The description replaces the hub's cutover only if it is the newer knowledge. A cutover that was made after the
     // last adopted description stays.
     let overrides = match relation {
@@ -440,7 +454,11 @@ fn take_cutover(
     };
     if overrides {
         if let Some(ended) = status.cutover.clone() {
-            status.homes.iter_mut().filter(|it| cutover::is_mirror(&ended, it)).for_each(home_state::may_have_changed);
+            status
+                .homes
+                .iter_mut()
+                .filter(|other| cutover::is_mirror(&ended, other))
+                .for_each(home_state::may_have_changed);
             cutover::end(status);
             status.scan.request();
         }
@@ -460,7 +478,7 @@ fn take_cutover(
     let homes = &status.homes;
     let is_this = |known: &&mut Box<Cutover>| {
         (is_same(known) || known.source.mount_point == home.uri)
-            && !homes.iter().any(|it| cutover::is_mirror(known, it))
+            && !homes.iter().any(|other| cutover::is_mirror(known, other))
     };
     if let Some(known) = status.cutover.as_mut().filter(is_this) {
         let storage = inputs.storage;

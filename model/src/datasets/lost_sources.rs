@@ -42,8 +42,10 @@ impl<'a> Search<'a> {
         let status = dataset.status.as_ref()?;
         let sources = mount_endpoints(dataset);
         let mut found: Vec<Site> = status.source_sites.values().cloned().collect();
-        let shared =
-            self.servers.iter().filter(|(server, _)| sources.iter().any(|it| sites::is_same_server(it, server)));
+        let shared = self
+            .servers
+            .iter()
+            .filter(|(server, _)| sources.iter().any(|source| sites::is_same_server(source, server)));
         found.extend(shared.map(|(_, site)| site.clone()));
         let is_folder = sources.iter().any(|source| source.uri.is_local());
         if is_folder || (status.source_problem().is_some() && found.iter().all(|site| site.cluster.is_empty())) {

@@ -124,7 +124,11 @@ pub fn paths_in(source: &Uri, top: &str, changed: &[ChangedObject]) -> Vec<Strin
         let below = if prefix.is_empty() || rest.is_empty() { rest } else { rest.strip_prefix('/')? };
         Some(if top.is_empty() { below.to_owned() } else { format!("{top}/{below}") })
     };
-    changed.iter().filter(|it| source.scheme() == "s3" && it.bucket == source.authority()).filter_map(path).collect()
+    changed
+        .iter()
+        .filter(|change| source.scheme() == "s3" && change.bucket == source.authority())
+        .filter_map(path)
+        .collect()
 }
 
 #[cfg(test)]

@@ -50,7 +50,9 @@ const FEW_DATASETS: usize = 1000;
 /// Edits the status of a dataset, and says which operations to start and to cancel.
 pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     let is_draining = |name: &String| inputs.storages.get(name).is_some_and(|storage| storage.spec.draining);
-    if inputs.rules.is_empty() && status.protection.is_none() && !status.homes.iter().any(|it| is_draining(&it.storage))
+    if inputs.rules.is_empty()
+        && status.protection.is_none()
+        && !status.homes.iter().any(|home| is_draining(&home.storage))
     {
         copies::update_without_rule(inputs, status);
         return Actions::default();

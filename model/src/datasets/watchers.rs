@@ -35,7 +35,7 @@ impl<'a> Watchers<'a> {
     }
 
     fn can_watch(&self, cluster: &str) -> bool {
-        self.clusters.get(cluster).is_some_and(|it| features::supports(it, features::WATCHES))
+        self.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::WATCHES))
     }
 
     /// The cluster that lists the sources, if it can watch them.

@@ -188,7 +188,10 @@ impl Sources {
 /// Whether a mount is the one writer that `ReadWriteOnce` allows.
 pub fn is_writer(mount: &DatasetMount, dataset: &Dataset) -> bool {
     mount.spec.dataset == dataset.metadata.name
-        && mount.status.as_ref().is_some_and(|it| it.mode == "read-write" && it.phase != DatasetMountPhase::Failed)
+        && mount
+            .status
+            .as_ref()
+            .is_some_and(|status| status.mode == "read-write" && status.phase != DatasetMountPhase::Failed)
 }
 
 /// Whether a cluster's agent can carry out calls now.
@@ -209,7 +212,7 @@ pub fn stand_in<'a>(dataset: &Dataset, clusters: &'a [Cluster]) -> Option<&'a Cl
     let own = route::own_sources(dataset, &Default::default()).pop()?;
     let able = clusters.iter().filter(|cluster| can_write(cluster) && own.reached_by(&cluster.metadata.name));
     able.min_by_key(|cluster| {
-        [Access::Write, Access::Read].map(|it| lending::refusal_in(cluster, &own.endpoints, it).is_some())
+        [Access::Write, Access::Read].map(|access| lending::refusal_in(cluster, &own.endpoints, access).is_some())
     })
 }
 

@@ -89,7 +89,8 @@ impl Runtime {
     /// The readiness of this runtime on the hub. It is ready if its Dataset is ready, and its engine is ready in every
     /// cluster that runs it.
     pub fn readiness(&self, dataset: Option<&Dataset>) -> Readiness {
-        let of_dataset = dataset.and_then(|it| readiness::of(Dataset::INFO.kind, Server::Hub, &it.to_value().ok()?));
+        let of_dataset =
+            dataset.and_then(|dataset| readiness::of(Dataset::INFO.kind, Server::Hub, &dataset.to_value().ok()?));
         let Some((of_dataset, status)) = of_dataset.zip(dataset.and_then(|dataset| dataset.status.as_ref())) else {
             return Readiness::new(Health::Reconciling, "NoDataset", format!("no dataset {}", self.name));
         };

@@ -189,7 +189,8 @@ fn restate(profile: &Profile, cluster: &Cluster, now: Timestamp) -> Option<Write
 /// The writes to the `profiles` of the namespace in which `manager` publishes. A profile gets one write at a time.
 pub fn publish(manager: &str, clusters: &[Cluster], profiles: &[Profile], now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let mut profiles: BTreeMap<&String, &Profile> = profiles.iter().map(|it| (&it.metadata.name, it)).collect();
+    let mut profiles: BTreeMap<&String, &Profile> =
+        profiles.iter().map(|profile| (&profile.metadata.name, profile)).collect();
     // Imported clusters are published only once an agent has joined. Otherwise two hubs that import each other's
     // profiles would keep a deleted cluster alive.
     for cluster in clusters.iter().filter(|cluster| imported_from(cluster).is_none() || has_joined(cluster)) {
@@ -237,9 +238,11 @@ pub struct Import<'a> {
 pub fn import(what: Import<'_>, clusters: &[Cluster], profiles: &[Profile]) -> Plan {
     let mut plan = Plan::default();
     let is_chosen = |profile: &&Profile| {
-        profile.manager() != what.manager && what.selector.is_none_or(|it| it.matches(&profile.metadata.labels))
+        profile.manager() != what.manager
+            && what.selector.is_none_or(|selector| selector.matches(&profile.metadata.labels))
     };
-    let by_name: BTreeMap<&String, &Cluster> = clusters.iter().map(|it| (&it.metadata.name, it)).collect();
+    let by_name: BTreeMap<&String, &Cluster> =
+        clusters.iter().map(|cluster| (&cluster.metadata.name, cluster)).collect();
     let mut paths = BTreeSet::new();
     for profile in profiles.iter().filter(is_chosen) {
         let ObjectMeta { name, labels, .. } = &profile.metadata;
@@ -264,7 +267,8 @@ pub fn import(what: Import<'_>, clusters: &[Cluster], profiles: &[Profile]) -> P
         paths.insert(path);
     }
     for cluster in clusters.iter().filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) {
-        let is_watched = |path: &&String| what.namespaces.iter().any(|it| path.split('/').next() == Some(it.as_str()));
+        let is_watched =
+            |path: &&String| what.namespaces.iter().any(|namespace| path.split('/').next() == Some(namespace.as_str()));
         let Some(path) = imported_from(cluster).filter(is_watched).filter(|path| !paths.contains(*path)) else {
             continue;
         };

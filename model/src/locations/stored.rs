@@ -94,7 +94,7 @@ pub(super) fn mirror_of_file<'a>(inputs: &Inputs<'_>, dataset: &'a Dataset, loca
     let own_name = source.mount_point.rsplit('/').next()?;
     let name = source.options.get(FILE_NAME_OPTION).map_or(own_name, String::as_str);
     let is_place =
-        |(home, uri): &(&Home, Uri)| home.files == 1 && uri.join(name).is_ok_and(|it| it == location.end.uri);
+        |(home, uri): &(&Home, Uri)| home.files == 1 && uri.join(name).is_ok_and(|file| file == location.end.uri);
     mirrors_beside(inputs, dataset, location).into_iter().find(is_place).map(|(home, _)| home)
 }
 

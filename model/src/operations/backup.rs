@@ -49,7 +49,7 @@ pub fn endpoint(repository: &BackupRepository) -> Option<Endpoint> {
 /// overlap.
 pub fn occupant(repository: &BackupRepository) -> Option<Occupant> {
     let mut conditions = repository.status.iter().flat_map(|status| &status.conditions);
-    if conditions.any(|it| it.reason == Reason::Overlap.as_str()) {
+    if conditions.any(|condition| condition.reason == Reason::Overlap.as_str()) {
         return None;
     }
     let mut endpoint = endpoint(repository)?;
@@ -338,7 +338,8 @@ fn reads_place_with_outage(dataset: &Dataset, work: &BackupWork, storages: &BTre
         return known.source_outage.is_some();
     }
     let unavailable = known.homes.iter().filter(|home| home.outage.is_some());
-    let mut endpoints = unavailable.filter_map(|home| route::home_source(home, storages)).flat_map(|it| it.endpoints);
+    let mut endpoints =
+        unavailable.filter_map(|home| route::home_source(home, storages)).flat_map(|source| source.endpoints);
     endpoints.any(|lost| work.sources.iter().any(|read| read.uri == lost.uri && read.server() == lost.server()))
 }
 
@@ -364,7 +365,12 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
         return finish(inputs, status, OperationPhase::Failed, Reason::ClusterRemoved, &message);
     };
-    hold_up::record(&mut status.operation, executor, inputs.report.and_then(|it| it.problem.as_ref()), inputs.now);
+    hold_up::record(
+        &mut status.operation,
+        executor,
+        inputs.report.and_then(|report| report.problem.as_ref()),
+        inputs.now,
+    );
     let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
     let work = BackupWork {
         repository: refreshed_repository(&work.repository, inputs.repository),
@@ -388,7 +394,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         if !written.remark.is_empty() {
             message.push_str(&format!("; {}", written.remark));
         }
-        if let Some(repository) = inputs.repository.filter(|it| it.is_retention_paused()) {
+        if let Some(repository) = inputs.repository.filter(|repository| repository.is_retention_paused()) {
             message += &format!("; {}", retention_paused(repository));
         }
         let operation = &mut status.operation;

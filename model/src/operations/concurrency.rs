@@ -120,7 +120,7 @@ mod tests {
                 let Some(next) = left.iter().position(|own| !reasons.contains_key(own.uid)) else { break };
                 running.extend(left.remove(next).pools);
             }
-            let taken = |pool: &SlotPool<'_>| u32::try_from(running.iter().filter(|it| *it == pool).count()).unwrap();
+            let taken = |pool: &SlotPool<'_>| u32::try_from(running.iter().filter(|other| *other == pool).count()).unwrap();
             prop_assert!(running.iter().all(|pool| taken(pool) <= max));
             for waiting in &left {
                 prop_assert!(waiting.pools.iter().any(|pool| taken(pool) == max), "{waiting:?} waits for nothing");

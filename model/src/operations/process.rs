@@ -68,7 +68,9 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     status.operation.observed_generation = inputs.operation.metadata.generation;
     if status.operation.phase.is_final() {
         // Finished work stays assigned so that its log can be read, unless that would delay the removal of its cluster.
-        let stays = |cluster: &str| inputs.clusters.get(cluster).is_some_and(|it| it.state() != ClusterState::Leaving);
+        let stays = |cluster: &str| {
+            inputs.clusters.get(cluster).is_some_and(|cluster| cluster.state() != ClusterState::Leaving)
+        };
         let log = inputs.assigned.filter(|(cluster, _)| stays(cluster));
         let assignment = log.map(|(cluster, work)| (cluster.to_owned(), work.clone()));
         return Plan { status, assignment, ..Plan::default() };
@@ -405,7 +407,7 @@ fn exited(
             let (reason, message) = report
                 .problem
                 .as_ref()
-                .map_or((Reason::Failed, &report.message), |it| (it.reason.clone(), &it.message));
+                .map_or((Reason::Failed, &report.message), |problem| (problem.reason.clone(), &problem.message));
             let why =
                 failure.map(|(_, why)| why).or_else(|| volumes::read_only_hint(inputs, &status.operation.executor));
             (OperationPhase::Failed, reason, why.map_or_else(|| message.clone(), |why| format!("{message}; {why}")))

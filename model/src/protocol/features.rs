@@ -201,7 +201,7 @@ pub fn needed(work: &Work) -> Vec<String> {
     features.extend(matches!(work, Work::Claim(it) if it.describe.is_some()).then(|| DESCRIPTIONS.to_owned()));
     features.extend(matches!(work, Work::Keep(it) if !it.candidates.is_empty()).then(|| KEPT_IMPORTS.to_owned()));
     features.extend(work.target_area().map(|_| KEPT_VERSIONS.to_owned()));
-    features.extend(work.endpoints().any(|it| it.identity.is_some()).then(|| AGENT_IDENTITY.to_owned()));
+    features.extend(work.endpoints().any(|endpoint| endpoint.identity.is_some()).then(|| AGENT_IDENTITY.to_owned()));
     features.extend(has_granted_folders(work).then(|| GRANTED_FOLDERS.to_owned()));
     features.extend(works_in_passes.then(|| SYNC.to_owned()));
     features.into_iter().collect()
@@ -295,8 +295,11 @@ pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
 fn of_location(endpoint: &Endpoint) -> impl Iterator<Item = &'static str> {
     let has_names = endpoint.options.contains_key(backends::FILE_NAME_OPTION)
         || (endpoint.uri.is_object_store() && endpoint.uri.path().contains('#'));
-    let of_scheme =
-        if endpoint.uri.is_cache() { Some(CACHE_SOURCES) } else { endpoint.uri.backend().and_then(|it| it.feature) };
+    let of_scheme = if endpoint.uri.is_cache() {
+        Some(CACHE_SOURCES)
+    } else {
+        endpoint.uri.backend().and_then(|backend| backend.feature)
+    };
     of_scheme.into_iter().chain(has_names.then_some(FILE_NAMES))
 }
 

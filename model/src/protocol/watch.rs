@@ -75,7 +75,7 @@ impl WatchReport {
     pub fn push(&mut self, batch: Vec<String>) {
         self.count += 1;
         self.batches.push(batch);
-        let bytes = |batches: &[Vec<String>]| batches.iter().map(|it| prefixes::bytes(it)).sum::<usize>();
+        let bytes = |batches: &[Vec<String>]| batches.iter().map(|batch| prefixes::bytes(batch)).sum::<usize>();
         while self.batches.len() > KEPT_BATCHES || bytes(&self.batches) > 2 * prefixes::MAX_BYTES {
             self.batches.remove(0);
         }

@@ -52,8 +52,8 @@ pub fn choose_checker<'a>(storage: &'a Storage, clusters: &'a BTreeMap<String, C
         let advice = if storage.is_local() { "" } else { &advice };
         return HealthChecker::Nobody(Reason::ClusterRemoved, format!("its cluster {own} was removed{advice}"));
     };
-    let is_open =
-        !storage.is_local() && endpoint.iter().flat_map(|it| it.secrets.values()).all(|it| it.cluster.is_empty());
+    let is_open = !storage.is_local()
+        && endpoint.iter().flat_map(|endpoint| endpoint.secrets.values()).all(|secret| secret.cluster.is_empty());
     let is_ready = |cluster: &Cluster| cluster.state() == ClusterState::Ready;
     let needs_other = is_open && !is_ready(cluster);
     match clusters.iter().find(|(_, other)| needs_other && is_ready(other) && can_check(other)) {
@@ -80,7 +80,7 @@ pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, is_t
     let is_it = |home: &Home| home.storage == storage && home.uri == uri;
     // A copy that is the source may have been emptied on purpose.
     let is_emptied = |status: &DatasetStatus| {
-        status.files == 0 && status.homes.iter().any(|it| is_it(it) && dataset.has_source_in(it))
+        status.files == 0 && status.homes.iter().any(|home| is_it(home) && dataset.has_source_in(home))
     };
     let is_there = is_there || dataset.status.as_ref().is_some_and(is_emptied);
     let Some(home) = dataset.status.iter_mut().flat_map(|status| &mut status.homes).find(|home| is_it(home)) else {
@@ -91,7 +91,7 @@ pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, is_t
     if home.state != HomeState::Ready || home.files == 0 || home.keeping.pass.is_some() || home.verified_time >= began {
         return false;
     }
-    let was_missing = home.outage.as_ref().is_some_and(|it| it.is_missing());
+    let was_missing = home.outage.as_ref().is_some_and(|outage| outage.is_missing());
     if !is_there && !was_missing {
         let message = format!("Storage {storage} answers, and has no file of it");
         home.outage = Some(Box::new(Outage { reason: Reason::Missing, message, since: began }));
@@ -118,7 +118,7 @@ pub(crate) fn reconcile(
     clusters: &BTreeMap<String, Cluster>,
     now: Timestamp,
 ) {
-    for home in status.homes.iter_mut().filter(|home| !home.outage.as_ref().is_some_and(|it| it.is_missing())) {
+    for home in status.homes.iter_mut().filter(|home| !home.outage.as_ref().is_some_and(|outage| outage.is_missing())) {
         let outage = storages.get(&home.storage).and_then(Storage::outage);
         home.claim.has_returned |= home.outage.is_some() && outage.is_none() && home.claim.changed_at > 0;
         home.outage = outage.map(|outage| Box::new(Outage::unreachable(&outage.message, outage.since)));
@@ -130,9 +130,10 @@ pub(crate) fn reconcile(
     // If the cluster that scanned the sources is gone or unreachable, their bucket may have failed too. A scan by
     // another cluster shows whether it has.
     let lister = status.source_cluster.as_ref().map(|name| clusters.get(name));
-    let is_doubtful = lister.is_some_and(|cluster| cluster.is_none_or(|it| it.state() == ClusterState::Unreachable));
+    let is_doubtful =
+        lister.is_some_and(|cluster| cluster.is_none_or(|cluster| cluster.state() == ClusterState::Unreachable));
     // When rules cover very many datasets, each dataset waits for its scheduled scan instead.
-    let turn = status.protection.as_ref().and_then(|it| it.scan_time).zip(status.scanned_time);
+    let turn = status.protection.as_ref().and_then(|protection| protection.scan_time).zip(status.scanned_time);
     let is_paced = turn.is_some_and(|(next, last)| next.duration_since(last) > PACED_SCANS);
     if is_doubtful && !is_paced && status.source_outage.is_none() && !status.homes.is_empty() {
         request_scan(status);
@@ -169,7 +170,8 @@ fn source_outage(
     }
     let endpoints = mount_endpoints(dataset);
     if endpoints.iter().any(|endpoint| endpoint.uri.is_local()) {
-        let state = cluster.map_or_else(|| "was removed".to_owned(), |it| format!("is {}", it.state().as_str()));
+        let state =
+            cluster.map_or_else(|| "was removed".to_owned(), |cluster| format!("is {}", cluster.state().as_str()));
         return is_away.then(|| format!("its cluster {name} {state}"));
     }
     storages.values().find_map(|storage| {

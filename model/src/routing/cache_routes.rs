@@ -88,7 +88,9 @@ impl<'a> Search<'a> {
         let caches = if lacks_files && !self.has_engine() { self.caches } else { &[] };
         for (owner, source) in places.chain(caches.iter().map(|owner| (*owner, None))) {
             match self.through(owner, source) {
-                Ok(relay) if relay.away.is_none() && !source.is_some_and(|it| it.has_outage) => return Ok(relay),
+                Ok(relay) if relay.away.is_none() && !source.is_some_and(|source| source.has_outage) => {
+                    return Ok(relay);
+                }
                 Ok(relay) => waiting = waiting.or(Some(relay)),
                 Err(why) => refusal = refusal.or_else(|| Some(format!("cluster {owner} cannot relay it: {why}"))),
             }
@@ -125,7 +127,7 @@ impl<'a> Search<'a> {
     }
 
     fn through(&self, owner: &'a str, source: Option<&'a Source>) -> Result<Relayed<'a>, String> {
-        let cluster = self.clusters.get(owner).filter(|it| it.metadata.deletion_timestamp.is_none());
+        let cluster = self.clusters.get(owner).filter(|cluster| cluster.metadata.deletion_timestamp.is_none());
         let cluster = cluster.ok_or("it was removed")?;
         if !self.scope.may_use(owner, source.is_some_and(|source| !source.reached_by(""))) {
             return Err(self.scope.refusal(Some(owner)));

@@ -21,7 +21,7 @@ pub fn choose(first: &Source, sources: &[Source], cluster: &Cluster) -> Vec<Fall
         source.endpoints != first.endpoints
             && !source.endpoints.iter().any(|endpoint| endpoint.uri.is_engine())
             && source.identity_refusal(cluster).is_none()
-            && features::needed_to_read(&source.endpoints).iter().all(|it| features::supports(cluster, it))
+            && features::needed_to_read(&source.endpoints).iter().all(|feature| features::supports(cluster, feature))
     };
     let mut left: Vec<Source> = sources.iter().filter(is_usable).cloned().collect();
     let mut found = Vec::new();
@@ -50,8 +50,8 @@ pub fn choose(first: &Source, sources: &[Source], cluster: &Cluster) -> Vec<Fall
 pub(crate) fn confuses_secrets(taken: &[Endpoint], more: &[Endpoint]) -> bool {
     let mut pairs = taken
         .iter()
-        .flat_map(|it| it.secrets.values())
-        .flat_map(|one| more.iter().flat_map(|it| it.secrets.values()).map(move |other| (one, other)));
+        .flat_map(|endpoint| endpoint.secrets.values())
+        .flat_map(|one| more.iter().flat_map(|endpoint| endpoint.secrets.values()).map(move |other| (one, other)));
     pairs.any(|(one, other)| one.cluster != other.cluster && Endpoint::secret_id(one) == Endpoint::secret_id(other))
 }
 
@@ -99,7 +99,7 @@ mod tests {
         sources.push(Source { root: None, ..copy("b", "s3://source/x") });
         assert_eq!(uris(&sources), ["s3://copy1/x", "s3://copy2/x", "s3://source/x"]);
         let chosen = choose(&sources[0], &sources, &cluster(features::supported()));
-        let checks: Vec<_> = chosen.iter().map(|it| (it.may_change, it.is_copy)).collect();
+        let checks: Vec<_> = chosen.iter().map(|fallback| (fallback.may_change, fallback.is_copy)).collect();
         assert_eq!(checks, [(false, true), (false, true), (true, false)]);
     }
 

@@ -73,7 +73,8 @@ impl Prices<'_> {
     /// object stores confirm checksums and a folder is compared while it is written.
     fn read_back(&self, target: &Storage, traffic: &Traffic) -> Payload {
         if self.verify == MigrateVerify::Checksum
-            && sites::endpoint_of(target).is_some_and(|it| it.uri.is_object_store() || it.uri.is_folder())
+            && sites::endpoint_of(target)
+                .is_some_and(|endpoint| endpoint.uri.is_object_store() || endpoint.uri.is_folder())
         {
             traffic.compared
         } else {
@@ -93,7 +94,8 @@ impl Prices<'_> {
             legs.push(self.leg(LegKind::ServerSide, source, &store, traffic.copied.bytes));
         }
         let read_at = |site: Option<&Site>| {
-            let chosen = sources.iter().zip(&traffic.read).filter(|(it, _)| site.is_none_or(|site| site == *it));
+            let chosen =
+                sources.iter().zip(&traffic.read).filter(|(located, _)| site.is_none_or(|site| site == *located));
             chosen.fold(Payload::default(), |sum, (_, read)| sum + *read).bytes
         };
         // Empty legs stay in the plan, since the source may change before the pass lists it.
@@ -114,9 +116,12 @@ impl Prices<'_> {
 
     /// The Storage whose request prices apply to a location: the one around it, or one on the same server.
     fn price_list(&self, endpoint: &Endpoint) -> Option<&Storage> {
-        let has_prices =
-            |it: &&Storage| it.spec.price_per_thousand_reads.or(it.spec.price_per_thousand_writes).is_some();
-        let is_there = |it: &&Storage| sites::endpoint_of(it).is_some_and(|it| sites::is_same_server(&it, endpoint));
+        let has_prices = |storage: &&Storage| {
+            storage.spec.price_per_thousand_reads.or(storage.spec.price_per_thousand_writes).is_some()
+        };
+        let is_there = |storage: &&Storage| {
+            sites::endpoint_of(storage).is_some_and(|stored| sites::is_same_server(&stored, endpoint))
+        };
         self.sites
             .storage_around(endpoint, "")
             .or_else(|| self.sites.storages.values().filter(has_prices).find(is_there))
@@ -139,9 +144,9 @@ impl Prices<'_> {
     /// A note if the requests to a store have no price. Unlike a leg without a price, such requests do not make the
     /// total cost unknown.
     fn uncharged(&self, endpoint: &Endpoint) -> Option<String> {
-        let prices = self.price_list(endpoint).map(|it| &it.spec);
+        let prices = self.price_list(endpoint).map(|storage| &storage.spec);
         let is_priced =
-            prices.is_some_and(|it| it.price_per_thousand_reads.and(it.price_per_thousand_writes).is_some());
+            prices.is_some_and(|spec| spec.price_per_thousand_reads.and(spec.price_per_thousand_writes).is_some());
         (endpoint.uri.is_object_store() && !is_priced).then(|| {
             format!(
                 "requests to {} that have no price count as 0: give a Storage on its server pricePerThousandReads and \
@@ -153,7 +158,9 @@ impl Prices<'_> {
 
     /// The Storages whose prices may apply to a source, the nearest first.
     fn storages_at<'s>(&'s self, source: &'s Endpoint) -> impl Iterator<Item = &'s Storage> {
-        let is_there = |it: &&Storage| sites::endpoint_of(it).is_some_and(|it| sites::is_same_server(&it, source));
+        let is_there = |storage: &&Storage| {
+            sites::endpoint_of(storage).is_some_and(|stored| sites::is_same_server(&stored, source))
+        };
         self.sites.storage_around(source, "").into_iter().chain(self.sites.storages.values().filter(is_there))
     }
 
@@ -161,11 +168,13 @@ impl Prices<'_> {
     /// the plan's cost becomes unknown.
     #[allow(clippy::cast_precision_loss, reason = "an estimate")]
     pub(crate) fn add_retrieval(&self, plan: &mut MigratePlan, route: &Route, traffic: &Traffic) {
-        for (source, &bytes) in route.source.endpoints.iter().zip(&traffic.retrieved).filter(|(_, it)| **it > 0) {
+        for (source, &bytes) in route.source.endpoints.iter().zip(&traffic.retrieved).filter(|(_, bytes)| **bytes > 0) {
             let what =
                 format!("up to {} of {} are in a storage class with a retrieval fee", human_bytes(bytes), source.uri);
-            let cost =
-                self.storages_at(source).find_map(|it| it.spec.price_per_gb_restored).map(|it| it * bytes as f64 / 1e9);
+            let cost = self
+                .storages_at(source)
+                .find_map(|storage| storage.spec.price_per_gb_restored)
+                .map(|price| price * bytes as f64 / 1e9);
             plan.cost = plan.cost.zip(cost).map(|(sum, cost)| sum + cost);
             match cost {
                 Some(cost) => plan.reasons.push(format!("{what}, which adds {}", amount(cost))),
@@ -178,7 +187,9 @@ impl Prices<'_> {
     /// added to the plan's cost.
     #[allow(clippy::cast_precision_loss, reason = "an estimate")]
     pub(crate) fn add_archived(&self, plan: &mut MigratePlan, route: &Route, traffic: &Traffic, restores: bool) {
-        for (source, found) in route.source.endpoints.iter().zip(&traffic.archived).filter(|(_, it)| it.requests > 0) {
+        for (source, found) in
+            route.source.endpoints.iter().zip(&traffic.archived).filter(|(_, archived)| archived.requests > 0)
+        {
             let cost = self.storages_at(source).find_map(|Storage { spec, .. }| {
                 let parts = [
                     (found.bytes as f64 / 1e9, spec.price_per_gb_restored),
@@ -223,12 +234,13 @@ impl Prices<'_> {
         let reads = self.read_back(target, traffic) + traffic.copied + traffic.reused + traffic.reused;
         let writes = traffic.written + traffic.copied + traffic.reused + listing + listing;
         plan.requests = at_sources
-            .chain(written_to.iter().filter_map(|it| self.requests(it, reads.requests, writes.requests)))
+            .chain(written_to.iter().filter_map(|written| self.requests(written, reads.requests, writes.requests)))
             .collect();
 
         let located = sources.iter().zip(self.sites.of_source(&route.source));
-        let located: Vec<_> =
-            located.chain(written_to.iter().map(|it| (it, self.sites.of_target(target, &route.executor)))).collect();
+        let located: Vec<_> = located
+            .chain(written_to.iter().map(|written| (written, self.sites.of_target(target, &route.executor))))
+            .collect();
         let unplaced = located.iter().find(|(_, site)| !site.is_known()).map(|(endpoint, _)| *endpoint);
         let in_clouds = located.iter().filter(|(_, site)| !site.cloud.is_empty());
         let uncharged = in_clouds.filter_map(|(endpoint, _)| self.uncharged(endpoint));

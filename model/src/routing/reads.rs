@@ -214,7 +214,8 @@ pub fn sources_of_files(dataset: &Dataset, storages: &BTreeMap<String, Storage>,
     let Some(status) = dataset.status.as_ref().filter(|_| whole.is_empty()) else { return whole };
     // Once a file was rewritten with the same size and time, a matching size and time no longer prove that a file at
     // the sources belongs to an earlier version.
-    let is_recognisable = status.version_of(&root.to_string()).is_some_and(|it| it.rewrites == status.rewrites);
+    let is_recognisable =
+        status.version_of(&root.to_string()).is_some_and(|version| version.rewrites == status.rewrites);
     if is_recognisable { route::own_sources(dataset, storages).into_iter().collect() } else { whole }
 }
 

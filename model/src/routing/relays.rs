@@ -45,7 +45,7 @@ impl Path {
             // In another Kubernetes cluster, the name of a Service leads to that cluster's own agent. A plain machine
             // may resolve it, which is worth a try if nothing else is left.
             let is_in_vain = is_service_name(address)
-                && (through_hub || status(caller).is_some_and(|it| is_service_name(&it.address)));
+                && (through_hub || status(caller).is_some_and(|status| is_service_name(&status.address)));
             if is_in_vain { String::new() } else { address.to_owned() }
         };
         let limits = [owner, reader].into_iter().filter_map(|name| status(name)?.hub_relay.as_ref()?.bytes_per_second);
@@ -95,7 +95,7 @@ impl Path {
     /// How the agents are connected, and how to get a faster route. It begins with `directly` or `through a hub`.
     pub fn describe(&self) -> String {
         if !self.uses_hub() {
-            let addresses = [&self.address, &self.peer_address].into_iter().filter(|it| !it.is_empty());
+            let addresses = [&self.address, &self.peer_address].into_iter().filter(|address| !address.is_empty());
             return format!("directly, at {}", addresses.cloned().collect::<Vec<_>>().join(" or "));
         }
         let hub = through_a_hub(self.hub_limit);
@@ -132,7 +132,7 @@ pub fn between(
 /// Why no hub may connect the two agents.
 fn hub_refusal(owner: &str, reader: &str, clusters: &BTreeMap<String, Cluster>, scope: Scope<'_>) -> Option<String> {
     [owner, reader].into_iter().find_map(|name| {
-        let Some(cluster) = clusters.get(name).filter(|it| features::supports(it, features::HUB_RELAY)) else {
+        let Some(cluster) = clusters.get(name).filter(|cluster| features::supports(cluster, features::HUB_RELAY)) else {
             return Some(format!("the agent of {name} is too old for a relay through a hub"));
         };
         let Some(hub) = cluster.status.as_ref().and_then(|status| status.hub_relay.as_ref()) else {

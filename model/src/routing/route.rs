@@ -134,7 +134,8 @@ pub(crate) fn prefer_objects(sources: &mut [Source], target: &Uri) {
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
     let Some(status) = &dataset.status else { return own_sources(dataset, storages) };
     let mut found = status.root.as_ref().map(|root| copies(status, storages, root, false)).unwrap_or_default();
-    if status.rollback.is_none() || status.version_at_sources().is_some_and(|it| it.number == status.version) {
+    if status.rollback.is_none() || status.version_at_sources().is_some_and(|version| version.number == status.version)
+    {
         found.extend(own_sources(dataset, storages));
     }
     found.sort_by_key(|source| source.has_outage);
@@ -151,7 +152,8 @@ pub(crate) fn copies(
 ) -> Vec<Source> {
     let mut homes: Vec<&Home> = status.homes.iter().filter(|home| home.holds(root)).collect();
     homes.sort_by_key(|home| {
-        let has_outage = home.outage.is_some() || storages.get(&home.storage).is_some_and(|it| it.outage().is_some());
+        let has_outage =
+            home.outage.is_some() || storages.get(&home.storage).is_some_and(|storage| storage.outage().is_some());
         (has_outage, !home.holds_whole(root), home.keeping.replaced_by.is_some(), home.mirror)
     });
     let source = |home: &Home| {
@@ -208,7 +210,8 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
     let endpoints = mount_endpoints(dataset);
     if !endpoints.is_empty() && engines().next().is_none() && detached::refusal(dataset).is_none() {
         let cluster = status.and_then(|status| status.source_cluster.clone());
-        let is_in_storage = owners(&endpoints, storages).iter().any(|it| cluster.as_ref().is_none_or(|own| own == it));
+        let is_in_storage =
+            owners(&endpoints, storages).iter().any(|owner| cluster.as_ref().is_none_or(|own| own == owner));
         let is_registered =
             registration::cluster_of(dataset).or(registration::former_cluster_of(dataset)).is_some() || is_in_storage;
         let maybe_shared = endpoints.iter().any(|e| e.uri.is_local()) && !is_registered;
@@ -255,7 +258,7 @@ pub fn refreshed_sources(
 /// the agent can compare. The agent also detects whether the store supports it.
 pub fn server_side(source: &Source, target: &Endpoint) -> Option<bool> {
     let [from] = source.endpoints.as_slice() else { return None };
-    let is_plain = |it: &Endpoint| it.uri.is_object_store() && it.path.is_empty();
+    let is_plain = |endpoint: &Endpoint| endpoint.uri.is_object_store() && endpoint.path.is_empty();
     let option = |key: &str| from.options.get(key) == target.options.get(key);
     let same_store =
         from.uri.scheme() == target.uri.scheme() && ["endpoint", "region", "account_name"].into_iter().all(option);
@@ -555,7 +558,8 @@ impl<'a> Search<'a> {
         let target = self.cluster;
         let clusters = self.clusters;
         for owner in sources.iter().filter_map(|source| source.cluster.as_deref()).filter(|owner| *owner != target) {
-            let is_away = |name: &&str| clusters.get(*name).is_some_and(|it| it.state() == ClusterState::Unreachable);
+            let is_away =
+                |name: &&str| clusters.get(*name).is_some_and(|cluster| cluster.state() == ClusterState::Unreachable);
             if self.path(owner).is_ok()
                 && let Some(away) = [owner, target].into_iter().find(is_away)
             {

@@ -74,9 +74,9 @@ impl<'a> Sites<'a> {
 
     /// The innermost Storage that contains an endpoint. Among equal Storages, one in `cluster` is preferred.
     pub(crate) fn storage_around(&self, endpoint: &Endpoint, cluster: &str) -> Option<&'a Storage> {
-        let in_bucket = self.storages.values().filter(|it| it.spec.uri.contains(endpoint.uri.authority()));
-        let around = in_bucket.filter(|it| endpoint_of(it).is_some_and(|outer| contains(&outer, endpoint)));
-        around.max_by_key(|it| (it.spec.uri.len(), it.spec.cluster == cluster))
+        let in_bucket = self.storages.values().filter(|storage| storage.spec.uri.contains(endpoint.uri.authority()));
+        let around = in_bucket.filter(|storage| endpoint_of(storage).is_some_and(|outer| contains(&outer, endpoint)));
+        around.max_by_key(|storage| (storage.spec.uri.len(), storage.spec.cluster == cluster))
     }
 
     /// The site of an endpoint. `cluster` is the cluster that has the endpoint on its disks or, for a remote store, the
@@ -93,7 +93,7 @@ impl<'a> Sites<'a> {
             storage.and_then(of_storage),
             declared,
             Some(of_address(endpoint)),
-            storage.map(|it| self.of_agent(&it.spec.cluster)),
+            storage.map(|storage| self.of_agent(&storage.spec.cluster)),
         ];
         let site = statements.iter().flatten().fold(Site::default(), Site::or);
         if site.is_known() { site } else { Site { assumed: true, ..self.of_agent(cluster) } }
@@ -101,7 +101,11 @@ impl<'a> Sites<'a> {
 
     /// The site of each endpoint of a source.
     pub(crate) fn of_source(&self, source: &Source) -> Vec<Site> {
-        source.endpoints.iter().map(|it| self.of(it, source.cluster.as_deref().unwrap_or_default())).collect()
+        source
+            .endpoints
+            .iter()
+            .map(|endpoint| self.of(endpoint, source.cluster.as_deref().unwrap_or_default()))
+            .collect()
     }
 
     /// The site of a target. A target that is not a Storage in the catalog has an empty name, and `executor` counts as

@@ -74,7 +74,7 @@ fn known(dataset: &Dataset) -> Vec<&SourceFolder> {
 /// Whether two clusters' agents see the same folders.
 pub fn share_machine(one: &str, other: &str, clusters: &BTreeMap<String, Cluster>) -> bool {
     let machine = |name: &str| clusters.get(name).and_then(Cluster::machine);
-    one == other || machine(one).is_some_and(|it| machine(other) == Some(it))
+    one == other || machine(one).is_some_and(|id| machine(other) == Some(id))
 }
 
 /// Whether a cluster may well see the dataset's folders: it is on their machine, the dataset names it, or they are on a
@@ -95,7 +95,7 @@ pub(crate) fn clusters(
     let named = Vec::from_iter(annotations::source_clusters(&dataset.metadata));
     let owner = known.first().map(|folder| folder.cluster.as_str());
     if !named.is_empty() && dataset.cutover().is_none() && !in_spec(dataset).is_empty() {
-        return Some(owner.filter(|it| named.contains(it)).into_iter().chain(named).map(str::to_owned).collect());
+        return Some(owner.filter(|owner| named.contains(owner)).into_iter().chain(named).map(str::to_owned).collect());
     }
     let owner = owner?;
     let is_network = known.iter().all(|folder| folder.is_network);

@@ -80,7 +80,7 @@ impl ImpactAnalysis {
         };
         let mut needs = if is_users || choice.is_some() { grants::needs(kind, object) } else { Vec::new() };
         needs.retain(|need| !matches!(need, Need::Folder { path, .. } if is_within(path, JOB_MOUNTS)));
-        if is_users || choice.is_some_and(|it| it["names"][0].is_null()) {
+        if is_users || choice.is_some_and(|choice| choice["names"][0].is_null()) {
             self.bound.insert(namespace.to_owned());
         }
         for home in status["homes"].as_array().into_iter().flatten() {
@@ -140,7 +140,7 @@ impl ImpactAnalysis {
     }
 
     fn storage(&self, name: &str) -> Option<&Storage> {
-        self.storages.iter().find(|it| it.metadata.name == name)
+        self.storages.iter().find(|storage| storage.metadata.name == name)
     }
 
     /// The cluster that a Storage or a repository belongs to.
@@ -150,7 +150,7 @@ impl ImpactAnalysis {
                 Some(&self.storage(storage)?.spec.cluster)
             }
             Need::Repository(name) => {
-                Some(&self.repositories.iter().find(|it| it.metadata.name == *name)?.spec.cluster)
+                Some(&self.repositories.iter().find(|repository| repository.metadata.name == *name)?.spec.cluster)
             }
             Need::Cluster(_) | Need::Folder { .. } => None,
         }

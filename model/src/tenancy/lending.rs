@@ -25,16 +25,25 @@ pub fn loans<'a>(
     repositories: impl Iterator<Item = &'a BackupRepository>,
     clusters: impl Iterator<Item = &'a Cluster>,
 ) -> Loans {
-    let storages = storages.map(|it| (&it.metadata.name, &it.spec.uri, &it.spec.options, &it.spec.cluster));
-    let repositories = repositories.map(|it| (&it.metadata.name, &it.spec.uri, &it.spec.options, &it.spec.cluster));
+    let storages = storages
+        .map(|storage| (&storage.metadata.name, &storage.spec.uri, &storage.spec.options, &storage.spec.cluster));
+    let repositories = repositories.map(|repository| {
+        (&repository.metadata.name, &repository.spec.uri, &repository.spec.options, &repository.spec.cluster)
+    });
     let lenders = storages.chain(repositories).filter_map(|(name, uri, options, cluster)| {
         let uri = Uri::parse(uri).ok().filter(|uri| asks(uri, options))?;
         Some(Lender { name: name.clone(), uri, cluster: cluster.clone() })
     });
     Loans {
-        grants: grants.filter(|it| it.metadata.deletion_timestamp.is_none()).map(|it| it.spec.clone()).collect(),
+        grants: grants
+            .filter(|grant| grant.metadata.deletion_timestamp.is_none())
+            .map(|grant| grant.spec.clone())
+            .collect(),
         lenders: lenders.collect(),
-        local: clusters.filter(|it| it.has_local_identity()).map(|it| it.metadata.name.clone()).collect(),
+        local: clusters
+            .filter(|cluster| cluster.has_local_identity())
+            .map(|cluster| cluster.metadata.name.clone())
+            .collect(),
     }
 }
 
@@ -57,7 +66,7 @@ pub fn for_cluster<'a>(loans: &Loans, cluster: &str, work: &'a Work) -> Cow<'a, 
     if work.preconditions().into_iter().flat_map(Preconditions::endpoints).any(|endpoint| endpoint.identity.is_some()) {
         let nearby_places =
             preconditions_mut(work.to_mut()).into_iter().flat_map(|preconditions| &mut preconditions.nearby_places);
-        nearby_places.filter_map(|it| it.endpoint.as_mut()).for_each(|endpoint| lend(loans, cluster, endpoint));
+        nearby_places.filter_map(|nearby| nearby.endpoint.as_mut()).for_each(|endpoint| lend(loans, cluster, endpoint));
     }
     work
 }

@@ -19,7 +19,7 @@ fn rows(api: &Api, sql: &str) -> String {
 #[track_caller]
 fn until_rows(api: &Api, sql: &str, expected: &str) {
     wait_for(DEADLINE, &format!("{expected:?} from {sql}"), || {
-        Some(rows(api, sql)).filter(|it| it != expected).map_or(Ok(()), Err)
+        Some(rows(api, sql)).filter(|found| found != expected).map_or(Ok(()), Err)
     });
 }
 

@@ -117,7 +117,7 @@ fn lineage_survives_a_readme_and_marks_what_has_failed_or_gone() {
     let sql = "select job, failed, input_deleted from lineage l join datasets d \
                on d.name = l.output_dataset and d.version = l.output_version order by job";
     wait_for(DEADLINE, "the inherited makers", || {
-        Some(rows(api, sql)).filter(|it| it != "fit,1,0 prepare,0,1").map_or(Ok(()), Err)
+        Some(rows(api, sql)).filter(|found| found != "fit,1,0 prepare,0,1").map_or(Ok(()), Err)
     });
 }
 
@@ -151,6 +151,8 @@ fn a_reported_run_is_recorded_once_and_only_with_the_right_to_change_its_output(
         send(api, "COMPLETE", "outputs", "model/weights").unwrap();
     }
     let sql = "select job, reported, input_dataset, input_version, output_version from lineage";
-    wait_for(DEADLINE, "the run", || Some(rows(api, sql)).filter(|it| it != "dag.fit,1,raw,1,2").map_or(Ok(()), Err));
+    wait_for(DEADLINE, "the run", || {
+        Some(rows(api, sql)).filter(|found| found != "dag.fit,1,raw,1,2").map_or(Ok(()), Err)
+    });
     assert!(api.run("dataset lineage raw").contains("dag.fit (reported)"));
 }

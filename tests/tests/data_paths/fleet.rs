@@ -61,7 +61,7 @@ fn settled(api: &Api, path: &str, refusal: Option<&str>) -> Outcome {
         let status = serde_json::from_str::<Value>(&api.read(path)?).unwrap()["status"].take();
         let text = status.to_string();
         let mut conditions = status["conditions"].as_array().into_iter().flatten();
-        if conditions.any(|it| it["type"] == "Ready" && it["status"] == "True") {
+        if conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True") {
             return Ok(Ok(text));
         }
         let is_over = status["finishedTime"].is_string() && status["phase"] == "Failed";

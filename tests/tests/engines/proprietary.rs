@@ -65,7 +65,10 @@ fn run(kind: &str, mount: &Value, property: &str) -> Result<String, String> {
     let work = EngineWork { engine, mounts, settings: settings.honoured(definition.honours), ..EngineWork::default() };
     assert!(engines::summary(&[engines::status("a", &work, None)], &[]).message.contains("never tested"));
 
-    let scripts = (definition.render)(&work, &node)?.components.into_iter().map(|it| (it.script, it.arguments));
+    let scripts = (definition.render)(&work, &node)?
+        .components
+        .into_iter()
+        .map(|component| (component.script, component.arguments));
     let execute = |(script, arguments): (String, Vec<String>)| {
         let mut shell = Command::new("/bin/sh");
         shell.env("IMAGE_ROOT", directory).env("PATH", format!("{directory}:/usr/bin:/bin"));

@@ -25,7 +25,7 @@ fn kinds(root: &Path, directory: &Path, found: &mut BTreeMap<String, PathBuf>) {
         if metadata.is_dir() && name != "cache" {
             kinds(root, &path, found);
         } else if metadata.is_file() && metadata.len() > 0 {
-            found.insert(name.replace(|it: char| it.is_ascii_digit(), ""), path.clone());
+            found.insert(name.replace(|character: char| character.is_ascii_digit(), ""), path.clone());
         }
     }
 }

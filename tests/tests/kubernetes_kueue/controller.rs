@@ -158,7 +158,8 @@ fn jobs_wait_for_their_data_and_run_where_it_is() {
     let early = submit(&warm.cluster, "early", "texts", "");
     until_event(&warm.cluster, &early, "DatasetsNotCached", "there is no Dataset or claim");
     // Kueue reserves the quota again at once, so only its count of evictions lasts.
-    let is_evicted = |it: &Value| it["status"]["schedulingStats"]["evictions"][0]["reason"] == "AdmissionCheck";
+    let is_evicted =
+        |workload: &Value| workload["status"]["schedulingStats"]["evictions"][0]["reason"] == "AdmissionCheck";
     until(&warm.cluster, &workload_path(&early), is_evicted);
     assert_eq!(object(&warm.cluster, "/api/v1/namespaces/default/pods")["items"], json!([]));
     hub.fluvial(&["placement", "create", "texts", "--dataset=texts", "--cluster=warm", "--on-demand"]).unwrap();

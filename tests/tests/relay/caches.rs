@@ -49,7 +49,7 @@ fn add_member_by(fleet: &Federation, name: &str, mut command: Command) -> Proces
 
 #[track_caller]
 fn until_status(api: &Api, cache: &str, field: &str, part: &str) {
-    api.wait_until("cachelocation", cache, &format!("/status/{field}"), |it| it.to_string().contains(part));
+    api.wait_until("cachelocation", cache, &format!("/status/{field}"), |status| status.to_string().contains(part));
 }
 
 #[track_caller]

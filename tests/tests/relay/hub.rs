@@ -79,7 +79,9 @@ fn an_address_that_leads_nowhere_is_named_and_the_hub_takes_over() {
     api.fluvial(&["sync", "tree", "--to", "there", "--wait"]).unwrap();
     assert!(line.take_traffic().bytes_to_client > 8 << 20);
     wait_for(DEADLINE, "the finding to end", || {
-        api.get("cluster", "b").unwrap()["status"].get("unreachablePeers").map_or(Ok(()), |it| Err(it.to_string()))
+        api.get("cluster", "b").unwrap()["status"]
+            .get("unreachablePeers")
+            .map_or(Ok(()), |peers| Err(peers.to_string()))
     });
 }
 

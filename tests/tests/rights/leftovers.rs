@@ -68,7 +68,10 @@ fn keys_move_out_of_default_while_a_copy_runs() {
     apply(api, "Dataset", "other", &json!({ "mounts": [mount] }));
     api.wait_until("backuprepository", "safe", "/status/conditions/0/status", |ready| ready == "True");
     let (_, found) = attempt(api, "doctor");
-    assert!(["storage old", "backuprepository safe", "move-keys"].iter().all(|it| found.contains(it)), "{found}");
+    assert!(
+        ["storage old", "backuprepository safe", "move-keys"].iter().all(|expected| found.contains(expected)),
+        "{found}"
+    );
 
     fs::create_dir(&source).unwrap();
     (0..32).for_each(|n| fs::write(source.join(n.to_string()), tree::bytes(n, 64 << 10)).unwrap());

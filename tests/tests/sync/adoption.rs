@@ -30,7 +30,7 @@ fn history(api: &Api, name: &str) -> Vec<Value> {
         .as_array()
         .unwrap()
         .iter()
-        .map(|it| json!([it["number"], it["root"], it["tags"]]))
+        .map(|version| json!([version["number"], version["root"], version["tags"]]))
         .collect()
 }
 
@@ -74,7 +74,8 @@ fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {
     }
     run(api, "cutover moved --to far", 0, "");
     wait_for(DEADLINE, "the last descriptions", || {
-        let missing = ["\"theirs\"", "s3://lake/copies/moved"].into_iter().find(|it| described(&one, it).is_empty());
+        let missing =
+            ["\"theirs\"", "s3://lake/copies/moved"].into_iter().find(|copy| described(&one, copy).is_empty());
         missing.map_or(Ok(()), Err)
     });
     ["d", "keyed", "moved", "tampered", "short"].iter().for_each(|name| api.until_described(name));

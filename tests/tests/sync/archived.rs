@@ -19,7 +19,7 @@ fn archived_objects_are_priced_restored_across_a_restart_and_copied() {
     ["cold", "frozen", "warm"].into_iter().for_each(|key| old.put_object("old", key, key.as_bytes()));
     ["cold", "frozen"].into_iter().for_each(|key| old.archive("old", key));
     let api = &up.api;
-    let [at_old, at_new] = [&old, &new].map(|it| MemoryS3::options(&it.endpoint()).join(" "));
+    let [at_old, at_new] = [&old, &new].map(|store| MemoryS3::options(&store.endpoint()).join(" "));
     run(api, &format!("dataset create d --source s3://old {at_old} --wait"), 0, "");
     run(api, &format!("storage create new --cluster a --uri s3://new {at_new} --no-check"), 0, "");
     let price = "--price-per-thousand-restores 1500";

@@ -15,7 +15,7 @@ fn key(number: u64) -> String {
 }
 
 fn name_ends(api: &Api, old: &MemoryS3, new: &MemoryS3) {
-    let [at_old, at_new] = [old, new].map(|it| MemoryS3::options(&it.endpoint()).join(" "));
+    let [at_old, at_new] = [old, new].map(|store| MemoryS3::options(&store.endpoint()).join(" "));
     run(api, &format!("storage create new --cluster a --uri s3://new {at_new} --no-check"), 0, "");
     run(api, &format!("dataset create d --source s3://old {at_old}"), 0, "");
 }
@@ -27,7 +27,10 @@ fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
     let listings = Arc::new(Mutex::new(Vec::new()));
     let asked = listings.clone();
     let old = MemoryS3::start_with_gate(move |request| {
-        asked.lock().unwrap().extend(request.uri.query().filter(|it| it.contains("list-type")).map(str::to_owned));
+        asked
+            .lock()
+            .unwrap()
+            .extend(request.uri.query().filter(|query| query.contains("list-type")).map(str::to_owned));
         Verdict::Pass
     });
     let mut up = Up::start(1, &["a"]);
@@ -66,7 +69,8 @@ fn with_one_page() -> (MemoryS3, Arc<AtomicBool>) {
     let is_held = Arc::new(AtomicBool::new(true));
     let gate = is_held.clone();
     let store = MemoryS3::start_with_gate(move |request| {
-        let is_later_page = request.uri.query().is_some_and(|it| it.contains("token") || it.contains("start-after"));
+        let is_later_page =
+            request.uri.query().is_some_and(|query| query.contains("token") || query.contains("start-after"));
         if is_later_page && gate.load(Ordering::SeqCst) { Verdict::Hold } else { Verdict::Pass }
     });
     (store, is_held)

@@ -205,7 +205,9 @@ fn restored_hub_goes_on_where_the_claims_agree_and_nowhere_else() {
     until_file(&folder.join("st/quiet/0"), "new");
     for (name, why) in [("moved", "by a cutover that this hub does not know of"), ("tagged", "give up the tags paper")]
     {
-        api.wait_until("datamigrate", name, "/status/message", |it| it.as_str().is_some_and(|it| it.contains(why)));
+        api.wait_until("datamigrate", name, "/status/message", |message| {
+            message.as_str().is_some_and(|text| text.contains(why))
+        });
         run(api, "status", 0, why);
     }
     assert_eq!(

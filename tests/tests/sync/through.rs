@@ -115,7 +115,8 @@ fn a_rule_relays_only_to_the_storages_of_other_clusters() {
     run(api, "protect text --to new --to beside --through near --wait", 0, "");
     let list = api.kubectl(&["get", "datamigrates", "-o", "json"]).unwrap();
     let list: serde_json::Value = serde_json::from_str(&list).unwrap();
-    let syncs = list["items"].as_array().unwrap().iter().map(|it| &it["spec"]).filter(|spec| spec["mode"] == "sync");
+    let syncs =
+        list["items"].as_array().unwrap().iter().map(|item| &item["spec"]).filter(|spec| spec["mode"] == "sync");
     let relays: std::collections::BTreeSet<_> =
         syncs.map(|spec| (spec["to"]["storage"]["name"].as_str().unwrap(), spec["through"].as_str())).collect();
     assert_eq!(Vec::from_iter(relays), [("beside", None), ("new", Some("near"))]);

@@ -26,7 +26,9 @@ async fn cutover_holds_pod_volumes_and_waits_for_a_node_that_is_away() {
     let folder = federation.folder().to_owned();
     federation.member_arguments = vec!["--listen=127.0.0.1:0".to_owned()];
     federation.add_member("a");
-    api.wait_until("cluster", "a", "/status/address", |address| address.as_str().is_some_and(|it| !it.is_empty()));
+    api.wait_until("cluster", "a", "/status/address", |address| {
+        address.as_str().is_some_and(|address| !address.is_empty())
+    });
     federation.node_arguments = vec![format!("--csi-endpoint=unix://{}/csi.sock", folder.display())];
     federation.add_node("a", "n1");
     federation.node_arguments.clear();

@@ -21,7 +21,9 @@ pub fn a_writable_dataset_of_a_is_read_only_in_b_and_says_why(fleet: &Fleet) {
     let placed = fleet.team.fluvial(&place).unwrap();
 
     assert!(placed.contains("stays in cluster a"), "{placed}");
-    until_status(&fleet.b, "datasets", "outputs", |it| it["conditions"].to_string().contains("fluvial dataset create"));
+    until_status(&fleet.b, "datasets", "outputs", |status| {
+        status["conditions"].to_string().contains("fluvial dataset create")
+    });
     let modes = ["get", "pvc", "outputs", "--namespace", TEAM, "--output=jsonpath={.spec.accessModes[*]}"];
     assert_eq!(fleet.b.cluster.kubectl(&modes).unwrap(), "ReadOnlyMany");
     assert_eq!(run_pod(&fleet.b, "outputs", "! touch /data/new 2>/dev/null && cat /data/file"), "written in a");

@@ -75,8 +75,8 @@ pub fn a_claim_of_b_does_not_replace_the_claim_of_a_removed_cluster(fleet: &Flee
     assert_eq!(admin(&format!("dataset cat ledger file -n {TEAM}")).unwrap(), "of a");
 
     // What is only partly cached keeps its claim, and its Dataset says what is missing.
-    until_status(&fleet.b, "datasets", "scenes", |it| {
-        it["conditions"].to_string().contains("not cached cannot be read")
+    until_status(&fleet.b, "datasets", "scenes", |status| {
+        status["conditions"].to_string().contains("not cached cannot be read")
     });
     assert_eq!(run_pod(&fleet.b, "scenes", "cat /data/file"), "read on demand");
 

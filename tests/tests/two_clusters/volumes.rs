@@ -142,8 +142,9 @@ pub fn fluids_migration_fills_a_claim_in_a_restricted_namespace(fleet: &Fleet) {
         "notes",
         &json!({ "from": { "dataset": { "name": "notes", "namespace": TEAM } }, "to": to }),
     );
-    let status =
-        until_status(&fleet.a, "datamigrates", "notes", |it| it["phase"] == "Complete" || it["phase"] == "Failed");
+    let status = until_status(&fleet.a, "datamigrates", "notes", |status| {
+        status["phase"] == "Complete" || status["phase"] == "Failed"
+    });
     level("privileged");
     assert_eq!(status["phase"], "Complete", "{status}");
     assert_eq!(fs::read_to_string(target.join("in/here/file")).unwrap(), "a note");

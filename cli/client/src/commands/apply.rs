@@ -87,7 +87,8 @@ pub(super) fn load(files: &[PathBuf], verb: &str) -> Result<Vec<Loaded>> {
 /// Warns of each document whose own namespace overrides the one on the command line.
 fn warn_of_other_namespaces(found: &[Loaded], namespace: &str) {
     for Loaded { at, body } in found {
-        let has_namespace = KINDS.iter().any(|it| body["kind"] == it.info.kind && it.info.scope == Scope::Namespaced);
+        let has_namespace =
+            KINDS.iter().any(|kind| body["kind"] == kind.info.kind && kind.info.scope == Scope::Namespaced);
         let own = body["metadata"]["namespace"].as_str().unwrap_or_default();
         if has_namespace && !own.is_empty() && own != namespace {
             let own = output::plain(own);

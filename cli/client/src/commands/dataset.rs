@@ -167,7 +167,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let annotations = [
                 (DESCRIPTION, arguments.description),
                 (OWNER, arguments.owner),
-                (annotations::READ_CONTENTS, arguments.read_contents.map(|it| it.to_string())),
+                (annotations::READ_CONTENTS, arguments.read_contents.map(|reads| reads.to_string())),
             ];
             let request = CreateParams {
                 name: arguments.name,

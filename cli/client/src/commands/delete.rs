@@ -60,7 +60,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
     let documents = found.into_iter().map(|loaded| apply::parse_document(&kinds, namespace, loaded));
     let documents = documents.collect::<Result<Vec<_>>>()?;
-    let is_elsewhere = |it: &&apply::Document<'_>| it.kind.namespaced && it.namespace != namespace;
+    let is_elsewhere = |document: &&apply::Document<'_>| document.kind.namespaced && document.namespace != namespace;
     if arguments.namespace.namespace.is_some()
         && let Some(other) = documents.iter().find(is_elsewhere)
     {

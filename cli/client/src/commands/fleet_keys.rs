@@ -128,13 +128,13 @@ async fn exposed(client: &Client, query: &str) -> Result<Vec<Exposed>> {
 /// The findings of `fluvial doctor` about keys in [`OLD_NAMESPACE`]. Reads the hub's own replica, which needs no
 /// majority.
 pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>> {
-    let finding = |it: &Exposed| Finding {
+    let finding = |exposed: &Exposed| Finding {
         severity: Severity::Warning,
-        subject: it.subject(),
+        subject: exposed.subject(),
         check: "keys",
         problem: format!(
             "the editors of namespace {OLD_NAMESPACE} can read and delete its secret {}",
-            it.secrets().join(", ")
+            exposed.secrets().join(", ")
         ),
         advice: "run `fluvial storage move-keys`".to_owned(),
     };
@@ -147,7 +147,8 @@ async fn set_moved(client: &Client, path: &str, value: Option<&str>) -> Result<(
 }
 
 async fn copy(client: &Client, name: &str) -> Result<()> {
-    let [from, to] = [OLD_NAMESPACE, SYSTEM_NAMESPACE].map(|it| objects::path(&Secret::INFO, it, Some(name)));
+    let [from, to] =
+        [OLD_NAMESPACE, SYSTEM_NAMESPACE].map(|namespace| objects::path(&Secret::INFO, namespace, Some(name)));
     let old = match client::get(client, &from, JSON).await {
         // The Secret has been moved already, and applying a manifest has brought the old reference back.
         Err(failure) if failure.is_not_found() && client::get(client, &to, JSON).await.is_ok() => return Ok(()),

@@ -84,10 +84,10 @@ pub(super) async fn run(
     start: &StartArgs,
 ) -> Result<()> {
     let lost = plan(client, start.namespace.namespace.as_deref(), place, to).await?;
-    let named = place
-        .cluster
-        .as_ref()
-        .map_or_else(|| format!("cloud {}", place.cloud.clone().unwrap_or_default()), |it| format!("cluster {it}"));
+    let named = place.cluster.as_ref().map_or_else(
+        || format!("cloud {}", place.cloud.clone().unwrap_or_default()),
+        |cluster| format!("cluster {cluster}"),
+    );
     if lost.is_empty() && start.output == output::Form::Table {
         return output::print(&format!("no dataset has its source in {}", output::plain(&named)));
     }

@@ -109,7 +109,8 @@ impl Outcome {
     }
 
     fn has_causes_of(&self, earlier: &Self) -> bool {
-        let causes = |outcome: &Self| Vec::from_iter(outcome.reports().into_iter().flat_map(|it| it.causes.clone()));
+        let causes =
+            |outcome: &Self| Vec::from_iter(outcome.reports().into_iter().flat_map(|report| report.causes.clone()));
         self.is_success() && !causes(self).is_empty() && causes(self) == causes(earlier) && !self.has_touched_foreign()
     }
 
@@ -295,7 +296,10 @@ pub(crate) fn causes(reports: &[&Summary], room: usize) -> (Vec<Line>, bool) {
         }
         // An agent of an earlier release does not group its report.
         None => lines.extend(
-            reports.iter().filter(|it| it.failed + it.left_out > 0).map(|it| Line::plain(format!("  {}", it.line()))),
+            reports
+                .iter()
+                .filter(|report| report.failed + report.left_out > 0)
+                .map(|report| Line::plain(format!("  {}", report.line()))),
         ),
         Some(_) => {}
     }

@@ -104,7 +104,8 @@ fn future_time(text: &str) -> Result<Timestamp, String> {
     let now = Timestamp::now();
     // A duration needs a unit here, because a bare number could be meant as a year.
     let from_now = if text.ends_with(char::is_alphabetic) { duration(text).ok() } else { None };
-    let from_now = from_now.and_then(|it| Timestamp::from_second(now.as_second() + 1).ok()?.checked_add(it).ok());
+    let from_now =
+        from_now.and_then(|duration| Timestamp::from_second(now.as_second() + 1).ok()?.checked_add(duration).ok());
     match from_now.or_else(|| text.parse().ok()).or_else(|| format!("{text}T00:00:00Z").parse().ok()) {
         Some(time) if time > now => Ok(time),
         Some(time) => Err(format!("{time} has already passed")),
@@ -153,7 +154,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             }
             // Repeating the same command succeeds. Only a different placement of this name is an error.
             let existing = objects::get::<Placement>(&client, &namespace, &arguments.name).await.ok().flatten();
-            let same = existing.filter(|it| it.spec == spec && it.metadata.deletion_timestamp.is_none());
+            let same =
+                existing.filter(|placement| placement.spec == spec && placement.metadata.deletion_timestamp.is_none());
             (same.ok_or_else(|| client::advise_if_exists(error, &advice))?, "unchanged")
         }
     };

@@ -296,7 +296,8 @@ async fn show_progress(client: &Client, rule: &CopyRule) -> Infallible {
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Some(name) = rule.spec.datasets.only()
             && let Ok(Some(Dataset { status: Some(status), .. })) = objects::get(client, namespace, name).await
-            && let Some(task) = status.protection.iter().flat_map(|it| &it.tasks).find(|task| task.running)
+            && let Some(task) =
+                status.protection.iter().flat_map(|protection| &protection.tasks).find(|task| task.running)
         {
             let _ = migrate::follow(client, namespace, &task.operation, DAY, &mut Progress::stderr()).await;
         }

@@ -96,7 +96,8 @@ pub(super) async fn print_changes(client: &Client, path: &str, limit: u64) -> Re
         added += u64::from(sign == '+');
         compared += u64::from(sign == '?');
         if !(sign == '+' && added > limit || sign == '?' && compared > limit) {
-            let remark = Some(text(row, "message")).filter(|it| !it.is_empty()).map(|it| format!(" ({it})"));
+            let remark =
+                Some(text(row, "message")).filter(|message| !message.is_empty()).map(|message| format!(" ({message})"));
             output::say(&[Line::new(tone, format!("  {sign} {}{}", text(row, "path"), remark.unwrap_or_default()))])?;
         }
         Ok(String::new())

@@ -128,9 +128,10 @@ async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) 
     let is_only_for_copies = storage.is_some() || *take_over || *old_source || schedule.is_set();
     let caches = if is_only_for_copies { None } else { caches::request(client, namespace, dataset).await? };
     let has_only_caches = match &caches {
-        Some(_) => {
-            objects::require::<Dataset>(client, namespace, dataset).await?.status.is_none_or(|it| it.homes.is_empty())
-        }
+        Some(_) => objects::require::<Dataset>(client, namespace, dataset)
+            .await?
+            .status
+            .is_none_or(|status| status.homes.is_empty()),
         None => false,
     };
     let copies = async {
@@ -162,7 +163,8 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
     let answer = places::send_within(client, namespace, &request, start.timeout.unwrap_or(COMPARISON_TIMEOUT)).await?;
     let found = answer.comparison.context("the hub's response has no comparison")?;
     if start.output == output::Form::Table {
-        let grouped = found.report.unsupported().filter(|it| it.left_out > NAMED_LEFT_OUT && !output::is_verbose());
+        let grouped =
+            found.report.unsupported().filter(|report| report.left_out > NAMED_LEFT_OUT && !output::is_verbose());
         if let Some(path) = &found.report_path {
             let is_grouped =
                 |reason: &str| grouped.is_some() && FileReason::named(reason) == Some(FileReason::Unsupported);

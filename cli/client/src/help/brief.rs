@@ -48,7 +48,7 @@ fn shorten(command: &Command, lines: usize, is_root: bool) -> Option<StyledStr> 
     options.sort_by_key(|option| (option.get_help_heading().is_some(), option.get_display_order()));
     let mut help = None;
     for shown in (0..=options.len()).rev() {
-        let is_hidden = |option: &Arg| options[shown..].iter().any(|it| it.get_id() == option.get_id());
+        let is_hidden = |option: &Arg| options[shown..].iter().any(|shown| shown.get_id() == option.get_id());
         let mut shorter = command
             .clone()
             .after_help(ending.clone())

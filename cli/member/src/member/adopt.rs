@@ -77,7 +77,9 @@ impl Options {
             resources.insert(kind, resource);
         }
         let steps = plan::plan(&inventory);
-        let blocks = |step: &&Step<'_>| step.obstacle.is_some_and(|it| it == Obstacle::InUse || !self.allow_unserved);
+        let blocks = |step: &&Step<'_>| {
+            step.obstacle.is_some_and(|obstacle| obstacle == Obstacle::InUse || !self.allow_unserved)
+        };
         for step in &steps {
             let verdict = match () {
                 () if blocks(&step) => "BLOCKS",

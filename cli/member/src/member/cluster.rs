@@ -70,7 +70,7 @@ pub(super) async fn list(
         } else {
             let widen = |metadata| DynamicObject { types: None, metadata, data: serde_json::Value::Null };
             let page = api.list_metadata(&params).await;
-            page.map(|page| (page.items.into_iter().map(|it| widen(it.metadata)).collect(), page.metadata))
+            page.map(|page| (page.items.into_iter().map(|item| widen(item.metadata)).collect(), page.metadata))
         };
         let (items, metadata) = match page {
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(kept),

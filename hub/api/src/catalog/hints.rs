@@ -22,6 +22,7 @@ pub(super) fn hint(sql: &str, message: &str) -> Option<String> {
         let names: Vec<&str> = table.columns.iter().map(|column| column.name).collect();
         format!("{} has {}", table.name, names.join(", "))
     };
-    let named: Vec<String> = TABLES.iter().filter(|it| words().any(|word| word == it.name)).map(columns).collect();
+    let named: Vec<String> =
+        TABLES.iter().filter(|table| words().any(|word| word == table.name)).map(columns).collect();
     (message.starts_with("no such column") && !named.is_empty()).then(|| named.join("; "))
 }

@@ -64,7 +64,7 @@ pub(super) fn create_table(connection: &Connection, name: &str, outages: &[Pendi
     connection
         .execute_batch(&format!("CREATE TEMP TABLE {name} (storage TEXT PRIMARY KEY, message TEXT, since TEXT)"))?;
     let mut insert = connection.prepare(&format!("INSERT INTO {name} VALUES (?1, ?2, ?3)"))?;
-    outages.iter().try_for_each(|it| insert.execute([&it.storage, &it.message, &it.since]).map(drop))
+    outages.iter().try_for_each(|outage| insert.execute([&outage.storage, &outage.message, &outage.since]).map(drop))
 }
 
 /// The SQL expression that computes `column` from the stored row `t` and the temporary table `outages`. `None` if the

@@ -306,7 +306,7 @@ async fn query_sees_earlier_writes() {
         ("compare=true", "SELECT count(1 / 0) AS n", 0, "PostgreSQL's give an error"),
     ] {
         let reply = hub.post(&format!("{path}?{query}"), &json!({ "sql": sql })).await;
-        let said = reply.headers.get("warning").map_or("", |it| it.to_str().unwrap());
+        let said = reply.headers.get("warning").map_or("", |header| header.to_str().unwrap());
         assert!(said.contains(warning) && said.is_empty() == warning.is_empty(), "{sql}: {said}");
         assert_eq!(reply.ok(200)[0]["n"], count, "{sql}");
     }

@@ -79,7 +79,7 @@ async fn permit<O: HubOperation>(
                     Storage::INFO.kind,
                     name,
                     Need::Storage(name.to_owned()),
-                    found.map(|it| (it.object.spec.cluster, it.object.metadata)),
+                    found.map(|stored| (stored.object.spec.cluster, stored.object.metadata)),
                 )
             }
             Target::Repository(name) => {
@@ -88,7 +88,7 @@ async fn permit<O: HubOperation>(
                     BackupRepository::INFO.kind,
                     name,
                     Need::Repository(name.to_owned()),
-                    found.map(|it| (it.object.spec.cluster, it.object.metadata)),
+                    found.map(|stored| (stored.object.spec.cluster, stored.object.metadata)),
                 )
             }
             Target::Outside => continue,

@@ -75,7 +75,8 @@ fn duration_text(seconds: u32) -> String {
 /// Returns a warning if the new rule no longer names some datasets, or has replaced or removed its selector.
 fn deselection(rule: &CopyRule, old: &CopyRuleSpec) -> Option<String> {
     let new = &rule.spec.datasets;
-    let mut dropped: Vec<String> = old.datasets.names.iter().filter(|it| !new.names.contains(it)).cloned().collect();
+    let mut dropped: Vec<String> =
+        old.datasets.names.iter().filter(|name| !new.names.contains(name)).cloned().collect();
     if old.datasets.selector != new.selector {
         dropped.extend(old.datasets.selector.iter().map(|selector| format!("the labels {selector}")));
     }
@@ -99,8 +100,9 @@ async fn shortened(
     let mut groups = BTreeMap::<Vec<String>, Shortened>::new();
     let mut add = |dataset: Dataset| {
         let status = dataset.status.unwrap_or_default();
-        let rules = status.protection.iter().flat_map(|it| &it.rules).map(|state| &state.rule);
-        let others: Vec<String> = rules.filter(|it| !it.is_empty() && **it != rule.metadata.name).cloned().collect();
+        let rules = status.protection.iter().flat_map(|protection| &protection.rules).map(|state| &state.rule);
+        let others: Vec<String> =
+            rules.filter(|other| !other.is_empty() && **other != rule.metadata.name).cloned().collect();
         let points = status.restore_points().filter_map(|version| version.restore_point);
         for point in points.filter(|point| point.superseded_time.is_some() && point.keep_seconds > keep_seconds) {
             let group = groups.entry(others.clone()).or_default();

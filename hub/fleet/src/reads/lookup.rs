@@ -28,7 +28,11 @@ pub async fn resolve(objects: &Objects, dataset: &Dataset, reference: Option<&st
         .ok_or_else(not_found)
         .and_then(|status| reads::manifest(status, reference, jiff::Timestamp::now()))
     {
-        Ok(root) if status.and_then(|it| it.version_of(&root.to_string())).is_some_and(|it| it.lacks_manifest) => {
+        Ok(root)
+            if status
+                .and_then(|status| status.version_of(&root.to_string()))
+                .is_some_and(|version| version.lacks_manifest) =>
+        {
             let message = format!(
                 "no copy of version {reference} of dataset \"{name}\" is known, nor its list of files: none of the adopted \
                  Storages keeps it"

@@ -119,13 +119,17 @@ impl ReadService for ReadCalls {
         // The agent's Cluster is read only if it matters: for the loans of its cloud identity, or to choose fallbacks.
         let needs_identity = sources.iter().any(|source| need_identity(&source.endpoints));
         let known = if needs_identity {
-            clusters(&self.objects, true).await.map_err(unavailable)?.into_iter().find(|it| it.metadata.name == cluster)
+            clusters(&self.objects, true)
+                .await
+                .map_err(unavailable)?
+                .into_iter()
+                .find(|found| found.metadata.name == cluster)
         } else if sources.len() > 1 {
             self.objects
                 .get::<Cluster>("", &cluster, Consistency::Stale)
                 .await
                 .map_err(unavailable)?
-                .map(|it| it.object)
+                .map(|stored| stored.object)
         } else {
             None
         };

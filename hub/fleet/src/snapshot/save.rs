@@ -147,8 +147,9 @@ impl Saver {
                     // A version that was adopted without its manifest has no blocks on any hub, so they do not count as
                     // missing.
                     let status = self.objects.decode::<Dataset>(&kv).ok().and_then(|stored| stored.object.status);
-                    let versions = status.into_iter().flat_map(|status| status.versions).filter(|it| it.lacks_manifest);
-                    let lacking: Vec<_> = versions.filter_map(|it| it.root.parse().ok()).collect();
+                    let versions =
+                        status.into_iter().flat_map(|status| status.versions).filter(|version| version.lacks_manifest);
+                    let lacking: Vec<_> = versions.filter_map(|version| version.root.parse().ok()).collect();
                     for NamedRoot { root, is_needed } in named_roots(&kv.value) {
                         let is_needed = is_needed && !lacking.contains(&root);
                         roots.push(PendingBlock { hash: root.block(), is_needed });

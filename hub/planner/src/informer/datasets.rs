@@ -116,8 +116,10 @@ impl Datasets {
         if !clusters.iter().any(|name| self.clusters.contains(name.as_str())) {
             return Vec::new();
         }
-        let listed =
-            self.known.iter().filter(|(_, known)| known.cluster.as_ref().is_some_and(|it| clusters.contains(&**it)));
+        let listed = self
+            .known
+            .iter()
+            .filter(|(_, known)| known.cluster.as_ref().is_some_and(|cluster| clusters.contains(&**cluster)));
         listed.map(|(name, _)| name.clone()).collect()
     }
 
@@ -158,8 +160,10 @@ impl Datasets {
             .min();
         let has_source_problem = dataset.status.as_ref().is_some_and(|status| {
             // Slow down the requeueing only if all rules are met. An unmet rule has deadlines that must not be missed.
-            let is_met =
-                status.protection.as_ref().is_some_and(|it| it.rules.iter().all(|rule| rule.problem.is_none()));
+            let is_met = status
+                .protection
+                .as_ref()
+                .is_some_and(|protection| protection.rules.iter().all(|rule| rule.problem.is_none()));
             is_met && status.source_problem().is_some()
         });
         let cluster = dataset.status.as_ref().and_then(|status| status.source_cluster.as_deref()).map(|cluster| {

@@ -43,5 +43,12 @@ impl Drains {
 fn stalled_copies(dataset: &Dataset) -> Option<Vec<Blocked>> {
     let status = dataset.status.as_ref()?;
     let blocked = &status.protection.as_ref().filter(|protection| protection.drain_stalled)?.blocked;
-    Some(status.homes.iter().filter_map(|home| blocked.iter().find(|it| it.storage == home.storage)).cloned().collect())
+    Some(
+        status
+            .homes
+            .iter()
+            .filter_map(|home| blocked.iter().find(|blocked| blocked.storage == home.storage))
+            .cloned()
+            .collect(),
+    )
 }

@@ -154,8 +154,9 @@ impl InformerCache {
         if let Some(dataset) = work::owner(id) {
             let dataset = DatasetName::from(dataset);
             if id.starts_with("watch/") {
-                let followers = self.operations.unfinished_on::<DataMigrate>(&dataset).filter(|it| it.follows());
-                let keys = followers.filter_map(|it| self.operations.key_of(&it.metadata.uid));
+                let followers =
+                    self.operations.unfinished_on::<DataMigrate>(&dataset).filter(|operation| operation.follows());
+                let keys = followers.filter_map(|follower| self.operations.key_of(&follower.metadata.uid));
                 self.work_queue.operations.extend(keys.cloned());
             }
             self.work_queue.dataset(dataset);

@@ -170,7 +170,8 @@ mod tests {
         }
 
         let (informer, _) = InformerCache::follow(&objects, Vec::new()).await.unwrap();
-        let whole = informer.dataset_work.of("ns/d").filter(|(.., it)| it.assigned.is_some() && it.report.is_some());
+        let whole =
+            informer.dataset_work.of("ns/d").filter(|(.., work)| work.assigned.is_some() && work.report.is_some());
         assert_eq!(whole.count(), PAGE + 1);
         assert!(informer.datasets.contains("ns/d"));
         assert_eq!(informer.registry.fleet.epoch, 7);

@@ -35,8 +35,10 @@ impl Locations {
         let fingerprint = self.fingerprint(location.status.as_ref());
         let whole = location.status.as_ref().filter(|status| status.covers(&[]) && status.claim_problems.is_empty());
         let whole_phase = whole.and_then(|status| CachePhase::parse(&status.phase));
-        let mut phases =
-            location.status.iter().flat_map(|it| it.versions.iter().map(|held| &held.phase).chain([&it.phase]));
+        let mut phases = location
+            .status
+            .iter()
+            .flat_map(|status| status.versions.iter().map(|held| &held.phase).chain([&status.phase]));
         if phases.any(|phase| phase == CachePhase::Failed.as_str()) {
             self.failed.insert(key.as_str().into());
         } else {

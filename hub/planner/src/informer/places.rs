@@ -136,7 +136,9 @@ mod tests {
             entries.push((places.put(&name, &Entries::default(), &dataset), name));
         }
         let nested = |places: &Places, uri: &str| {
-            Vec::from_iter(places.nested_with(&Place::new(uri, "").unwrap()).into_iter().map(|it| it.name().to_owned()))
+            Vec::from_iter(
+                places.nested_with(&Place::new(uri, "").unwrap()).into_iter().map(|dataset| dataset.name().to_owned()),
+            )
         };
         assert_eq!(nested(&places, "s3://bin/a"), ["a", "ab", "top"]);
         assert_eq!(nested(&places, "s3://can"), [""; 0]);

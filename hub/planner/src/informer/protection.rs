@@ -42,7 +42,7 @@ impl InformerCache {
         let used = Storage::allocated_bytes;
         let is_stalled = |storage: &Storage| {
             let mut conditions = storage.status.iter().flat_map(|status| &status.conditions);
-            conditions.any(|it| it.kind == STALLED && it.status == ConditionStatus::True)
+            conditions.any(|condition| condition.kind == STALLED && condition.status == ConditionStatus::True)
         };
         let has_more_room = new.spec.capacity_bytes.is_some() && used(new) < used(old);
         if old.metadata.labels != new.metadata.labels {

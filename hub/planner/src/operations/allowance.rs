@@ -67,8 +67,8 @@ pub(super) fn update(
         return;
     }
     let is_same_pass = |other: &Work| copy_of(other).is_some_and(|copy| copy.pass_number() == work.pass_number());
-    let running = informer.work_of(&work.operation).find(|it| is_same_pass(it.work));
-    let listed = match running.as_ref().and_then(|it| it.report) {
+    let running = informer.work_of(&work.operation).find(|assigned| is_same_pass(assigned.work));
+    let listed = match running.as_ref().and_then(|assigned| assigned.report) {
         Some(Report::Migrate(copy) | Report::Restore(RestoreReport { copy, .. }))
             if copy.pass == work.pass_number() =>
         {
@@ -95,7 +95,7 @@ pub(super) fn update(
     let stored = informer.datasets.stored_by(&work.dataset.namespace);
     let reserved = reserved_by_others(informer, work);
     work.allowance = limit.map(|limit| Box::new(copies::allow(&Usage { limit, stored, reserved }, request)));
-    if work.allowance.as_ref().is_some_and(|it| it.refusal.is_none() && listed > Some(it.bytes)) {
+    if work.allowance.as_ref().is_some_and(|allowance| allowance.refusal.is_none() && listed > Some(allowance.bytes)) {
         "waiting for other copies, which have reserved the rest of the quota's storageBytes"
             .clone_into(&mut status.message);
     }

@@ -153,7 +153,8 @@ fn record_problem<O: Handler>(
     before: &O,
     after: &O,
 ) -> Result<(), ObjectError> {
-    let [old, new] = [before, after].map(|it| it.operation_status().and_then(|status| status.problem.as_ref()));
+    let [old, new] =
+        [before, after].map(|operation| operation.operation_status().and_then(|status| status.problem.as_ref()));
     let has_stopped =
         matches!(after.phase(), OperationPhase::Failed | OperationPhase::Cancelled | OperationPhase::Paused);
     let (reason, message) = match (old, new) {

@@ -20,9 +20,10 @@ pub(super) fn pause_reason<O: Handler>(informer: &InformerCache, operation: &O) 
     let boundary = informer.boundary(operation.meta());
     let object = if boundary.scope.is_exempt() { None } else { operation.to_value().ok() };
     // Ignore loads: a load that loses one cluster continues in its other clusters.
-    let mut work = informer.work_of(&operation.meta().uid).filter(|it| !matches!(it.work.underlying(), Work::Load(_)));
+    let mut work =
+        informer.work_of(&operation.meta().uid).filter(|assigned| !matches!(assigned.work.underlying(), Work::Load(_)));
     let named = object.and_then(|object| boundary.scope.lacks(&grants::needs(O::INFO.kind, &object)));
-    named.or_else(|| work.find_map(|it| boundary.refusal(it.cluster, it.work)))
+    named.or_else(|| work.find_map(|assigned| boundary.refusal(assigned.cluster, assigned.work)))
 }
 
 /// Amends the plan for `current`. An operation without assigned work waits instead of starting work that the grants

@@ -47,7 +47,7 @@ impl Handler for DataLoad {
             reports.extend(load.report.map(|report| (load.cluster.to_owned(), report)));
         }
         let pending_scan = known.and_then(|known| rescan::pending_scan(known, &informer.clusters));
-        let unreachable = informer.clusters.iter().filter(|(_, it)| it.state() == ClusterState::Unreachable);
+        let unreachable = informer.clusters.iter().filter(|(_, cluster)| cluster.state() == ClusterState::Unreachable);
         let next = load::step(&Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),

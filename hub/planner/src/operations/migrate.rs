@@ -165,7 +165,8 @@ fn watches<'a>(informer: &'a InformerCache, dataset: &'a DatasetName) -> Vec<Rep
 fn volume_clusters<'a>(informer: &'a InformerCache, dataset: &'a DatasetName) -> Vec<&'a str> {
     let caches = informer.dataset_work.of(dataset.as_str()).filter(|(cluster, id, piece)| {
         let report = piece.report.as_deref().map(|stored| &stored.report);
-        id.starts_with("cache/") && informer.clusters.get(*cluster).is_some_and(|it| hold::has_volumes(it, report))
+        id.starts_with("cache/")
+            && informer.clusters.get(*cluster).is_some_and(|cluster| hold::has_volumes(cluster, report))
     });
     caches.map(|(cluster, ..)| cluster).collect()
 }

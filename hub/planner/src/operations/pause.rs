@@ -38,7 +38,7 @@ pub(super) async fn reconcile<O: Handler>(
     let is_withheld = |work: &Work| matches!(work, Work::Paused(paused) if paused.without_secrets);
     // The status of a paused operation has a problem only if a missing grant caused the pause.
     let was_refused = (is_paused && operation.operation_status().is_some_and(|status| status.problem.is_some()))
-        || (!operation.phase().is_final() && informer.work_of(&meta.uid).any(|it| is_withheld(it.work)));
+        || (!operation.phase().is_final() && informer.work_of(&meta.uid).any(|assigned| is_withheld(assigned.work)));
     if is_paused == reason.is_some() && refusal.is_none() && !was_refused {
         // The operation neither pauses nor resumes, so its assignments stay as they are.
         if is_paused {

@@ -41,10 +41,11 @@ impl Handler for DataProcess {
         // While an agent runs the process, no decision depends on the datasets, so they are not read. The end of a share
         // shows as a missing mount.
         let is_running = assigned.is_some()
-            && report.is_none_or(|it| matches!(it.phase, ProcessPhase::Waiting | ProcessPhase::Running));
+            && report.is_none_or(|report| matches!(report.phase, ProcessPhase::Waiting | ProcessPhase::Running));
         let is_settled = self.phase().is_final() || (is_running && !lacks_shared_mount(informer, self));
         let Named { stored, unshared } = if is_settled { Named::default() } else { datasets(context, self).await? };
-        let datasets: BTreeMap<_, _> = stored.iter().map(|(name, it)| (name.clone(), it.object.clone())).collect();
+        let datasets: BTreeMap<_, _> =
+            stored.iter().map(|(name, stored)| (name.clone(), stored.object.clone())).collect();
         // A cluster is chosen only once, by where the main dataset is. Assigned work needs no ranking.
         let dataset = if assigned.is_none() { datasets.get(&self.main_claim().dataset) } else { None };
         let cached = datasets.iter().flat_map(|(name, dataset)| {
@@ -92,7 +93,7 @@ impl Handler for DataProcess {
         if assigned.is_none()
             && let Some((cluster, work)) = &mut next.assignment
         {
-            let storages = informer.storages.values().map(|it| (&it.spec.cluster, &it.spec.uri));
+            let storages = informer.storages.values().map(|storage| (&storage.spec.cluster, &storage.spec.uri));
             let repositories = informer.repositories.values().map(|at| (&at.value.spec.cluster, &at.value.spec.uri));
             informer.boundary(&self.metadata).confine_job(cluster, storages.chain(repositories), work);
         }

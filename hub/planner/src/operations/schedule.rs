@@ -228,10 +228,10 @@ fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule, seen: &str
     // Include the runs, because a recurring operation's own status shows only its newest run.
     let all =
         informer.operations.runs_of(meant.kind.as_str(), operation.meta()).map(|run| &*run.object).chain([operation]);
-    let expected = all.filter(|it| it.phase() == rule.phase.unwrap_or(OperationPhase::Complete));
+    let expected = all.filter(|operation| operation.phase() == rule.phase.unwrap_or(OperationPhase::Complete));
     // Ignore times in the future. They come from a wrong clock, and would hide every run that ends before them.
     let is_plausible = |time: &Timestamp| time.duration_since(now) <= schedule::MAX_CLOCK_SKEW;
-    let last = expected.filter_map(|it| it.status()?.finished_time).filter(is_plausible).max()?;
+    let last = expected.filter_map(|operation| operation.status()?.finished_time).filter(is_plausible).max()?;
     let uid = &operation.meta().uid;
     let seen_time = seen.strip_prefix(uid).and_then(|time| time.trim_start().parse().ok()).filter(is_plausible);
     Some(format!("{uid} {}", seen_time.map_or(last, |seen| last.max(seen))))

@@ -471,8 +471,10 @@ impl Translator<'_> {
         let all = joined(&arguments);
         self.align(&mut arguments)?;
         self.count(all.len() * arguments.len())?;
-        let each: Vec<String> =
-            arguments.iter().map(|it| Typed::new(format!("coalesce({}, {all})", it.sql), kind).collated()).collect();
+        let each: Vec<String> = arguments
+            .iter()
+            .map(|argument| Typed::new(format!("coalesce({}, {all})", argument.sql), kind).collated())
+            .collect();
         Ok(Typed::new(if each.len() == 1 { all } else { format!("{function}({})", each.join(", ")) }, kind))
     }
 
@@ -482,7 +484,8 @@ impl Translator<'_> {
         Ok(match (places, number.kind) {
             (Some(places), _) => {
                 let places = self.convert(places.clone(), Type::Small)?.sql;
-                let known = places.trim_matches(['(', ')']).parse::<i8>().ok().map(|it| it.max(0).unsigned_abs());
+                let known =
+                    places.trim_matches(['(', ')']).parse::<i8>().ok().map(|places| places.max(0).unsigned_abs());
                 Typed::new(format!("fv_{name}({x}, {places})"), Type::Numeric(known))
             }
             (None, Type::Numeric(_) | Type::Unknown) => {

@@ -52,7 +52,8 @@ impl Generator {
 /// PostgreSQL's answer to each query, in the query's time zone. The server runs in single-user mode, so it needs no
 /// port and exits at the end of its input.
 fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().map(|it| it.unwrap().path().join("bin"));
+    let versions =
+        fs::read_dir("/usr/lib/postgresql").into_iter().flatten().map(|entry| entry.unwrap().path().join("bin"));
     let bin = versions.filter(|bin| bin.join("initdb").exists()).max().expect("run `tests/bed/install postgresql`");
     let folder = tempfile::tempdir_in("/tmp").unwrap();
     let folder = folder.path();
@@ -60,7 +61,7 @@ fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
     let mut script = Vec::new();
     for table in TABLES.iter().filter(|table| rows.contains(&format!("into {} ", table.name))) {
         let columns: Vec<_> =
-            table.columns.iter().map(|it| format!("\"{}\" {}", it.name, Type::from(it.kind))).collect();
+            table.columns.iter().map(|column| format!("\"{}\" {}", column.name, Type::from(column.kind))).collect();
         script.push(format!("create table {} ({})", table.name, columns.join(", ")));
     }
     script.push(format!(

@@ -209,8 +209,10 @@ impl Translator<'_> {
                 let digits = digits.replace('_', "").to_ascii_lowercase();
                 let (mantissa, exponent) = digits.split_once('e').unwrap_or((&digits, "0"));
                 let places = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i64);
-                let places =
-                    exponent.parse::<i16>().ok().and_then(|it| (places - i64::from(it)).max(0).try_into().ok());
+                let places = exponent
+                    .parse::<i16>()
+                    .ok()
+                    .and_then(|exponent| (places - i64::from(exponent)).max(0).try_into().ok());
                 let kind = match digits.parse::<i64>() {
                     Ok(..=0x7fff_ffff) => Type::Small,
                     Ok(_) => Type::Integer,
@@ -228,8 +230,8 @@ impl Translator<'_> {
             Value::Placeholder(mark) => {
                 let number = mark
                     .strip_prefix('$')
-                    .and_then(|it| it.parse().ok())
-                    .filter(|it| (1..=MAX_PARAMETERS).contains(it));
+                    .and_then(|digits| digits.parse().ok())
+                    .filter(|number| (1..=MAX_PARAMETERS).contains(number));
                 let number = number
                     .ok_or_else(|| syntax_error(format!("parameters are $1 to ${MAX_PARAMETERS}, not {mark}")))?;
                 self.parameters.resize(self.parameters.len().max(number), Type::Unknown);
@@ -346,7 +348,7 @@ impl Translator<'_> {
                 self.convert(value, Type::Numeric(places))
             }
             (Type::Numeric(_), [_, rest @ ..]) => {
-                self.convert(value, Type::Numeric(rest.first().map_or(0, |it| *it).try_into().ok()))
+                self.convert(value, Type::Numeric(rest.first().map_or(0, |places| *places).try_into().ok()))
             }
             (Type::Text, [length]) => {
                 Ok(Typed::new(format!("substr({}, 1, {length})", self.convert(value, kind)?.sql), kind))

@@ -118,7 +118,7 @@ impl Translator<'_> {
             let merged = &mut all[left].1;
             if is_postgres
                 && merged.kind != right.kind
-                && [merged.kind, right.kind].iter().any(|it| matches!(it, Type::Time | Type::Timestamp))
+                && [merged.kind, right.kind].iter().any(|kind| matches!(kind, Type::Time | Type::Timestamp))
             {
                 return refuse(&format!("USING ({name}) with {} and {}", merged.kind, right.kind), "ON");
             }

@@ -298,7 +298,7 @@ impl Translator<'_> {
         let infix =
             |left: Typed, right: Typed, kind| Ok(Typed::new(format!("({} {operator} {})", left.sql, right.sql), kind));
         match operator {
-            "||" if [&left, &right].iter().any(|it| matches!(it.kind, Type::Array(_) | Type::Json)) => {
+            "||" if [&left, &right].iter().any(|operand| matches!(operand.kind, Type::Array(_) | Type::Json)) => {
                 Err(mismatch(operator, &[left, right]))
             }
             "||" => infix(self.as_text(left)?, self.as_text(right)?, Type::Text),

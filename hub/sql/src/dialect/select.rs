@@ -49,7 +49,7 @@ fn direct_versions(condition: &Expr) -> usize {
         Expr::BinaryOp { left, op: And | Or | Eq | NotEq | Lt | LtEq | Gt | GtEq | Is | IsNot, right }
         | Expr::IsNotDistinctFrom(left, right) => direct_versions(left) + direct_versions(right),
         Expr::Between { expr, negated: false, low, high } => {
-            [expr, low, high].map(|it| direct_versions(it)).iter().sum()
+            [expr, low, high].map(|part| direct_versions(part)).iter().sum()
         }
         Expr::Nested(expr)
         | Expr::IsNull(expr)
@@ -106,7 +106,7 @@ impl Translator<'_> {
             None => (None, None),
             Some(LimitClause::OffsetCommaLimit { offset, limit }) => (Some(limit), Some(offset)),
             Some(LimitClause::LimitOffset { limit, offset, .. }) => {
-                (limit.as_ref(), offset.as_ref().map(|it| &it.value))
+                (limit.as_ref(), offset.as_ref().map(|offset| &offset.value))
             }
         };
         match &query.fetch {

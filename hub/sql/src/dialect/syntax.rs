@@ -111,8 +111,8 @@ fn named_database(token: &Token) -> Option<&'static str> {
 /// window.
 fn attach_exclusion(tokens: &mut Vec<TokenWithSpan>, exclusion: &str) -> Option<()> {
     let mut depth = 0;
-    let first = 1 + tokens.iter().rposition(|it| {
-        depth += i32::from(it.token == Token::RParen) - i32::from(it.token == Token::LParen);
+    let first = 1 + tokens.iter().rposition(|token| {
+        depth += i32::from(token.token == Token::RParen) - i32::from(token.token == Token::LParen);
         depth < 0
     })?;
     let TokenWithSpan { token: Token::Word(word), span } = tokens.get(first)?.clone() else { return None };
@@ -125,7 +125,7 @@ fn attach_exclusion(tokens: &mut Vec<TokenWithSpan>, exclusion: &str) -> Option<
 /// Returns the name of the window that `window` extends, and its `EXCLUDE` clause. Either may be empty.
 pub(super) fn base_and_exclusion(window: &WindowSpec) -> (&str, &str) {
     let name = window.window_name.as_ref().map_or("", |name| name.value.as_str());
-    EXCLUSIONS.into_iter().find_map(|it| Some((name.strip_suffix(it)?, it))).unwrap_or((name, ""))
+    EXCLUSIONS.into_iter().find_map(|suffix| Some((name.strip_suffix(suffix)?, suffix))).unwrap_or((name, ""))
 }
 
 /// The statements in `text`, without empty ones.
@@ -150,8 +150,8 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Source<'_>>> {
     }
     let all = tokens.split(|(token, _)| token.token == Token::SemiColon).map(|tokens| Source {
         text,
-        tokens: tokens.iter().filter(|(it, _)| named_database(&it.token).is_none()).cloned().collect(),
-        written_for: tokens.iter().find_map(|(it, _)| named_database(&it.token)),
+        tokens: tokens.iter().filter(|(token, _)| named_database(&token.token).is_none()).cloned().collect(),
+        written_for: tokens.iter().find_map(|(token, _)| named_database(&token.token)),
     });
     Ok(all.filter(|source| !source.tokens.is_empty()).collect())
 }
@@ -211,8 +211,9 @@ impl<'a> Source<'a> {
                     tokens.push(TokenWithSpan::new(Token::make_keyword("NULL"), token.span));
                 }
                 Token::Word(word) if word.keyword == Keyword::EXCLUDE && listed(before, "preceding following row") => {
-                    let is_here =
-                        |it: &&str| it.split_whitespace().zip(at..).all(|(word, at)| listed(self.token(at), word));
+                    let is_here = |phrase: &&str| {
+                        phrase.split_whitespace().zip(at..).all(|(word, at)| listed(self.token(at), word))
+                    };
                     if let Some(exclusion) = EXCLUSIONS.into_iter().find(is_here) {
                         attach_exclusion(&mut tokens, exclusion)
                             .ok_or_else(|| syntax_error("EXCLUDE is outside a window"))?;

@@ -25,7 +25,7 @@ pub(super) fn catalog(rows: &str) -> Connection {
     functions::register(&database, &|| false).unwrap();
     for table in TABLES {
         let columns: Vec<_> =
-            table.columns.iter().map(|it| format!("\"{}\" {}", it.name, it.kind.declared())).collect();
+            table.columns.iter().map(|column| format!("\"{}\" {}", column.name, column.kind.declared())).collect();
         database.execute_batch(&format!("CREATE TABLE {} ({})", table.name, columns.join(", "))).unwrap();
         for (at, index) in table.indexes.iter().enumerate() {
             database
@@ -100,8 +100,8 @@ fn sqlites_statements_get_sqlites_names_and_values() {
         let mut unchanged = Translation::default();
         unchanged.sql = sql.into();
         let translated = Translation::of(sql, &context, &[]).unwrap_or_else(|error| panic!("{sql}: {error}"));
-        let [found, expected] = [translated, unchanged].map(|it| {
-            let ResultSet { columns, rows, .. } = run(&database, it, &context).unwrap();
+        let [found, expected] = [translated, unchanged].map(|statement| {
+            let ResultSet { columns, rows, .. } = run(&database, statement, &context).unwrap();
             (columns.into_iter().map(|(name, _)| name).collect::<Vec<_>>(), rows)
         });
         assert_eq!(found, expected, "{sql}");
@@ -125,7 +125,7 @@ fn the_spelling_chooses_the_rules_before_the_endpoint_does() {
     ] {
         let sql = format!("SELECT count(*) FROM datasets WHERE name LIKE 'a%' AND {condition}");
         assert_eq!(
-            [Rules::Postgres, Rules::Sqlite].map(|it| answer(&database, &sql, &context(it)).unwrap()),
+            [Rules::Postgres, Rules::Sqlite].map(|rules| answer(&database, &sql, &context(rules)).unwrap()),
             expected,
             "{sql}"
         );

@@ -52,9 +52,9 @@ impl Translation {
 
     /// Whether two translations differ in more than the names of their columns.
     pub fn differs_from(&self, other: &Self) -> bool {
-        let unnamed = |it: &Self| {
-            let aliases = it.columns.iter().map(|(name, _)| format!(" AS {}", quote_name(name)));
-            aliases.fold(it.sql.clone(), |sql, alias| sql.replace(&alias, ""))
+        let unnamed = |relation: &Self| {
+            let aliases = relation.columns.iter().map(|(name, _)| format!(" AS {}", quote_name(name)));
+            aliases.fold(relation.sql.clone(), |sql, alias| sql.replace(&alias, ""))
         };
         unnamed(self) != unnamed(other)
     }

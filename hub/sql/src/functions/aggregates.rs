@@ -32,7 +32,7 @@ const AGGREGATES: &[(&str, Finish)] = &[
         let count = values.len() as f64;
         let mean = numbers.clone().sum::<f64>() / count;
         Ok((count > correction)
-            .then(|| numbers.map(|it| (it - mean).powi(2)).sum::<f64>() / (count - correction))
+            .then(|| numbers.map(|number| (number - mean).powi(2)).sum::<f64>() / (count - correction))
             .into())
     }),
     ("fv_only", |values, _| match values {

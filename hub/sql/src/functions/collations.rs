@@ -26,7 +26,9 @@ fn compare(left: &str, right: &str) -> Ordering {
     /// If the text is a time in the format of the catalog's columns, returns it without the final `Z`, which would sort
     /// after a decimal point.
     fn stored(text: &str) -> Option<&str> {
-        let text = text.strip_suffix('Z').filter(|it| begins_with_date(it) && it.as_bytes().get(10) == Some(&b'T'))?;
+        let text = text
+            .strip_suffix('Z')
+            .filter(|local| begins_with_date(local) && local.as_bytes().get(10) == Some(&b'T'))?;
         (text.len() == 19 || (text.as_bytes().get(19) == Some(&b'.') && !text.ends_with('0'))).then_some(text)
     }
     // Compare times in the stored format as text, because parsing would dominate the time to sort a million files.

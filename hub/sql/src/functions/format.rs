@@ -129,7 +129,8 @@ fn parse_time(call: &Call<'_>) -> Result<Value> {
     let is_read = |name: &str| matches!(name, "YYYY" | "MM" | "MON" | "MONTH" | "DD" | "HH24" | "MI" | "SS");
     let codes = fill(&format.replace('%', "%%"), &|name, code| is_read(name).then(|| code.into()))?;
     // The month and the day default to 1 if the format has none.
-    let local = strtime::parse(format!("%m %d {codes}"), format!("01 01 {text}")).and_then(|it| it.to_datetime());
+    let local =
+        strtime::parse(format!("%m %d {codes}"), format!("01 01 {text}")).and_then(|parsed| parsed.to_datetime());
     let local = local.map_err(|_| SqlError::data(format!("cannot read '{text:.40}': write it as '{format:.40}'")))?;
     in_range(of_local(local, Type::Time, &call.zone(2)?))
 }

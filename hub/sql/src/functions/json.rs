@@ -55,7 +55,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let separator = call.text(1);
         let kind = Type::of_code(call.integer(2)?);
         let zone = call.zone(3)?;
-        let texts: Vec<String> = call.array(0)?.iter().filter_map(|it| to_text(it, kind.info().kind, &zone)).collect();
+        let texts: Vec<String> =
+            call.array(0)?.iter().filter_map(|element| to_text(element, kind.info().kind, &zone)).collect();
         check_size(texts.len() * separator.len())?;
         Ok(texts.join(&separator).into())
     }),

@@ -25,7 +25,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("fv_width_bucket", 4, |call| {
         let low = call.real(1)?;
         let count = call.real(3)?;
-        let bucket = Some((call.real(0)? - low) * count / (call.real(2)? - low)).filter(|it| it.is_finite());
+        let bucket = Some((call.real(0)? - low) * count / (call.real(2)? - low)).filter(|bucket| bucket.is_finite());
         Ok(((in_range(bucket)?.floor().max(-1.0).min(count) + 1.0) as i64).into())
     }),
     ("fv_series", 3, |call| {

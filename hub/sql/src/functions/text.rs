@@ -246,7 +246,7 @@ fn expand(replacement: &str, groups: &Captures<'_>, out: &mut String) -> Result<
     while let Some(next) = characters.next() {
         match characters.next_if(|after| next == '\\' && matches!(after, '1'..='9' | '&' | '\\')) {
             None | Some('\\') => out.push(next),
-            Some(group) => out.extend(groups.get(group.to_digit(10).unwrap_or(0) as usize).map(|it| it.as_str())),
+            Some(group) => out.extend(groups.get(group.to_digit(10).unwrap_or(0) as usize).map(|found| found.as_str())),
         }
         check_size(out.len())?;
     }

@@ -25,8 +25,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     ("fv_date_trunc", 3, truncate),
     ("fv_date_bin", 3, |call| {
-        let stride = Some(call.interval(0)?).filter(|it| it.months == 0 && it.length() > 0);
-        let stride = stride.and_then(|it| i64::try_from(it.length()).ok());
+        let stride = Some(call.interval(0)?).filter(|stride| stride.months == 0 && stride.length() > 0);
+        let stride = stride.and_then(|stride| i64::try_from(stride.length()).ok());
         let stride = stride.ok_or_else(|| SqlError::data("date_bin: write a positive interval without months"))?;
         let time = call.time(1)?.as_microsecond();
         let origin = call.time(2)?.as_microsecond();
@@ -34,7 +34,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     ("fv_extract", 3, extract),
     ("fv_from_epoch", 1, |call| {
-        shown(whole((call.real(0)? * 1e6).round()).and_then(|it| Timestamp::from_microsecond(it).ok()))
+        shown(
+            whole((call.real(0)? * 1e6).round())
+                .and_then(|microseconds| Timestamp::from_microsecond(microseconds).ok()),
+        )
     }),
     ("fv_time_series", 4, |call| {
         let step = call.interval(2)?;

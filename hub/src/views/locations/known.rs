@@ -151,13 +151,16 @@ pub(super) async fn load(
         }
         known.datasets.insert(name.clone(), dataset);
     }
-    let is_placed =
-        |placement: &Placement| known.datasets.values().any(|it| placement.spec.datasets.includes(&it.metadata));
+    let is_placed = |placement: &Placement| {
+        known.datasets.values().any(|dataset| placement.spec.datasets.includes(&dataset.metadata))
+    };
     let is_mounted = |mount: &DatasetMount| names.contains(&mount.spec.dataset);
     let placements = select(objects, &Placement::INFO.namespace_prefix(namespace), is_placed).await?;
     let mounts = select(objects, &DatasetMount::INFO.namespace_prefix(namespace), is_mounted).await?;
-    let placed =
-        known.datasets.values().filter(|it| placements.iter().any(|by| by.spec.datasets.includes(&it.metadata)));
+    let placed = known
+        .datasets
+        .values()
+        .filter(|dataset| placements.iter().any(|by| by.spec.datasets.includes(&dataset.metadata)));
     known.in_use.extend(placed.map(|dataset| dataset.metadata.name.clone()));
     known.in_use.extend(mounts.into_iter().map(|mount| mount.spec.dataset));
     Ok(known)

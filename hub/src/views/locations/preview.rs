@@ -39,7 +39,8 @@ pub(super) async fn sync(
     answer: &mut LocationAnswer,
 ) -> Result<(), ApiError> {
     let namespace = operation.metadata.namespace.clone();
-    let targets: Vec<_> = resolved.storages.iter().filter_map(|(it, _)| Place::new(&it.spec.uri, "")).collect();
+    let targets: Vec<_> =
+        resolved.storages.iter().filter_map(|(storage, _)| Place::new(&storage.spec.uri, "")).collect();
     let mut run = DryRun::new(state, &namespace, &resolved.secrets, &targets).await?;
     for dataset in &resolved.datasets {
         run.preview.put_dataset(dataset).await?;
@@ -137,7 +138,8 @@ impl<'a> DryRun<'a> {
 
     /// Has a pass estimated. If it reads through a relay, the other agent serves the sources meanwhile.
     async fn estimate(&self, cluster: &str, work: &Work, assigned: &[(String, Work)]) -> Result<(), ApiError> {
-        let relay = assigned.iter().find(|(_, it)| matches!(it, Work::Serve(_)) && it.operation() == work.operation());
+        let relay =
+            assigned.iter().find(|(_, other)| matches!(other, Work::Serve(_)) && other.operation() == work.operation());
         let served = async {
             match relay {
                 Some((cluster, relay)) => Box::pin(self.ask(cluster, relay)).await,
@@ -158,8 +160,10 @@ impl<'a> DryRun<'a> {
         let endpoints: Vec<Endpoint> = work.endpoints().chain(nearby_places).cloned().collect();
         let mut secrets = reads::secrets(&self.state.objects, &endpoints).await?;
         for reference in endpoints.iter().flat_map(Endpoint::hub_secrets) {
-            let planned =
-                self.secrets.iter().find(|it| it.namespace == reference.namespace && it.name == reference.name);
+            let planned = self
+                .secrets
+                .iter()
+                .find(|secret| secret.namespace == reference.namespace && secret.name == reference.name);
             if let Some(value) = planned.and_then(|secret| secret.values.0.get(&reference.key)) {
                 secrets.insert(Endpoint::secret_id(reference), value.clone());
             }

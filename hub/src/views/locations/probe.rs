@@ -43,13 +43,14 @@ pub(super) async fn as_source(
     let mut prepared = prepare(asker, end);
     let grants = fluvial_hub_core::grants::load(&state.objects).await?;
     let clusters = clusters(&state.objects, false).await?;
-    let clusters: BTreeMap<_, _> = clusters.into_iter().map(|it| (it.metadata.name.clone(), it)).collect();
+    let clusters: BTreeMap<_, _> =
+        clusters.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
     let boundary = Boundary::of(&grants, &clusters, asker);
     boundary.confine(cluster, &mut prepared.endpoint);
     let sources = vec![(*prepared.endpoint).clone()];
     if prepared.endpoint.identity.is_some() {
         let stored = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
-        let stored = stored.iter().map(|it| &it.object);
+        let stored = stored.iter().map(|stored| &stored.object);
         let mut loans = lending::loans(stored, [].into_iter(), [].into_iter(), clusters.values());
         loans.grants.extend(probed::automatic_grant(asker, &sources, clusters.values()));
         lending::lend(&loans, cluster, &mut prepared.endpoint);

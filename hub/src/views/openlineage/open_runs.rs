@@ -67,7 +67,9 @@ impl Key {
         let mut others = Vec::new();
         visit_all(&*objects.store, &self.of_user, Consistency::Stale, |page| {
             others.extend(
-                page.into_iter().filter(|it| it.key != self.key).map(|it| (it.mod_revision, it.value.len(), it.key)),
+                page.into_iter()
+                    .filter(|run| run.key != self.key)
+                    .map(|run| (run.mod_revision, run.value.len(), run.key)),
             );
         })
         .await?;

@@ -70,7 +70,7 @@ impl Shape {
     /// Chooses the delimiter that splits the most rows into the same number of fields. `usual` wins a tie.
     fn best(body: Body<'_>, usual: u8) -> Self {
         let shapes = [b'|', b';', b'\t', b','].into_iter().map(|delimiter| Self::of(body, delimiter));
-        let best = shapes.max_by_key(|it| (it.width > 1, it.rows, it.width, it.delimiter == usual));
+        let best = shapes.max_by_key(|shape| (shape.width > 1, shape.rows, shape.width, shape.delimiter == usual));
         best.unwrap_or_else(|| Self::of(body, usual))
     }
 }

@@ -173,8 +173,10 @@ impl Replay {
         self.partitions.insert(Digest::of(format!("{values:?}").as_bytes()));
         let statistics = file.stats.and_then(|text| serde_json::from_str::<Statistics>(&text).ok());
         let deleted = file.deletion_vector["cardinality"].as_u64().unwrap_or(0);
-        self.rows =
-            self.rows.zip(statistics).map(|(rows, it)| rows.saturating_add(it.num_records.saturating_sub(deleted)));
+        self.rows = self
+            .rows
+            .zip(statistics)
+            .map(|(rows, added)| rows.saturating_add(added.num_records.saturating_sub(deleted)));
     }
 
     fn table(self) -> Result<Table, Unread> {

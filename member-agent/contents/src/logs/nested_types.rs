@@ -17,7 +17,9 @@ fn name(data_type: &Value) -> String {
     let inner = |delta: &str, iceberg: &str| name(data_type.get(delta).unwrap_or(&data_type[iceberg]));
     match data_type["type"].as_str() {
         Some("struct") => {
-            let members = columns(data_type, |_| false).into_iter().map(|it| format!("{}: {}", it.name, it.data_type));
+            let members = columns(data_type, |_| false)
+                .into_iter()
+                .map(|member| format!("{}: {}", member.name, member.data_type));
             format!("struct<{}>", members.collect::<Vec<_>>().join(", "))
         }
         Some("array" | "list") => format!("list<{}>", inner("elementType", "element")),

@@ -37,7 +37,8 @@ impl Sources {
             mounts.sort_by_key(|mount| std::cmp::Reverse(mount.path.depth()));
             Arc::new(Self { root, aliases, mounts, may_change, health: Arc::default(), fallbacks })
         };
-        let fallbacks = request.fallbacks.iter().map(|it| new(&it.sources, it.may_change, Vec::new()));
+        let fallbacks =
+            request.fallbacks.iter().map(|fallback| new(&fallback.sources, fallback.may_change, Vec::new()));
         new(&request.sources, request.sources_may_change, fallbacks.collect())
     }
 

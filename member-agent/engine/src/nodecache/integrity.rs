@@ -89,7 +89,7 @@ impl OpenObject {
             }
             recorded => recorded.map(Arc::new),
         };
-        Ok(checksums.inspect(|it| shared.checksums.insert(object.id.clone(), it.clone())))
+        Ok(checksums.inspect(|checksums| shared.checksums.insert(object.id.clone(), checksums.clone())))
     }
 }
 

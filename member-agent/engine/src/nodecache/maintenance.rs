@@ -75,11 +75,11 @@ pub(super) fn checkpoint(shared: &Shared) -> Result<(), EngineError> {
     let lost = shared.store.sync_tiers_of(&files);
     let synced = |file: &Unfinished| !lost.contains(&file.tier);
     // Do this before locking the store, because downloads take these two locks in the opposite order.
-    open.iter().filter(|it| !synced(&it.file)).for_each(|it| it.retry_checkpoint());
+    open.iter().filter(|object| !synced(&object.file)).for_each(|object| object.retry_checkpoint());
     {
         let mut inner = shared.store.lock();
         let mut good: Vec<&Unfinished> =
-            open.iter().filter(|it| synced(&it.file) && it.is_valid()).map(|it| &it.file).collect();
+            open.iter().filter(|object| synced(&object.file) && object.is_valid()).map(|object| &object.file).collect();
         good.extend(suspended.iter().filter(|file| synced(file) && inner.mark_checkpointed(file)));
         inner.index.write_checkpoints(&good)?;
     }

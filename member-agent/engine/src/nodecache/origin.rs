@@ -233,11 +233,14 @@ impl Origin {
     /// data is no longer among them, it comes first. That happens after a rotation of keys, or when the version is no
     /// longer held.
     fn places(&self) -> Vec<(Arc<Place>, Arc<Health>)> {
-        let held = self.context.upgrade().map(|it| it.alternatives(&self.of.uid, self.of.root)).unwrap_or_default();
+        let held =
+            self.context.upgrade().map(|context| context.alternatives(&self.of.uid, self.of.root)).unwrap_or_default();
         // A file without a digest is identified by its tag, which is valid only at its own source, so it has no
         // fallbacks.
         let fallbacks = if self.file.digest.is_some() { usize::MAX } else { 0 };
-        let all = held.iter().flat_map(|it| std::iter::once(it).chain(it.fallbacks.iter().take(fallbacks)));
+        let all = held
+            .iter()
+            .flat_map(|alternative| std::iter::once(alternative).chain(alternative.fallbacks.iter().take(fallbacks)));
         let mut known = self.known_places();
         let mut places = Vec::<(Arc<Place>, Arc<Health>)>::new();
         for found in all.filter_map(|sources| Place::find(sources, &self.file.path)) {
@@ -249,7 +252,7 @@ impl Origin {
         }
         known.truncate(1);
         if let Some(last) = known.first().cloned() {
-            known.extend(places.iter().map(|(place, _)| place).filter(|it| !it.has_backend_of(&last)).cloned());
+            known.extend(places.iter().map(|(place, _)| place).filter(|place| !place.has_backend_of(&last)).cloned());
             if !places.iter().any(|(place, _)| place.has_backend_of(&last)) {
                 places.insert(0, (last.clone(), last.health.clone()));
             }

@@ -34,7 +34,9 @@ pub(super) fn prepare(
             aliases: vec![*shown],
             sources: last.map_or_else(|| main.sources.clone(), |last| last.mounts.clone()),
             sources_may_change: last.is_none_or(|last| last.may_change),
-            fallbacks: fallbacks.map(|it| Fallback { sources: it.mounts.clone(), may_change: it.may_change }).collect(),
+            fallbacks: fallbacks
+                .map(|fallback| Fallback { sources: fallback.mounts.clone(), may_change: fallback.may_change })
+                .collect(),
             paths: Vec::new(),
             on_demand: true,
             ..main.clone()

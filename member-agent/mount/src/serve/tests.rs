@@ -22,7 +22,8 @@ fn version_numbers_survive_agent_restart() {
 async fn process_reconnects_after_a_thousand_versions() {
     let mut seen: Vec<_> = (1..=1000).map(|number| version(number, &number.to_string())).collect();
     // A volume has an owner, and other mounts a top mode, which is shorter.
-    seen.iter_mut().for_each(|it| it.shown.owner = Some(fluvial_base::owner::Owner { uid: u32::MAX, gid: u32::MAX }));
+    seen.iter_mut()
+        .for_each(|seen| seen.shown.owner = Some(fluvial_base::owner::Owner { uid: u32::MAX, gid: u32::MAX }));
     let (process, agent) = UnixSeqpacket::pair().unwrap();
     let hello = FromMount::Hello {
         mount: "m".repeat(2048),

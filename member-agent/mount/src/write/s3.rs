@@ -266,8 +266,9 @@ impl S3Target {
 
     fn is_empty(&self, path: &RelativePath) -> io::Result<bool> {
         let has_open_files =
-            self.all_staged(|open| open.strip_prefix(path).is_some()).iter().any(|(_, it)| it.is_new());
-        Ok(!has_open_files && self.bucket.call(async |store| store.directory(path).await)?.is_none_or(|it| it.empty))
+            self.all_staged(|open| open.strip_prefix(path).is_some()).iter().any(|(_, staged)| staged.is_new());
+        Ok(!has_open_files
+            && self.bucket.call(async |store| store.directory(path).await)?.is_none_or(|directory| directory.empty))
     }
 }
 

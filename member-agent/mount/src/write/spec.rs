@@ -203,7 +203,7 @@ impl Opener {
 
     /// Whether `specs` name other locations than the write targets that are open now.
     pub(crate) fn is_elsewhere(&self, specs: &[WriteTargetSpec]) -> bool {
-        self.specs.iter().map(|it| (&it.uri, &it.options)).ne(specs.iter().map(|it| (&it.uri, &it.options)))
+        self.specs.iter().map(|spec| (&spec.uri, &spec.options)).ne(specs.iter().map(|spec| (&spec.uri, &spec.options)))
     }
 
     /// Opens write targets, and aborts the `unfinished` uploads.

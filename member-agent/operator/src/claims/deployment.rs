@@ -191,8 +191,10 @@ pub(super) async fn apply(
     let status = applied.map_err(Error::api("apply the Deployment that mounts claims"))?.status;
     let mut conditions = status.and_then(|status| status.conditions).into_iter().flatten();
     Ok(conditions
-        .find(|it| it.type_.as_deref() == Some("ReplicaFailure") && it.status.as_deref() == Some("True"))
-        .and_then(|it| it.message))
+        .find(|condition| {
+            condition.type_.as_deref() == Some("ReplicaFailure") && condition.status.as_deref() == Some("True")
+        })
+        .and_then(|condition| condition.message))
 }
 
 /// An exporter's current pod.

@@ -198,7 +198,8 @@ fn first_status_is_deferred_while_other_new_datasets_make_progress() {
     assert_eq!(pending.progress_time(), Some(at(0)));
     assert_eq!(Inputs { binding: &Binding::Bound, ..pending }.progress_time(), Some(at(40)));
 
-    let delay = |now, progress| Inputs { now: at(now), ..pending }.status_delay(at(progress)).map(|it| it.as_secs());
+    let delay =
+        |now, progress| Inputs { now: at(now), ..pending }.status_delay(at(progress)).map(|delay| delay.as_secs());
     assert_eq!([delay(40, 38), delay(40, 35)], [Some(3), None]);
     assert_eq!([delay(119, 119), delay(120, 120)], [Some(1), None], "the delay has a limit");
     assert_eq!(delay(-60, -60), None, "the API server's clock is ahead");

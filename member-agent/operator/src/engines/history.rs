@@ -59,11 +59,16 @@ impl PodHistory {
         report: &mut EngineReport,
         secrets: &[&str],
     ) {
-        let is_unexplained = |node: &NodeReport| node.problem.as_ref().is_some_and(|it| !it.starts_with("pod "));
+        let is_unexplained =
+            |node: &NodeReport| node.problem.as_ref().is_some_and(|problem| !problem.starts_with("pod "));
         self.quotes.retain(|name, _| report.nodes.iter().any(|node| node.node == *name && is_unexplained(node)));
         let mut has_read = false;
         for node in report.nodes.iter_mut().filter(|node| is_unexplained(node)) {
-            let role = node.components.iter().find(|component| !component.ready).map_or(Role::Master, |it| it.role);
+            let role = node
+                .components
+                .iter()
+                .find(|component| !component.ready)
+                .map_or(Role::Master, |component| component.role);
             let Some(pod) = pods.iter().find(|pod| node_of(pod) == node.node && has_role(pod, role)) else { continue };
             let (at, quote) = self.quotes.entry(node.node.clone()).or_insert_with(|| (Instant::now(), None));
             if at.elapsed() > QUOTE_INTERVAL && !has_read {

@@ -59,7 +59,9 @@ pub(super) fn plan(
     }
     let revision = renderer.work.revision();
     let is_unwanted = |pod: &&Arc<Pod>| match report.nodes.iter().find(|node| node.node == node_of(pod)) {
-        Some(node) => node.revision == revision && !node.components.iter().any(|it| has_role(pod, it.role)),
+        Some(node) => {
+            node.revision == revision && !node.components.iter().any(|component| has_role(pod, component.role))
+        }
         // Keep the client pod of a node that does not report, because applications there may still read through it.
         None => !has_role(pod, Role::Client) && !topology.workers.iter().any(|worker| worker == node_of(pod)),
     };

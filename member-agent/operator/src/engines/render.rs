@@ -273,7 +273,8 @@ impl Renderer<'_> {
             }
         }
         // Find the shell through `PATH`, because images without a distribution do not have it at `/bin/sh`.
-        let runs_script = items(&container["command"]).nth(1).is_some_and(|it| *it == script_path(directory, role));
+        let runs_script =
+            items(&container["command"]).nth(1).is_some_and(|argument| *argument == script_path(directory, role));
         if runs_script && items(&container["env"]).all(|variable| variable["name"] != "PATH") {
             container["command"][0] = "sh".into();
         }
@@ -303,7 +304,8 @@ impl Renderer<'_> {
         add_volume(&mut spec, "fluvial-engine", host_path(directory, "Directory"), mount);
         self.complete_container(&mut spec["containers"][0], role, directory);
         for list in ["initContainers", "containers"] {
-            items_mut(&mut spec, list).for_each(|it| it["terminationMessagePolicy"] = "FallbackToLogsOnError".into());
+            items_mut(&mut spec, list)
+                .for_each(|container| container["terminationMessagePolicy"] = "FallbackToLogsOnError".into());
         }
         self.bind_to_node(&mut spec, &node.node);
         if !self.settings.pull_secrets.is_empty() {
@@ -322,7 +324,8 @@ impl Renderer<'_> {
         metadata["annotations"] = json!({ REVISION: short_hash(&revision, 16) });
         self.add_defaults(&mut spec, role, directory);
         let is_source = engines::definition(engine).is_some_and(|engine| matches!(engine.sources, Sources::Native(_)));
-        let folders: std::collections::BTreeSet<_> = node.folders.iter().map(|it| it.trim_end_matches('/')).collect();
+        let folders: std::collections::BTreeSet<_> =
+            node.folders.iter().map(|folder| folder.trim_end_matches('/')).collect();
         for (index, folder) in folders.into_iter().enumerate() {
             let volume = host_path(folder, if is_source { "Directory" } else { "DirectoryOrCreate" });
             let mount = json!({ "mountPath": folder, "readOnly": is_source });

@@ -173,7 +173,9 @@ struct Planner<'a> {
 impl<'a> Planner<'a> {
     fn new(inventory: &'a Inventory) -> Self {
         let all = inventory.iter().flat_map(|(kind, objects)| objects.iter().map(move |object| (*kind, object)));
-        let named = all.map(|(kind, it)| ((kind, it.namespace().unwrap_or_default(), it.name_any()), it)).collect();
+        let named = all
+            .map(|(kind, object)| ((kind, object.namespace().unwrap_or_default(), object.name_any()), object))
+            .collect();
         Self { inventory, named }
     }
 
@@ -223,7 +225,8 @@ impl<'a> Planner<'a> {
             if ["Succeeded", "Failed"].contains(&phase) || pod.data["spec"]["nodeName"].is_null() {
                 return None;
             }
-            let is_fluids = |name: &&str| self.get(CLAIM, &namespace, name).is_some_and(|it| self.is_fluids_claim(it));
+            let is_fluids =
+                |name: &&str| self.get(CLAIM, &namespace, name).is_some_and(|claim| self.is_fluids_claim(claim));
             let uses = match claims_of(pod).find(is_fluids) {
                 Some(claim) => format!("Fluid's claim {claim}"),
                 None => has_label(pod, (SIDECAR, "true")).then(|| "Fluid's sidecar".to_owned())?,

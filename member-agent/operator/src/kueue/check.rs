@@ -186,7 +186,8 @@ impl Controller {
         let mut findings = self.findings(waiting, wait).await;
         // Loading one of the Workload's datasets may have evicted another, which the cache reports show only later. So
         // load them all once more, together. That costs little if they are still cached.
-        let has_loaded = !wait.joined.is_empty() && findings.iter().all(|(_, it)| matches!(it, Finding::Done(_)));
+        let has_loaded =
+            !wait.joined.is_empty() && findings.iter().all(|(_, finding)| matches!(finding, Finding::Done(_)));
         if has_loaded && findings.len() > 1 && !wait.is_confirming {
             wait.is_confirming = true;
             wait.joined.clear();

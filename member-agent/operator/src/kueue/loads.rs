@@ -45,7 +45,7 @@ pub(super) struct Loads(HashMap<(String, String), Vec<Load>>);
 impl Loads {
     /// Updates the loads from the informer cache. Returns false if that cache has not synced yet.
     pub(super) fn refresh(&mut self, context: &Context) -> bool {
-        let Some(informer) = context.operations.of(OperationKind::DataLoad).filter(|it| it.is_synced()) else {
+        let Some(informer) = context.operations.of(OperationKind::DataLoad).filter(|loads| loads.is_synced()) else {
             return false;
         };
         for loads in self.0.values_mut() {

@@ -23,8 +23,11 @@ impl Context {
     fn followed_version(&self, namespace: &str, dataset: &str) -> Option<VersionId> {
         let on_hub = (namespace.to_owned(), self.hub_name_of(namespace, dataset)?);
         let states = self.dataset_states();
-        let cache =
-            states.get(&on_hub)?.cache.as_ref().filter(|it| it.write_targets.is_empty() && !it.served_by_fluid)?;
+        let cache = states
+            .get(&on_hub)?
+            .cache
+            .as_ref()
+            .filter(|cache| cache.write_targets.is_empty() && !cache.served_by_fluid)?;
         let uid = cache.dataset.uid.clone();
         let root = cache.root.clone();
         Some(VersionId {

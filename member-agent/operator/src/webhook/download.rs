@@ -33,7 +33,7 @@ pub(super) fn add(pod: &mut Value, read: &[ClaimVolume], sidecar: &Sidecar) {
             }
         }
         for declared in
-            pod["spec"]["volumes"].as_array_mut().into_iter().flatten().filter(|it| it["name"] == volume.as_str())
+            pod["spec"]["volumes"].as_array_mut().into_iter().flatten().filter(|found| found["name"] == volume.as_str())
         {
             *declared = json!({ "name": volume, "emptyDir": {} });
         }
@@ -88,7 +88,7 @@ mod tests {
             let spec = &pod["spec"];
             let first = &pod["spec"]["initContainers"][0];
             let arguments = first["args"].as_array().unwrap().iter().filter_map(Value::as_str);
-            assert_eq!(arguments.filter(|it| it.starts_with("--path")).collect::<Vec<_>>(), expected);
+            assert_eq!(arguments.filter(|argument| argument.starts_with("--path")).collect::<Vec<_>>(), expected);
             assert_eq!(spec["volumes"][0], json!({ "name": "data", "emptyDir": {} }));
             assert_eq!(spec["containers"][0]["volumeMounts"][0]["readOnly"], true);
             assert_eq!(first["securityContext"]["runAsUser"], 1000);

@@ -89,8 +89,9 @@ pub fn choose<'a>(
     if asks.is_some_and(|asks| asks == SIDECAR_LABEL.1) {
         return ServedBy::Sidecar("requested by its label");
     }
-    let can_mount =
-        |labels: &Labels| labels.get(WITHOUT_MOUNTS.0).is_none_or(|it| it != WITHOUT_MOUNTS.1) && chart.runs_on(labels);
+    let can_mount = |labels: &Labels| {
+        labels.get(WITHOUT_MOUNTS.0).is_none_or(|value| value != WITHOUT_MOUNTS.1) && chart.runs_on(labels)
+    };
     let node_agent = json!({ "spec": chart.node_agents() });
     let mut without = false;
     for (name, labels) in machines.filter(|(name, labels)| can_mount(labels) && fits(pod, name, labels)) {

@@ -63,7 +63,9 @@ fn refusal(status: &Status) -> Option<ReadError> {
     let message = status.message().to_owned();
     match status.code() {
         Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => Some(ReadError::Denied(message)),
-        Code::NotFound if let Some(reason) = status.metadata().get(REASON_KEY).and_then(|it| it.to_str().ok()) => {
+        Code::NotFound
+            if let Some(reason) = status.metadata().get(REASON_KEY).and_then(|value| value.to_str().ok()) =>
+        {
             Some(ReadError::Failed(Problem { reason: reason.into(), message, retrying: false }))
         }
         Code::NotFound => Some(ReadError::NotFound(message)),

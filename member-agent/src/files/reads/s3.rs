@@ -147,7 +147,11 @@ impl Api {
         let (entries, next) = listing::list(&self.grants, access_key, &input.bucket, &query).await?;
         // A namespace that the user may not read gets the same error as one that does not exist.
         if entries.is_empty()
-            && self.grants.readable(access_key, "", &format!("{}/", input.bucket)).await.is_ok_and(|it| it.is_empty())
+            && self
+                .grants
+                .readable(access_key, "", &format!("{}/", input.bucket))
+                .await
+                .is_ok_and(|keys| keys.is_empty())
         {
             let message = format!(
                 "namespace {:?} has no dataset that you may read: the form is s3://NAMESPACE/DATASET/PATH",

@@ -38,7 +38,9 @@ pub(super) fn check(capabilities: &[VolumeCapability]) -> Result<(), Status> {
 
 /// The pod's `fsGroup`, if it has one.
 pub(super) fn fs_group(capability: Option<&VolumeCapability>) -> Result<Option<u32>, Status> {
-    let Some(AccessType::Mount(mount)) = capability.and_then(|it| it.access_type.as_ref()) else { return Ok(None) };
+    let Some(AccessType::Mount(mount)) = capability.and_then(|capability| capability.access_type.as_ref()) else {
+        return Ok(None);
+    };
     let group = &mount.volume_mount_group;
     if group.is_empty() {
         return Ok(None);

@@ -231,15 +231,18 @@ impl<'a> Supervisor<'a> {
                 allowed.display()
             ));
         }
-        if let Some(folder) = plan.folders.iter().find(|it| Protected::all().covers(&real_path(Path::new(it)))) {
+        if let Some(folder) = plan.folders.iter().find(|folder| Protected::all().covers(&real_path(Path::new(folder))))
+        {
             return Err(format!("{folder} cannot be used: {}", protected::REASON));
         }
         for EngineMount { endpoint, .. } in
-            self.work.mounts.iter().filter(|it| !it.endpoint.folder_access.is_unrestricted())
+            self.work.mounts.iter().filter(|mount| !mount.endpoint.folder_access.is_unrestricted())
         {
             // Check the mount's own folder. If the engine mounts the source itself, check all folders of the plan,
             // because they then come from the user's options or Secrets.
-            for folder in plan.folders.iter().filter(|it| endpoint.uri.is_engine() || *it == endpoint.uri.path()) {
+            for folder in
+                plan.folders.iter().filter(|folder| endpoint.uri.is_engine() || *folder == endpoint.uri.path())
+            {
                 let refused = |why: &str| format!("a directory in the engine's sources or options is refused: {why}");
                 protected::check(&endpoint.folder_access, Path::new(folder)).map_err(refused)?;
                 if Protected::against(&endpoint.folder_access).overlap(&real_path(Path::new(folder))).is_some() {

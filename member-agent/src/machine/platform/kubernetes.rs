@@ -509,7 +509,7 @@ impl Kubernetes {
             let into = migrate.spec.to.dataset.as_ref();
             let mut into = filled.iter().filter(|dataset| into.is_some_and(|into| into.name == dataset.metadata.name));
             external::ends(&migrate).any(|end| end.is_same(place))
-                || into.any(|it| mount_endpoints(it).iter().any(has_it))
+                || into.any(|dataset| mount_endpoints(dataset).iter().any(has_it))
         };
         Ok(self.all(namespace).await?.into_iter().any(names_it))
     }

@@ -210,7 +210,7 @@ impl Namespaces {
         let covers = mounts.iter().filter(|mount| mount.source == COVER).map(|mount| &mount.directory);
         let settled: HashSet<&Path> = covers.chain(&self.own_mounts).map(PathBuf::as_path).collect();
         let foreign =
-            mounts.iter().filter(|it| it.fs_type == FS_TYPE && it.source.split('/').next() != Some(namespace));
+            mounts.iter().filter(|mount| mount.fs_type == FS_TYPE && mount.source.split('/').next() != Some(namespace));
         let visible = foreign.filter(|mount| !mount.directory.ancestors().any(|above| settled.contains(above)));
         // Try all of them before returning an error, so that one failure does not leave the rest visible.
         let covered: Vec<_> = visible.map(|mount| cover(&mount.directory)).collect();

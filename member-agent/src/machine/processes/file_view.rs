@@ -111,6 +111,6 @@ pub(super) fn change_root(root: &Path, granted: &[String]) -> io::Result<()> {
     }
     let devices = fs::read_dir("/dev")?.flatten();
     devices
-        .filter(|it| it.file_type().is_ok_and(|kind| kind.is_block_device()))
+        .filter(|device| device.file_type().is_ok_and(|kind| kind.is_block_device()))
         .try_for_each(|disk| cover(&disk.path()))
 }

@@ -101,8 +101,10 @@ impl VolumeReconciler {
             return self.apply(view, version(pin.root)).await;
         }
         let Some((work, secrets)) = assigned else { return Ok(()) };
-        let is_lent =
-            work.write_targets.iter().all(|it| it.identity_refusal(it.mount_access(&work.read_only_paths)).is_none());
+        let is_lent = work
+            .write_targets
+            .iter()
+            .all(|target| target.identity_refusal(target.mount_access(&work.read_only_paths)).is_none());
         let content = if *writable && is_lent && !work.write_targets.is_empty() {
             if Backing::of(&work, true) == Backing::Forwarded {
                 // An external engine now serves the dataset. Leave the mount as it is, so that running pods keep

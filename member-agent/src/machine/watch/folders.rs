@@ -45,10 +45,10 @@ pub(crate) fn places(sources: &[Endpoint]) -> Vec<Place> {
     let table = mounted_below(Path::new("/")).unwrap_or_default();
     let place = |source: &Endpoint| {
         let root = real_path(&Path::new("/").join(source.uri.path()));
-        let own = table.iter().filter(|it| root.starts_with(&it.directory)).max_by_key(|it| &it.directory);
-        let below = table.iter().filter(|it| it.directory != root && it.directory.starts_with(&root));
+        let own = table.iter().filter(|mount| root.starts_with(&mount.directory)).max_by_key(|mount| &mount.directory);
+        let below = table.iter().filter(|mount| mount.directory != root && mount.directory.starts_with(&root));
         let mounts = own.into_iter().chain(below).cloned().collect();
-        Place { inode: std::fs::metadata(&root).ok().map(|it| (it.dev(), it.ino())), mounts, root }
+        Place { inode: std::fs::metadata(&root).ok().map(|metadata| (metadata.dev(), metadata.ino())), mounts, root }
     };
     sources.iter().map(place).collect()
 }
@@ -69,7 +69,7 @@ impl Folder {
             return Err(format!("{uri} follows links, whose targets cannot be watched"));
         }
         if let Some(MountLine { fs_type, .. }) =
-            mounts.iter().find(|it| !LOCAL.split(' ').any(|name| name == it.fs_type))
+            mounts.iter().find(|mount| !LOCAL.split(' ').any(|name| name == mount.fs_type))
         {
             return Err(format!("{uri} cannot be watched: it has a network or FUSE file system ({fs_type})"));
         }
@@ -118,8 +118,9 @@ fn explain(error: notify::Error) -> String {
 fn handle(folders: &[Folder], inbox: &Inbox, event: notify::Result<Event>) -> Result<(), Interruption> {
     // Ignore a failure to watch a directory that listings do not show. It needs no watch, and the other directories are
     // still watched.
-    let is_listed =
-        |path: &PathBuf| folders.iter().any(|it| it.path_of(path, EventKind::Create(CreateKind::Folder)).is_some());
+    let is_listed = |path: &PathBuf| {
+        folders.iter().any(|folder| folder.path_of(path, EventKind::Create(CreateKind::Folder)).is_some())
+    };
     let event = match event {
         Err(notify::Error { kind: ErrorKind::Io(_), paths, .. })
             if !paths.is_empty() && !paths.iter().any(is_listed) =>
@@ -211,7 +212,7 @@ mod tests {
         assert_eq!(inbox.next().await, ["top/a/b/."]);
 
         assert_eq!(send(removal("/data")), Err(Interruption::Replaced));
-        assert_eq!(send(removal("/data/below").map(|it| it.set_info("unmount"))), Err(Interruption::Replaced));
+        assert_eq!(send(removal("/data/below").map(|event| event.set_info("unmount"))), Err(Interruption::Replaced));
         assert_eq!(send(Ok(Event::new(EventKind::Other).set_flag(Flag::Rescan))), Err(Interruption::Overflow));
         let full = send(Err(notify::Error::new(ErrorKind::MaxFilesWatch)));
         assert!(matches!(full, Err(Interruption::Failed(why)) if why.contains("max_user_watches")));

@@ -139,7 +139,9 @@ pub(super) fn persist_response(
     dir.set_certificate(&agent, &certificate, &ca).map_err(Error::Identity)?;
     // A repeated join may be to another fleet, so the agent must forget its position. Pods join at every start, without
     // a pin. For them, only a set of entirely new CAs means another fleet.
-    if is_repeated && (pin.is_some() || former_roots.is_none_or(|former| !former.iter().any(|it| roots.contains(it)))) {
+    if is_repeated
+        && (pin.is_some() || former_roots.is_none_or(|former| !former.iter().any(|root| roots.contains(root))))
+    {
         dir.note_join().map_err(Error::Identity)?;
     }
     dir.set_agent(&agent).map_err(Error::Identity)?;

@@ -37,7 +37,12 @@ impl Nodes {
 
     /// Where the connected nodes listen.
     pub fn addresses(&self) -> Vec<String> {
-        self.table().nodes.values().map(|node| node.report.address.clone()).filter(|it| !it.is_empty()).collect()
+        self.table()
+            .nodes
+            .values()
+            .map(|node| node.report.address.clone())
+            .filter(|address| !address.is_empty())
+            .collect()
     }
 
     /// Asks the connected nodes about their machines. Returns the answers, and the names of the nodes that did not

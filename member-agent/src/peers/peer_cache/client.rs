@@ -151,7 +151,7 @@ impl Sharing {
             let known = self.known();
             let is_eligible = |node: &Node| {
                 known.left_out.get(&node.name).is_none_or(|until| *until <= now)
-                    && !rules.iter().any(|it| node.unmet.contains(it))
+                    && !rules.iter().any(|rule| node.unmet.contains(rule))
             };
             let untainted = self.workers.other(|node| is_eligible(node) && !node.unmet.contains(UNTAINTED));
             untainted.or_else(|| self.workers.other(is_eligible))?

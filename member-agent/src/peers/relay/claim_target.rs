@@ -79,7 +79,8 @@ impl Owners for ClaimTarget {
 impl SetOwners for ClaimTarget {
     async fn set_owners(&self, changes: &[OwnerChange]) -> Result<Vec<Option<Tag>>, TransferError> {
         let root = RelativePath::root();
-        let sent = changes.iter().map(|it| (it.path.to_string(), it.tag.0.clone(), it.ownership)).collect();
+        let sent =
+            changes.iter().map(|change| (change.path.to_string(), change.tag.0.clone(), change.ownership)).collect();
         let tags = self.pod.write(&Call::SetOwners { changes: sent }, &root, None, Bytes::new()).await?.results;
         if tags.len() != changes.len() {
             return Err(self.pod.invalid_entry("set owner", &root));

@@ -280,7 +280,7 @@ fn snapshot_info(snapshot: Snapshot) -> SnapshotInfo {
     SnapshotInfo {
         id: snapshot.id,
         time: snapshot.time,
-        dataset: snapshot.dataset.map(|it| format!("{}/{}", it.namespace, it.name)).unwrap_or_default(),
+        dataset: snapshot.dataset.map(|dataset| format!("{}/{}", dataset.namespace, dataset.name)).unwrap_or_default(),
         root: snapshot.root.unwrap_or_default(),
         files: snapshot.files,
         bytes: snapshot.bytes,

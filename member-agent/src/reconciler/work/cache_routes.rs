@@ -105,7 +105,9 @@ impl CacheRoutes {
     ) -> Result<(), WorkError> {
         let uid = &work.dataset.uid;
         let id = work.dataset.cache_id();
-        if !self.core.env.is_cluster_agent || self.running().get(uid).is_some_and(|it| it.generation == generation) {
+        if !self.core.env.is_cluster_agent
+            || self.running().get(uid).is_some_and(|running| running.generation == generation)
+        {
             return Ok(());
         }
         let known = last_report(&self.core, &id).unwrap_or_default().reach;
@@ -132,7 +134,10 @@ impl CacheRoutes {
             probes.push(probe(operation, vec![sources], Kind::Relay, Reach::Probing));
         }
         self.stop(uid);
-        self.core.env.nodes.set_probes(&id, probes.iter().map(|it| (it.key.clone(), it.reach.clone())).collect());
+        self.core
+            .env
+            .nodes
+            .set_probes(&id, probes.iter().map(|probe| (probe.key.clone(), probe.reach.clone())).collect());
         if !probes.is_empty() {
             let probes = fluvial_runtime::spawn(async { drop(join_all(probes.into_iter().map(Probe::run)).await) });
             let running = Running { generation, _forwarded: forwarded, _probes: AbortOnDropHandle::new(probes) };
@@ -182,7 +187,9 @@ impl Probe {
                 backoff.reset();
                 tokio::time::sleep(RECHECK_INTERVAL).await;
                 let problem = last_report(&self.core, &self.id).and_then(|report| report.problem);
-                if self.kind == Kind::WrittenPlace || problem.is_none_or(|it| it.reason != Reason::Unreachable) {
+                if self.kind == Kind::WrittenPlace
+                    || problem.is_none_or(|problem| problem.reason != Reason::Unreachable)
+                {
                     continue;
                 }
             }

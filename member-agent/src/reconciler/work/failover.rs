@@ -40,7 +40,7 @@ pub(super) async fn check_reachable(sources: &[OpenMount]) -> Result<(), Transfe
 pub(super) async fn silence(sources: &[OpenMount]) -> TransferError {
     // File systems are not probed, because a disk that is merely busy is slow to answer too.
     let servers: Vec<OpenMount> =
-        sources.iter().filter(|it| !it.backend.capabilities().has_directories()).cloned().collect();
+        sources.iter().filter(|mount| !mount.backend.capabilities().has_directories()).cloned().collect();
     let mut failures = 0;
     loop {
         tokio::time::sleep(SCAN_PROBE_PAUSE).await;

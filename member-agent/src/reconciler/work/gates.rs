@@ -18,7 +18,10 @@ use crate::state::{blocks, locate};
 
 /// The ways in which the gate can check a nearby place for overlap: by opening it, by its name, or both.
 fn reaches(nearby: &preconditions::NearbyPlace, secrets: &Secrets, context: &TransferContext) -> Vec<Reach> {
-    let opened = nearby.endpoint.as_ref().and_then(|it| locate::location_for(Access::Read, it, secrets, context).ok());
+    let opened = nearby
+        .endpoint
+        .as_ref()
+        .and_then(|endpoint| locate::location_for(Access::Read, endpoint, secrets, context).ok());
     // A folder that several machines share may have another path on this machine, so it is also compared by name.
     let is_folder = nearby.endpoint.as_ref().is_some_and(|endpoint| endpoint.uri.is_folder());
     let named = if opened.is_none() || is_folder { nearby.place.clone() } else { None };
@@ -28,7 +31,8 @@ fn reaches(nearby: &preconditions::NearbyPlace, secrets: &Secrets, context: &Tra
 /// The preconditions for a pass from an older hub, which sends none: the pass must not write into the folders that it
 /// reads.
 fn default_preconditions(work: &MigrateWork) -> Preconditions {
-    let folders = work.sources.iter().filter(|it| it.uri.is_folder() && !it.is_home && work.relay.is_none());
+    let folders =
+        work.sources.iter().filter(|source| source.uri.is_folder() && !source.is_home && work.relay.is_none());
     let nearby = |source: &Endpoint| preconditions::NearbyPlace {
         owner: format!("the dataset's source {}", source.uri),
         endpoint: Some(source.clone()),

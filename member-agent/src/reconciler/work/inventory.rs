@@ -175,7 +175,9 @@ impl Requests {
         };
         let described: Description = serde_json::from_str(&text).map_err(|error| invalid(error.to_string()))?;
         let described = described.checked().map_err(invalid)?;
-        if description::key(&described.copy.path) != candidate.key || claim.is_some_and(|it| !described.matches(it)) {
+        if description::key(&described.copy.path) != candidate.key
+            || claim.is_some_and(|claim| !described.matches(claim))
+        {
             return Err("its description is that of another copy".to_owned());
         }
         let names = described.roots();

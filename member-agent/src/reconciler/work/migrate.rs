@@ -426,7 +426,7 @@ impl CopyTasks {
         let last = last
             .as_ref()
             .and_then(copy_of)
-            .filter(|it| it.problem.as_ref().is_some_and(|it| it.reason != Reason::Skipping));
+            .filter(|report| report.problem.as_ref().is_some_and(|problem| problem.reason != Reason::Skipping));
         let mut failed = last.cloned();
         loop {
             tokio::select! {
@@ -440,7 +440,7 @@ impl CopyTasks {
                         let unreachable = |message| Problem { reason: Reason::Unreachable, message, retrying: true };
                         let problem = now.outage.clone().map_or(skipped, unreachable);
                         failed.take_if(|last| has_passed(&last.progress, phase, &progress));
-                        let problem = Some(problem).filter(|it| !it.message.is_empty());
+                        let problem = Some(problem).filter(|problem| !problem.message.is_empty());
                         let earlier = match &failed {
                             Some(last) if now.outage.is_none() => last.problem.clone(),
                             _ => None,

@@ -88,7 +88,7 @@ pub(super) async fn search(
     // The warning for a table also covers the directories inside the table, such as its branches.
     let outer: BTreeSet<_> = named.keys().copied().filter(|directory| !directory.is_root()).collect();
     named.retain(|directory, _| {
-        !std::iter::successors(directory.parent(), RelativePath::parent).any(|it| outer.contains(&it))
+        !std::iter::successors(directory.parent(), RelativePath::parent).any(|parent| outer.contains(&parent))
     });
     Ok(warnings(&named, &unsearched, unlisted))
 }

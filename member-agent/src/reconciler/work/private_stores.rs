@@ -32,8 +32,10 @@ impl CopyTasks {
     pub(super) async fn probe_ends(&self, id: &str, work: &MigrateWork, secrets: &Secrets) -> Result<(), WorkError> {
         let Some(pass) = work.pass.as_ref().filter(|pass| !pass.probes.is_empty()) else { return Ok(()) };
         let last = self.core.ledger.last_report(id);
-        let has_listed =
-            last.as_ref().and_then(copy_of).is_some_and(|it| it.pass == pass.number && it.progress.files_total > 0);
+        let has_listed = last
+            .as_ref()
+            .and_then(copy_of)
+            .is_some_and(|report| report.pass == pass.number && report.progress.files_total > 0);
         if has_listed || (pass.task == Task::Create && self.journal.has_started(&work.operation)?) {
             return Ok(());
         }

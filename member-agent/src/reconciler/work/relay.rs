@@ -56,7 +56,7 @@ impl CopyTasks {
     ) -> Result<(Vec<SourceMount>, Vec<OpenMount>), WorkError> {
         let Some(relay @ Relay { cluster, .. }) = &work.relay else {
             let mut mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
-            let needs_readable = work.root.is_none() && work.location().is_some_and(|it| it.needs_readable);
+            let needs_readable = work.root.is_none() && work.location().is_some_and(|location| location.needs_readable);
             for mount in &mut mounts {
                 mount.location.selection.needs_readable = needs_readable;
                 mount.location.selection.reports_losses = matches!(work.task(), Task::Mirror { .. });

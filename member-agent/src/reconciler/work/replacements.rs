@@ -76,7 +76,9 @@ impl ActiveTables {
             (Change::Added(_), None) => {
                 self.with_new_files.extend(std::iter::successors(path.parent(), RelativePath::parent))
             }
-            (Change::Removed(_), Some(table)) => self.with_removed_commits.extend(path.parent().map(|it| (table, it))),
+            (Change::Removed(_), Some(table)) => {
+                self.with_removed_commits.extend(path.parent().map(|parent| (table, parent)))
+            }
             _ => {}
         }
     }
@@ -95,7 +97,7 @@ impl ActiveTables {
 fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss, ReadError> {
     let count = |additions: &mut Additions, tables: &HashSet<RelativePath>| {
         let is_in_table = |path: &RelativePath| {
-            std::iter::successors(path.parent(), RelativePath::parent).any(|it| tables.contains(&it))
+            std::iter::successors(path.parent(), RelativePath::parent).any(|parent| tables.contains(&parent))
         };
         let mut loss = Loss::default();
         let mut visit = |difference: Difference| {

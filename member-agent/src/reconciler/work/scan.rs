@@ -87,7 +87,9 @@ impl ScanTasks {
             listed: None,
             has_rewrites: found.has_rewrites,
             listed_as: found.listed_root.map(|root| root.to_string()),
-            known_digests: found.carried.map(|it| KnownDigests { root: it.root.to_string(), missing: it.missing }),
+            known_digests: found
+                .carried
+                .map(|carried| KnownDigests { root: carried.root.to_string(), missing: carried.missing }),
             problem: None,
             skipped: found.skipped.line(),
             files: found.skipped.non_empty(),

@@ -86,7 +86,8 @@ struct Findings {
 /// A warning about the Delta tables that take the times of their commits from file times, which a copy to a bucket
 /// changes.
 fn times_warning(processed: &[Processed]) -> Option<String> {
-    let mut tables = processed.iter().filter(|it| it.uses_file_times).map(|it| &it.directory).peekable();
+    let mut tables =
+        processed.iter().filter(|processed| processed.uses_file_times).map(|processed| &processed.directory).peekable();
     tables.peek().is_some().then(|| {
         format!(
             "a bucket dates each file by its upload, so the commits of the Delta tables in {} have new times: reading them as of a \
@@ -154,9 +155,9 @@ impl Tree {
             }
             (None, Ok(all)) => Ok(all
                 .into_iter()
-                .map(|it| RelocatedTable {
-                    metadata: self.target.is_some().then_some(it.metadata),
-                    from: Some(it.from),
+                .map(|table| RelocatedTable {
+                    metadata: self.target.is_some().then_some(table.metadata),
+                    from: Some(table.from),
                     ..named.clone()
                 })
                 .collect()),
@@ -264,7 +265,8 @@ impl CopyTasks {
         };
         let mut report = pass.await?;
         if let Report::Migrate(MigrateReport { phase, version, result: Some(result), .. }) = &mut report
-            && (work.is_dry_run() || (*phase == MigratePhase::Done && version.as_ref().map(|it| &it.root) != checked))
+            && (work.is_dry_run()
+                || (*phase == MigratePhase::Done && version.as_ref().map(|version| &version.root) != checked))
             && (result.has_metadata || !work.only_warns_of_tables())
         {
             let Findings { tables, warnings } = self.process_tables(work, &result.foreign, secrets, cancel).await?;
@@ -299,7 +301,8 @@ impl CopyTasks {
         let crashed = |error| WorkError::new(Reason::Internal, &error, false);
         let listed = listing.clone();
         let foreign = foreign.to_vec();
-        let find = move || listed.metadata(old_place::MAX_FILES, |path| foreign.iter().any(|it| is_within(path, it)));
+        let find =
+            move || listed.metadata(old_place::MAX_FILES, |path| foreign.iter().any(|other| is_within(path, other)));
         let Metadata { mut logs, others, unlisted } =
             fluvial_runtime::spawn_blocking(find).await.map_err(crashed)??;
         logs.retain(|table| !(table.is_iceberg && work.only_warns_of_tables()));
@@ -335,7 +338,7 @@ impl CopyTasks {
         if work.target.uri.is_object_store() {
             warnings.extend(times_warning(&processed));
         }
-        Ok(Findings { tables: processed.into_iter().flat_map(|it| it.tables).collect(), warnings })
+        Ok(Findings { tables: processed.into_iter().flat_map(|processed| processed.tables).collect(), warnings })
     }
 
     /// Adds a row for each table to the file report with the root `earlier`, and uploads the result to the hub.

@@ -38,7 +38,8 @@ fn is_agent(directory: &Path) -> bool {
 }
 
 fn is_tier(directory: &Path) -> bool {
-    let is_private = |name: &&str| directory.join(name).metadata().is_ok_and(|it| it.mode() & 0o777 == 0o700);
+    let is_private =
+        |name: &&str| directory.join(name).metadata().is_ok_and(|metadata| metadata.mode() & 0o777 == 0o700);
     TIER_ENTRIES.iter().all(is_private)
 }
 

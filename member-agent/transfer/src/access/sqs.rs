@@ -101,17 +101,18 @@ impl Queue {
         });
         let answer = self.call("ReceiveMessage", request).await?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let message = |it: &Value| Message {
-            body: text(&it["Body"]),
-            deliveries: text(&it["Attributes"]["ApproximateReceiveCount"]).parse().unwrap_or(1),
-            receipt: text(&it["ReceiptHandle"]),
+        let message = |received: &Value| Message {
+            body: text(&received["Body"]),
+            deliveries: text(&received["Attributes"]["ApproximateReceiveCount"]).parse().unwrap_or(1),
+            receipt: text(&received["ReceiptHandle"]),
         };
         Ok(answer["Messages"].as_array().into_iter().flatten().map(message).collect())
     }
 
     /// Deletes messages that one [`Self::receive`] returned. A message whose deletion fails is delivered again.
     pub async fn delete(&self, messages: &[Message]) -> Result<(), QueueError> {
-        let entry = |(at, it): (usize, &Message)| json!({ "Id": at.to_string(), "ReceiptHandle": it.receipt });
+        let entry =
+            |(at, message): (usize, &Message)| json!({ "Id": at.to_string(), "ReceiptHandle": message.receipt });
         let entries: Vec<_> = messages.iter().enumerate().map(entry).collect();
         if !entries.is_empty() {
             self.call("DeleteMessageBatch", json!({ "Entries": entries })).await?;

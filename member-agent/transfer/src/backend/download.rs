@@ -68,7 +68,8 @@ mod tests {
 
     /// A download that stalls after these frames. An empty frame stands for a broken connection.
     fn download(frames: &'static [&'static str]) -> Download {
-        let frames = frames.iter().map(|it| if it.is_empty() { Err(io::Error::other("reset")) } else { Ok(*it) });
+        let frames =
+            frames.iter().map(|frame| if frame.is_empty() { Err(io::Error::other("reset")) } else { Ok(*frame) });
         let body = reqwest::Body::wrap_stream(stream::iter(frames).chain(stream::pending()));
         Download::of(Box::new(http::Response::new(body).into()))
     }

@@ -353,7 +353,7 @@ impl Reader for LocalBackend {
 
     async fn list_prefixes(&self, prefixes: &[&str], found: mpsc::Sender<Found>) -> Result<bool, TransferError> {
         let inner = self.inner.clone();
-        let prefixes = Vec::from_iter(prefixes.iter().map(|it| (*it).to_owned()));
+        let prefixes = Vec::from_iter(prefixes.iter().map(|prefix| (*prefix).to_owned()));
         blocking(move || walk::walk_prefixes(&inner, &prefixes, &found)).await
     }
 

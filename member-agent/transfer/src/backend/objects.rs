@@ -423,7 +423,8 @@ impl StorageBackend for Objects {
         if self.without_copies.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let source = if_possible(self.service.stat_with_crc(&self.key(from)).await)?.filter(|it| it.archive.is_none());
+        let source =
+            if_possible(self.service.stat_with_crc(&self.key(from)).await)?.filter(|object| object.archive.is_none());
         match source.filter(|source| source.is_file() && source.tag() == *tag && source.size == file.size) {
             Some(source) => self.copy_as(self, &source, to, self.client.stored(file, attributes)).await,
             None => Ok(None),

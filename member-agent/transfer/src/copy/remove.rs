@@ -176,8 +176,8 @@ fn commit_waves(pass: &Pass, which: Which) -> Result<Waves, TransferError> {
         if !newest.contains_key(&commit.table) {
             let mut version = None;
             for_rows_below(&pass.listing, path.parent().as_slice(), |row| {
-                let kept = pass.tables.commit(&row).filter(|it| it.table == commit.table);
-                version = version.max(kept.and_then(|it| it.role.version()));
+                let kept = pass.tables.commit(&row).filter(|other| other.table == commit.table);
+                version = version.max(kept.and_then(|commit| commit.role.version()));
                 Ok(())
             })?;
             newest.insert(commit.table.clone(), version);
@@ -186,7 +186,9 @@ fn commit_waves(pass: &Pass, which: Which) -> Result<Waves, TransferError> {
     let newest = |table: &RelativePath| newest.get(table).copied().flatten();
     // Readers of Hudi treat an instant that has only its `.requested` and `.inflight` files as unfinished, and skip its
     // data. These files are therefore removed before the completed commit.
-    let archived = commits.iter().filter(|(_, it)| it.format.name == HUDI && it.role.version() < newest(&it.table));
+    let archived = commits
+        .iter()
+        .filter(|(_, commit)| commit.format.name == HUDI && commit.role.version() < newest(&commit.table));
     let archived: HashSet<_> = archived.map(|(path, _)| hudi_request(path)).collect();
     begun.retain(|path| archived.contains(&hudi_request(path)));
     Ok([vec![begun], order::to_remove(commits, |commit| newest(&commit.table))].concat())

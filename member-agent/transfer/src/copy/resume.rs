@@ -91,8 +91,8 @@ mod tests {
         ] {
             let states = [TargetState::Absent, TargetState::Partial, TargetState::Visible];
             for (state, expected) in states.into_iter().zip(expected) {
-                let decided =
-                    decide(&job, recorded.clone(), state).map_or_else(|it| format!("{it:?}"), |it| format!("{it:?}"));
+                let decided = decide(&job, recorded.clone(), state)
+                    .map_or_else(|error| format!("{error:?}"), |decided| format!("{decided:?}"));
                 assert!(decided.starts_with(expected), "{recorded:?}, {state:?}: {decided}");
             }
         }

@@ -56,21 +56,25 @@ impl Succession {
         };
         // The Storage's record of the job's files is current only if the journal says so and the claim still names the
         // source.
-        own.is_published = earlier_jobs.contains(&own) && stored.as_ref().is_some_and(|it| token.has_source_in(it));
+        own.is_published =
+            earlier_jobs.contains(&own) && stored.as_ref().is_some_and(|stored| token.has_source_in(stored));
 
-        let is_same = |it: &Mirror| it.copy == own.copy || (token.claim.is_plain() && it.source == own.source);
+        let is_same =
+            |mirror: &Mirror| mirror.copy == own.copy || (token.claim.is_plain() && mirror.source == own.source);
         // Whether the pass inherits the files of every source that has written here, rather than only those of its own.
         // Without a claim, that needs a take-over, or a source that was itself fetched from this target.
         let replaces = match &stored {
             Some(found) => token.replaces(found),
             None => {
                 token.take_over
-                    || (token.location.is_some_and(|it| it.fetched_time.is_some()) && !earlier_jobs.iter().any(is_same))
+                    || (token.location.is_some_and(|location| location.fetched_time.is_some())
+                        && !earlier_jobs.iter().any(is_same))
             }
         };
         // After a take-over, the job's rows in the journal still describe the source that it had before.
-        let former_source = earlier_jobs.iter().find(|it| it.job == job.id).map(|it| it.source.clone());
-        earlier_jobs.retain(|it| it.job != job.id && (replaces || is_same(it)));
+        let former_source =
+            earlier_jobs.iter().find(|earlier| earlier.job == job.id).map(|earlier| earlier.source.clone());
+        earlier_jobs.retain(|earlier| earlier.job != job.id && (replaces || is_same(earlier)));
 
         let mut earlier_sources = Vec::new();
         let mut described = None;
@@ -80,11 +84,11 @@ impl Succession {
             let is_known = |source: &String| {
                 let is_own = *source == own.source || former_source.as_ref() == Some(source);
                 found.fleet == token.claim.fleet
-                    && ((is_own && !is_new) || earlier_jobs.iter().any(|it| it.source == *source))
+                    && ((is_own && !is_new) || earlier_jobs.iter().any(|earlier| earlier.source == *source))
             };
             let is_inherited =
                 |source: &String| (replaces || (token.claim.is_plain() && *source == own.source)) && !is_known(source);
-            earlier_sources.extend(found.sources().filter(|it| is_inherited(it)).cloned());
+            earlier_sources.extend(found.sources().filter(|source| is_inherited(source)).cloned());
             // The claim lists the most recent source first, but its files must be entered last to take priority.
             earlier_sources.reverse();
             described = (!token.is_own(&found) && is_inherited(&found.source)).then_some(found);

@@ -84,7 +84,8 @@ impl Accounts {
             (Bottleneck::Processor, hash.time),
             (Bottleneck::Disk, record.time),
         ];
-        let total = |name: &Bottleneck| times.iter().filter(|it| it.0 == *name).map(|it| it.1).sum::<Duration>();
+        let total =
+            |name: &Bottleneck| times.iter().filter(|step| step.0 == *name).map(|step| step.1).sum::<Duration>();
         times.iter().filter(|(_, time)| !time.is_zero()).map(|(name, _)| *name).max_by_key(total)
     }
 }

@@ -152,7 +152,8 @@ impl Records {
     /// Storage.
     pub(super) fn check_journal(&self, target: &Location) -> Result<(), TransferError> {
         let known = self.journal.claims_around(&journal_key(target))?;
-        let own: Vec<Claim> = known.into_iter().map(|(_, claim)| claim).filter(|it| self.token.is_own(it)).collect();
+        let own: Vec<Claim> =
+            known.into_iter().map(|(_, claim)| claim).filter(|claim| self.token.is_own(claim)).collect();
         self.first_conflict(&own).map_or(Ok(()), |(conflict, found)| Err(self.refusal(target, conflict, found)))
     }
 
@@ -390,7 +391,7 @@ impl Records {
             description::write(&self.storage, claim, update, blocks, fetch).await?;
             // In a shared directory, the description of the claim's holder must stay: it is the one that can be adopted.
             let is_holder =
-                !claim.is_plain() || self.read(&claim.path).await?.claim().is_none_or(|it| self.token.is_own(it));
+                !claim.is_plain() || self.read(&claim.path).await?.claim().is_none_or(|found| self.token.is_own(found));
             if let Err(error) = description::remove_earlier(&self.storage, claim, update.series, is_holder).await {
                 tracing::warn!(
                     error = &error as &dyn std::error::Error,

@@ -52,7 +52,7 @@ pub fn check(location: &Location) -> BoxFuture<'_, Result<CheckReport, TransferE
         }
         let base = location.redacted();
         let left_behind =
-            check.clean_up().await.iter().map(|it| format!("{}/{it}", base.trim_end_matches('/'))).collect();
+            check.clean_up().await.iter().map(|path| format!("{}/{path}", base.trim_end_matches('/'))).collect();
         Ok(CheckReport { calls: check.calls(scheme), left_behind })
     })
 }

@@ -80,7 +80,8 @@ fn report_extra(source: &Listing, target: &Listing) -> Result<(), TransferError>
     let mut at_source = Rows::of(source);
     let mut at_target = Rows::of(target);
     while let Some(row) = at_target.next()? {
-        let is_extra = !row.entry.is_directory() && at_source.seek(&row.path)?.is_none_or(|it| it.entry.is_directory());
+        let is_extra =
+            !row.entry.is_directory() && at_source.seek(&row.path)?.is_none_or(|row| row.entry.is_directory());
         if is_extra
             && counterpart(source, &row.path, row.size())?.is_none()
             && source.reported(&row.path)?.is_none()

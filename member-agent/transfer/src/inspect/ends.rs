@@ -129,7 +129,7 @@ mod tests {
         std::fs::write(directory.path().join("x/x"), "1").unwrap();
         for (path, expected) in [("x", Some((false, true))), ("x/x", Some((true, false))), ("absent", None)] {
             let found = source(&at(path), &*at(path).open_reader().unwrap()).await;
-            assert_eq!(found.ok().map(|it| (it.is_file, it.has_versions_directory)), expected, "{path}");
+            assert_eq!(found.ok().map(|end| (end.is_file, end.has_versions_directory)), expected, "{path}");
         }
         assert!(target(&at("new/copy")).await.unwrap().may_use_parent);
         assert!(target(&at("x/x")).await.unwrap().is_file);

@@ -118,14 +118,19 @@ pub fn check_manifests(roots: &[Root], blocks: &BlockStore) -> Result<Vec<Totals
             entries += page.len() as u64;
         }
         totals.insert(hash, node.totals());
-        waiting.extend(references(&node).into_iter().filter(|it| said.insert((it.hash, it.totals))).map(|it| it.hash));
+        waiting.extend(
+            references(&node)
+                .into_iter()
+                .filter(|block| said.insert((block.hash, block.totals)))
+                .map(|block| block.hash),
+        );
     }
     if let Some((hash, _)) = said.iter().find(|(hash, sums)| totals.get(hash) != Some(sums)) {
         return Err(format!("block {hash} of its manifests has other totals than its parent says"));
     }
     let totals: Vec<Totals> = roots.iter().map(|root| totals.get(&root.block()).copied().unwrap_or_default()).collect();
     let most = entries.saturating_mul(MAX_SHARING).saturating_add(MAX_SHARED_ENTRIES);
-    if totals.iter().any(|it| it.files.saturating_add(it.dirs) > most) {
+    if totals.iter().any(|sum| sum.files.saturating_add(sum.dirs) > most) {
         return Err(format!("its manifests repeat {entries} entries more than {most} times in all"));
     }
     // Reading every entry once shows whether the blocks form a tree. A link may point anywhere, since nothing follows it.
@@ -200,7 +205,7 @@ mod tests {
         };
         let parent = |block, count| page(vec![Item::Directory { block, mode: 0o755 }; count]);
         let check =
-            |all: &[BlockRef]| check_manifests(&all.iter().map(|it| it.hash.into()).collect::<Vec<_>>(), &blocks);
+            |all: &[BlockRef]| check_manifests(&all.iter().map(|block| block.hash.into()).collect::<Vec<_>>(), &blocks);
         let file = page(vec![Item::File(File { size: 7, mtime_ns: 0, mode: 0o644, digest: None })]);
         assert_eq!(check(&[parent(file, 2)]), Ok(vec![Totals { files: 2, dirs: 2, bytes: 14 }]));
         assert!(check(&[page(vec![Item::Symlink { target: "../out".into() }])]).is_ok());

@@ -217,7 +217,7 @@ pub(crate) async fn write(
         // If an earlier block is gone from this machine, the entry only becomes larger than necessary.
         let get = blocks.getter();
         let children =
-            move || Ok(old.iter().filter_map(|hash| decode(&get(hash)?).ok()).flat_map(|it| it.below()).collect());
+            move || Ok(old.iter().filter_map(|hash| decode(&get(hash)?).ok()).flat_map(|node| node.below()).collect());
         old = blocking(children).await?;
         let shared: HashSet<&BlockHash> = next.iter().collect();
         old.retain(|hash| known.insert(*hash) && !shared.contains(hash));

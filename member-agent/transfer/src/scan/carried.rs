@@ -95,8 +95,10 @@ impl Carrier<'_> {
             let Ok(before) = lookup(self.known.root, &path, &get) else { return Ok(None) };
             let before = before.map(|item| item.entry());
             missing = missing.saturating_sub(u64::from(before.as_ref().is_some_and(lacks_digest)));
-            let entry =
-                self.listing.get(&path)?.map(|row| before.filter(|it| can_complete(it, &row)).unwrap_or(row.entry));
+            let entry = self
+                .listing
+                .get(&path)?
+                .map(|row| before.filter(|before| can_complete(before, &row)).unwrap_or(row.entry));
             missing = missing.saturating_add(u64::from(entry.as_ref().is_some_and(lacks_digest)));
             edits.push((path, entry));
         }

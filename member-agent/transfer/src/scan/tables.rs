@@ -26,7 +26,7 @@ fn changed(
     for_rows_below(described, &tables.outermost_versioned(), |row| {
         if tables.commit(&row).is_some_and(|commit| commit.role != Role::Marker)
             // An unreadable previous listing is ignored, which only costs more requests.
-            && previous.and_then(|it| it.get(&row.path).ok()?).is_none_or(|known| known.tag != row.tag)
+            && previous.and_then(|previous| previous.get(&row.path).ok()?).is_none_or(|known| known.tag != row.tag)
         {
             changed.extend(tables.outermost_versioned_around(&row.path).cloned());
         }
@@ -49,7 +49,7 @@ impl Scanner<'_> {
         let listing = described.clone();
         let previous = self.previous.clone();
         let (tables, changed) =
-            blocking(move || changed(&tables, &listing, previous.as_ref()).map(|it| (tables, it))).await?;
+            blocking(move || changed(&tables, &listing, previous.as_ref()).map(|changed| (tables, changed))).await?;
         if changed.is_empty() {
             return Ok(());
         }
@@ -59,7 +59,7 @@ impl Scanner<'_> {
             let fresh = self.list_tables(&scratch.join(name), described, &missing.changed).await?;
             let has_commits;
             (missing, has_commits) =
-                blocking(move || missing.add(&fresh, takes_commits).map(|it| (missing, it))).await?;
+                blocking(move || missing.add(&fresh, takes_commits).map(|added| (missing, added))).await?;
             if !has_commits {
                 break;
             }

@@ -15,7 +15,7 @@ fn editing(minio: &Minio, added: &'static str, removed: &'static [&'static str])
     Proxy::start(minio.port, move |asked| match asked.object() {
         false => Act::Pass,
         true => Act::EditAnswer(Box::new(move |line| match line.to_ascii_lowercase() {
-            name if removed.iter().any(|it| name.starts_with(it)) => None,
+            name if removed.iter().any(|prefix| name.starts_with(prefix)) => None,
             name if name.starts_with("etag:") && !added.is_empty() => Some(format!("{line}\r\n{added}")),
             _ => Some(line.to_owned()),
         })),

@@ -104,7 +104,7 @@ pub fn self_signed(directory: &Path) -> (String, String) {
 fn server_directory() -> tempfile::TempDir {
     const MEMORY: &str = "/dev/shm";
     let has_room =
-        nix::sys::statvfs::statvfs(MEMORY).is_ok_and(|it| it.blocks_available() * it.fragment_size() > 8 << 30);
+        nix::sys::statvfs::statvfs(MEMORY).is_ok_and(|disk| disk.blocks_available() * disk.fragment_size() > 8 << 30);
     if has_room { tempfile::tempdir_in(MEMORY) } else { tempfile::tempdir() }.unwrap()
 }
 

@@ -259,8 +259,8 @@ impl Contents {
                 let prefix = request.parameter("prefix").unwrap_or_default();
                 let uploads = self.uploads.iter().filter(|(_, upload)| upload.key.starts_with(prefix));
                 let uploads: String = uploads
-                    .map(|(id, it)| {
-                        format!("<Upload><Key>{}</Key><UploadId>{id}</UploadId></Upload>", escaped(&it.key))
+                    .map(|(id, upload)| {
+                        format!("<Upload><Key>{}</Key><UploadId>{id}</UploadId></Upload>", escaped(&upload.key))
                     })
                     .collect();
                 Answer::new("200 OK", format!("<ListMultipartUploadsResult>{uploads}</ListMultipartUploadsResult>"))

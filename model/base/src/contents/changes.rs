@@ -62,7 +62,8 @@ fn is_within(inner: &Table, outer: &Table) -> bool {
 }
 
 fn compare(table: &str, old: &[Column], new: &[Column], changes: &mut Vec<ColumnChange>) {
-    let mut old_types: BTreeMap<&str, &String> = old.iter().map(|it| (it.name.as_str(), &it.data_type)).collect();
+    let mut old_types: BTreeMap<&str, &String> =
+        old.iter().map(|column| (column.name.as_str(), &column.data_type)).collect();
     let mut add = |column: &str, data_type: Option<&String>, old_type: Option<&String>| {
         if data_type != old_type {
             changes.push(ColumnChange {

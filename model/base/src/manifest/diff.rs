@@ -234,7 +234,8 @@ impl Differences {
         let left = below(&before);
         let right = below(&after);
         if left.map(|block| block.hash) != right.map(|block| block.hash) {
-            let cursor = |side: Option<BlockRef>| side.map_or_else(Cursor::empty, |it| Cursor::new(it.hash, it.totals));
+            let cursor =
+                |side: Option<BlockRef>| side.map_or_else(Cursor::empty, |block| Cursor::new(block.hash, block.totals));
             self.open.push((path.clone(), cursor(left), cursor(right)));
         }
         change

@@ -124,7 +124,9 @@ fn copy_until<E: std::error::Error + 'static>(
         match old.peek() {
             None => return Ok(None),
             Some(next) if name.is_some() && next.first() > name => return Ok(None),
-            Some(Pending::Entry(entry)) if name == Some(&entry.name) => return Ok(old.next(get)?.map(|it| it.item)),
+            Some(Pending::Entry(entry)) if name == Some(&entry.name) => {
+                return Ok(old.next(get)?.map(|entry| entry.item));
+            }
             Some(Pending::Entry(entry)) => new.add(0, &entry.name, &entry.item)?,
             // Reuse a whole block if it ends before `name`. The last block of a level is always opened instead, because
             // it ends where the directory ends and not at a boundary.

@@ -118,8 +118,10 @@ fn any_tree() -> impl Strategy<Value = Tree> {
 
 /// Patches `base` into `after`. Also returns how many blocks were read and written.
 fn patched(base: Root, before: &Tree, after: &Tree, blocks: &mut Blocks) -> (Built, usize) {
-    let edits: Vec<Edit> =
-        naive_diff(before, after).into_iter().map(|it| (it.path.clone(), after.get(&it.path).cloned())).collect();
+    let edits: Vec<Edit> = naive_diff(before, after)
+        .into_iter()
+        .map(|change| (change.path.clone(), after.get(&change.path).cloned()))
+        .collect();
     let reads = Cell::new(0);
     let written = RefCell::new(Vec::new());
     let get = |hash: &BlockHash| {
@@ -171,7 +173,7 @@ proptest! {
         let before = spelled_out(&a);
         let mut after = b.clone();
         let mut blocks = Blocks::new();
-        let collides = |path: &RelativePath| b.keys().any(|it| it.strip_prefix(path).or(path.strip_prefix(it)).is_some());
+        let collides = |path: &RelativePath| b.keys().any(|other| other.strip_prefix(path).or(path.strip_prefix(other)).is_some());
         after.extend(a.into_iter().step_by(2).filter(|(path, _)| !collides(path)));
         let base = build(&before, &mut blocks).root;
         let (built, _) = patched(base, &before, &after, &mut blocks);

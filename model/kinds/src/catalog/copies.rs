@@ -116,8 +116,8 @@ table! {
         spread_by: Text "What the copies are spread over, such as `cloud`." = non_empty(&rule.spec.spread_by);
         datasets: Integer "How many datasets it selects." = status.datasets;
         protected: Integer "How many of the selected datasets have all their copies." = status.protected;
-        reason: Text "`Protected`, `Copying`, or why the rule cannot be met." = ready.map(|it| &it.reason);
-        message: Text "Details of the reason, for the first few datasets." = ready.map(|it| &it.message);
+        reason: Text "`Protected`, `Copying`, or why the rule cannot be met." = ready.map(|ready| &ready.reason);
+        message: Text "Details of the reason, for the first few datasets." = ready.map(|ready| &ready.message);
         creator: Text "The user who created it." = rule.metadata.creator();
         keep_seconds: Integer "How long the rule keeps restore points." = rule.spec.keep_seconds();
     }
@@ -153,11 +153,13 @@ fn holding<'a>(meta: &'a ObjectMeta, status: &DatasetStatus, root: &'a str) -> S
     StoredCopy {
         namespace: &meta.namespace,
         dataset: &meta.name,
-        version: version.map(|it| it.number),
-        is_current: Some(version.map_or(status.root.as_deref() == Some(root), |it| it.number == status.version)),
+        version: version.map(|version| version.number),
+        is_current: Some(
+            version.map_or(status.root.as_deref() == Some(root), |version| version.number == status.version),
+        ),
         root,
-        files: version.map(|it| it.files),
-        bytes: version.map(|it| it.bytes),
+        files: version.map(|version| version.files),
+        bytes: version.map(|version| version.bytes),
         ..StoredCopy::default()
     }
 }
@@ -177,7 +179,7 @@ fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
     // If the source is itself one of the copies, it gets no separate row, so that it is not counted twice.
     let is_same = |home: &Home| {
         home.state == HomeState::Ready
-            && status.version_of(&home.root).map(|it| it.number) == copy.version
+            && status.version_of(&home.root).map(|version| version.number) == copy.version
             && dataset.has_source_in(home)
     };
     if status.homes.iter().any(is_same) {

@@ -43,11 +43,11 @@ table! {
             or "SELECT max(c.verified_at) FROM copies c WHERE c.namespace = t.namespace AND c.dataset = t.name \
                 AND c.kind = 'snapshot'";
         drain_problem: Text "Why a copy has not yet been moved out of a Storage that is being drained."
-            = status.protection.as_ref().and_then(|it| it.drain_problem.as_ref());
+            = status.protection.as_ref().and_then(|protection| protection.drain_problem.as_ref());
         drain_stalled: Integer "1 if the drain cannot continue until a user acts."
-            = status.protection.as_ref().is_some_and(|it| it.drain_stalled);
+            = status.protection.as_ref().is_some_and(|protection| protection.drain_stalled);
         queue_problem: Text "Why the queue of a source's change notifications cannot be read."
-            = status.conditions.iter().find(|it| it.kind == crate::kinds::dataset::QUEUE_READABLE && it.status == crate::meta::ConditionStatus::False).map(|it| &it.message);
+            = status.conditions.iter().find(|condition| condition.kind == crate::kinds::dataset::QUEUE_READABLE && condition.status == crate::meta::ConditionStatus::False).map(|condition| &condition.message);
         lacks_digests: Integer "1 if a search by digest can miss its files: some have no digest, or it was never scanned."
             = status.digests().is_none_or(|digests| digests.missing > 0);
         files_root: Text "The root of the manifest that `files` shows. It may have more digests than `root`."

@@ -62,15 +62,15 @@ table! {
         creator: Text "The user who created it." = job.creator;
         finished_at: Time "When it ended." = job.finished;
         input_dataset: Text "A dataset that the job read; null if it read none." = input.map(|it| &it.dataset);
-        input_version: Integer "The version that the job read." = input.map(|it| it.version);
-        input_root: Text "The input version's root when the job read it." = input.map(|it| &it.root);
+        input_version: Integer "The version that the job read." = input.map(|input| input.version);
+        input_root: Text "The input version's root when the job read it." = input.map(|input| &input.root);
         output_dataset: Text "A dataset that the job wrote; null if it wrote none." = output.map(|(name, _)| name);
-        output_version: Integer "The version that the job made, or a later one with some of its files unchanged." = output.map(|(_, it)| it.number);
-        output_root: Text "The output version's root." = output.map(|(_, it)| &it.root);
+        output_version: Integer "The version that the job made, or a later one with some of its files unchanged." = output.map(|(_, version)| version.number);
+        output_root: Text "The output version's root." = output.map(|(_, version)| &version.root);
         written_version: Integer "The version that the job made." = job.record.map(|(_, number)| number);
         input_namespace: Text "The input's namespace."
-            = input.map(|it| non_empty(&it.namespace).unwrap_or(job.namespace));
-        input_uid: Text "The input's uid, which distinguishes datasets of the same name." = input.map(|it| &it.uid);
+            = input.map(|input| non_empty(&input.namespace).unwrap_or(job.namespace));
+        input_uid: Text "The input's uid, which distinguishes datasets of the same name." = input.map(|input| &input.uid);
         input_deleted: Integer "1 if the input has been deleted, whatever has its name now, or if you may not see it."
             = input.is_none().then_some(false),
             or "SELECT CASE WHEN EXISTS (SELECT 1 FROM datasets d WHERE d.namespace = t.input_namespace \
@@ -82,7 +82,7 @@ table! {
         reported: Integer "1 if a client has reported the run, and Fluvial has not seen it."
             = job.record.is_some_and(|(record, _)| record.reported);
         other_inputs: Text "The places that a reported run has read and that belong to no dataset, as a JSON array."
-            = job.record.filter(|(record, _)| !record.other_inputs.is_empty()).and_then(|(it, _)| json(&it.other_inputs));
+            = job.record.filter(|(record, _)| !record.other_inputs.is_empty()).and_then(|(record, _)| json(&record.other_inputs));
     }
 }
 
@@ -95,12 +95,12 @@ fn makers<'a>(status: &'a DatasetStatus, version: &'a Version) -> impl Iterator<
 /// The rows of a dataset's versions and their lineage. Versions that are identical in `other` are left out.
 pub(super) fn of_dataset(meta: &ObjectMeta, status: &DatasetStatus, other: &DatasetStatus) -> Vec<Row> {
     // Do not rely on the order of the versions: a user who may write the status can store any list.
-    let are_sorted = [status, other].iter().all(|it| it.versions.is_sorted_by(|a, b| a.number < b.number));
+    let are_sorted = [status, other].iter().all(|status| status.versions.is_sorted_by(|a, b| a.number < b.number));
     let others = if are_sorted { other.versions.as_slice() } else { &[] };
     let mut rows = Vec::new();
     for version in &status.versions {
         let is_current = version.number == status.version;
-        let found = others.binary_search_by_key(&version.number, |it| it.number);
+        let found = others.binary_search_by_key(&version.number, |version| version.number);
         let is_same = found.is_ok_and(|at| others[at] == *version) && is_current == (version.number == other.version);
         if is_same && makers(status, version).eq(makers(other, version)) {
             continue;

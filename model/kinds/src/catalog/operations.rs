@@ -171,7 +171,8 @@ pub(super) fn of_flow(flow: &DataFlow) -> Vec<Row> {
 }
 
 pub(super) fn of_load(load: &DataLoad) -> Vec<Row> {
-    let clusters: Vec<&str> = load.status.iter().flat_map(|it| &it.clusters).map(|it| it.cluster.as_str()).collect();
+    let clusters: Vec<&str> =
+        load.status.iter().flat_map(|status| &status.clusters).map(|share| share.cluster.as_str()).collect();
     let dataset = &*load.spec.dataset.name;
     let target = &*load.spec.cluster;
     let is_dry_run = load.spec.common.dry_run;

@@ -52,7 +52,9 @@ pub fn needs(kind: &str, object: &Value) -> Vec<Need> {
     let mut found = Found { namespace, clusters: Vec::new(), needs: BTreeSet::new() };
     if kind == "Dataset" || kind.ends_with("Runtime") {
         let sources = text(&metadata["annotations"][SOURCE_CLUSTERS]).into_iter().flat_map(|names| names.split(','));
-        for name in sources.map(str::trim).filter(|it| !it.is_empty()).chain(text(&metadata["labels"][CLUSTER_LABEL])) {
+        for name in
+            sources.map(str::trim).filter(|name| !name.is_empty()).chain(text(&metadata["labels"][CLUSTER_LABEL]))
+        {
             found.on_cluster(name);
         }
     }
@@ -66,10 +68,21 @@ pub fn needs(kind: &str, object: &Value) -> Vec<Need> {
 /// its cloud and region.
 pub fn declared_sites(spec: &Value) -> Vec<[&Value; 6]> {
     let ends = [&spec["from"]["externalStorage"], &spec["to"]["externalStorage"]];
-    let declared = items(&spec["mounts"]).chain(ends).filter(|it| text(&it["cloud"]).or(text(&it["region"])).is_some());
+    let declared = items(&spec["mounts"])
+        .chain(ends)
+        .filter(|location| text(&location["cloud"]).or(text(&location["region"])).is_some());
     let shared = &spec["sharedOptions"]["endpoint"];
     declared
-        .map(|it| [&it["mountPoint"], &it["uri"], &it["options"]["endpoint"], shared, &it["cloud"], &it["region"]])
+        .map(|location| {
+            [
+                &location["mountPoint"],
+                &location["uri"],
+                &location["options"]["endpoint"],
+                shared,
+                &location["cloud"],
+                &location["region"],
+            ]
+        })
         .chain(items(&spec["steps"]).flat_map(|step| declared_sites(&step["spec"])))
         .collect()
 }

@@ -99,8 +99,8 @@ impl AccessGrantSpec {
     /// Whether the grant lets its namespaces use everything.
     pub fn is_unlimited(&self) -> bool {
         [&self.clusters, &self.storages, &self.repositories].iter().all(|names| names.iter().any(|name| name == ALL))
-            && self.folders.iter().any(|it| it.cluster == ALL && it.path == "/")
-            && self.storage_paths.iter().any(|it| it.storage == ALL && it.path == "/")
+            && self.folders.iter().any(|folder| folder.cluster == ALL && folder.path == "/")
+            && self.storage_paths.iter().any(|granted| granted.storage == ALL && granted.path == "/")
     }
 
     /// Whether every namespace may use everything.
@@ -170,7 +170,7 @@ impl Resource for AccessGrant {
             let Some(selector) = selector else { continue };
             selector.validate(&at.key(field), errors);
             if selector.match_labels.is_empty()
-                && selector.match_expressions.iter().all(|it| it.operator == Operator::DoesNotExist)
+                && selector.match_expressions.iter().all(|expression| expression.operator == Operator::DoesNotExist)
             {
                 errors.push(&at.key(field), format!("must ask for a label; for all of them, put * into spec.{list}"));
             }

@@ -55,7 +55,8 @@ pub enum Policy {
 impl CommonSpec {
     /// The recurrence; `None` if the operation runs once.
     pub fn repetition(&self) -> Option<Repetition> {
-        Repetition::of(&self.policy, &self.schedule, self.trigger.as_ref()).map(|it| it.suspended_if(self.pause))
+        Repetition::of(&self.policy, &self.schedule, self.trigger.as_ref())
+            .map(|repetition| repetition.suspended_if(self.pause))
     }
 
     /// The settings of one run of a recurring operation.

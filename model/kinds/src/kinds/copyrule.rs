@@ -105,7 +105,8 @@ impl StorageChoice {
 
     /// Whether a Storage is selected by its name or by a label that it has, and not just because nothing excludes it.
     pub fn asks_for(&self, storage: &ObjectMeta) -> bool {
-        let needs_its_label = |it: &LabelSelector| it.matches(&storage.labels) && !it.matches(&BTreeMap::new());
+        let needs_its_label =
+            |selector: &LabelSelector| selector.matches(&storage.labels) && !selector.matches(&BTreeMap::new());
         self.names.contains(&storage.name) || self.selector.as_ref().is_some_and(needs_its_label)
     }
 

@@ -366,14 +366,20 @@ impl DataMigrate {
     /// The Storages that the operation writes to, each with the path of its field in the spec.
     pub fn storage_fields(&self) -> impl Iterator<Item = (&StorageRef, Path)> {
         let to = || Path::root("spec").key("to");
-        let several =
-            self.spec.to.storages.iter().enumerate().map(move |(at, it)| (it, to().key("storages").index(at)));
-        self.spec.to.storage.iter().map(move |it| (it, to().key("storage"))).chain(several)
+        let several = self
+            .spec
+            .to
+            .storages
+            .iter()
+            .enumerate()
+            .map(move |(at, storage)| (storage, to().key("storages").index(at)));
+        self.spec.to.storage.iter().map(move |storage| (storage, to().key("storage"))).chain(several)
     }
 
     /// Whether both operations only add copies of the dataset, and do so in different places.
     pub fn copies_beside(&self, other: &Self) -> bool {
-        let only_adds = |it: &Self| it.spec.mode == MigrateMode::Copy && it.spec.to.dataset.is_none();
+        let only_adds =
+            |operation: &Self| operation.spec.mode == MigrateMode::Copy && operation.spec.to.dataset.is_none();
         let outside = self.spec.to.external_storage.as_ref().zip(other.spec.to.external_storage.as_ref());
         only_adds(self)
             && only_adds(other)

@@ -276,9 +276,10 @@ impl DataProcessSpec {
     pub fn retries(&self) -> u32 {
         let again = match (&self.processor.script, &self.processor.job) {
             (Some(script), _) => script.restart_policy == Some(RestartPolicy::OnFailure),
-            (None, Some(job)) => {
-                job.pod_spec.as_ref().is_some_and(|pod| pod.0.get("restartPolicy").is_some_and(|it| it == "OnFailure"))
-            }
+            (None, Some(job)) => job
+                .pod_spec
+                .as_ref()
+                .is_some_and(|pod| pod.0.get("restartPolicy").is_some_and(|policy| policy == "OnFailure")),
             (None, None) => false,
         };
         self.retries.unwrap_or(if again { RETRIES } else { 0 })
@@ -342,7 +343,9 @@ impl DataProcessSpec {
         }
         let claimed = self.claims().into_iter().map(|claim| (spec.key("processor"), claim.version));
         for (at, version) in claimed.chain([(at.key("version"), self.dataset.version.clone())]) {
-            if let Some((version, problem)) = version.as_deref().and_then(|it| Some((it, reference_problem(it)?))) {
+            if let Some((version, problem)) =
+                version.as_deref().and_then(|version| Some((version, reference_problem(version)?)))
+            {
                 errors.invalid(&at, version, format!("a version's number, tag or root {problem}"));
             }
         }

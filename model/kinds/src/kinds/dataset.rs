@@ -396,7 +396,7 @@ impl DatasetStatus {
     /// The version whose listing has this root: the current version if it matches, and otherwise the newest match.
     pub fn version_listed_as(&self, root: &str) -> Option<&Version> {
         let listing = history::listing_hash(root);
-        self.current_version().into_iter().chain(self.versions.iter().rev()).find(|it| it.listing == listing)
+        self.current_version().into_iter().chain(self.versions.iter().rev()).find(|version| version.listing == listing)
     }
 
     /// The manifest of the current files that has the most digests; `None` before the first scan.
@@ -425,7 +425,9 @@ impl DatasetStatus {
     /// The versions whose bytes are to be kept: tagged, in use, or rolled back to.
     pub fn kept_versions(&self) -> impl Iterator<Item = &Version> {
         let held = self.rollback.as_ref().map(|rollback| rollback.version);
-        self.versions.iter().filter(move |it| !it.tags.is_empty() || it.in_use || Some(it.number) == held)
+        self.versions
+            .iter()
+            .filter(move |version| !version.tags.is_empty() || version.in_use || Some(version.number) == held)
     }
 
     /// The versions whose bytes the copies of a CopyRule keep.
@@ -447,7 +449,9 @@ impl DatasetStatus {
 
     /// Whether the last scan of the sources succeeded.
     pub fn is_scanned(&self) -> bool {
-        self.conditions.iter().any(|it| it.kind == scanned::CONDITION && it.status == ConditionStatus::True)
+        self.conditions
+            .iter()
+            .any(|condition| condition.kind == scanned::CONDITION && condition.status == ConditionStatus::True)
     }
 
     /// Whether the last scan found unreadable entries, which may hide changes.
@@ -595,7 +599,8 @@ impl Resource for Dataset {
             validate_options(&options, &mount.encrypt_options, &mounts.index(i), errors);
         }
         let changed = old.filter(|old| old.spec.mounts != self.spec.mounts && errors.is_empty());
-        if let Some(cutover) = changed.and_then(Self::cutover).filter(|it| it.replaces == self.spec.locations())
+        if let Some(cutover) =
+            changed.and_then(Self::cutover).filter(|cutover| cutover.replaces == self.spec.locations())
             && let Err(error) = cutover.filtered_source(&self.spec.mounts).filter().compile()
         {
             errors.push(&mounts, format!("the patterns of all sources and of the cutover together: {error}"));

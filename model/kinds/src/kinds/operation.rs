@@ -203,7 +203,9 @@ pub(super) fn check_run_after(
     if (after.kind, &after.name) == (kind, &metadata.name) {
         errors.invalid(&field.key("name"), &after.name, "must not name the operation itself");
     }
-    if let Some(namespace) = after.namespace.as_ref().filter(|it| !it.is_empty() && **it != metadata.namespace) {
+    if let Some(namespace) =
+        after.namespace.as_ref().filter(|namespace| !namespace.is_empty() && **namespace != metadata.namespace)
+    {
         errors.invalid(&field.key("namespace"), namespace, "must be the operation's own namespace");
     }
 }

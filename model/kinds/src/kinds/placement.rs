@@ -222,7 +222,7 @@ impl Placement {
     pub fn is_expired(&self) -> bool {
         self.status
             .as_ref()
-            .is_some_and(|it| it.expired_at.is_some() && it.observed_generation == self.metadata.generation)
+            .is_some_and(|status| status.expired_at.is_some() && status.observed_generation == self.metadata.generation)
     }
 
     /// The parsed `expireAfterIdle`, if it is set and valid.

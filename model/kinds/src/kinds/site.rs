@@ -66,9 +66,10 @@ impl Site {
 
     /// Whether the site is in the named cloud. All names of one provider count as the same cloud.
     pub fn is_in(&self, cloud: &str) -> bool {
-        let has = |provider: &Provider, name: &str| provider.names.iter().any(|it| it.eq_ignore_ascii_case(name));
+        let has = |provider: &Provider, name: &str| provider.names.iter().any(|known| known.eq_ignore_ascii_case(name));
         !cloud.is_empty()
-            && (self.cloud == cloud || providers().any(|(_, it)| has(&it, &self.cloud) && has(&it, cloud)))
+            && (self.cloud == cloud
+                || providers().any(|(_, provider)| has(&provider, &self.cloud) && has(&provider, cloud)))
     }
 
     /// The site's cloud, under the provider's canonical name.
@@ -101,8 +102,9 @@ impl Site {
     /// The site with missing fields filled in from its cluster's labels. If the site's own cloud or region contradicts
     /// the labels, the result does not belong to the cluster.
     pub fn labelled(&self, clusters: &BTreeMap<String, Cluster>) -> Self {
-        let label =
-            |key| clusters.get(&self.cluster).and_then(|it| it.metadata.labels.get(key)).map_or("", String::as_str);
+        let label = |key| {
+            clusters.get(&self.cluster).and_then(|cluster| cluster.metadata.labels.get(key)).map_or("", String::as_str)
+        };
         let cluster = Self { cluster: self.cluster.clone(), ..Self::in_cloud(label(CLOUD_LABEL), label(REGION_LABEL)) };
         Self { cluster: String::new(), ..self.clone() }.or(&cluster)
     }
@@ -157,7 +159,7 @@ mod tests {
             ("s3://bucket", Some("http://127.0.0.1:9000"), "an unknown place"),
             ("s3://bucket", Some("https://s3.amazonaws.com.example"), "an unknown place"),
         ] {
-            let options = endpoint.map(|it| ("endpoint".to_owned(), it.to_owned())).into_iter().collect();
+            let options = endpoint.map(|endpoint| ("endpoint".to_owned(), endpoint.to_owned())).into_iter().collect();
             assert_eq!(Site::of_address(&Uri::parse(uri).unwrap(), &options, false).to_string(), expected);
         }
         assert!(!Site::of_address(&Uri::parse("s3://bucket").unwrap(), &BTreeMap::new(), true).is_known());

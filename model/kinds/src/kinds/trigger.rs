@@ -265,7 +265,7 @@ fn check_events(at: &Path, events: &[EventRule], errors: &mut FieldErrors) {
             errors.required(&at.key("hook"), "the SourceHook that receives the event");
         }
         for (field, _) in
-            [("hook", &rule.hook), ("type", &rule.kind)].iter().filter(|(_, it)| !is_reported && it.is_some())
+            [("hook", &rule.hook), ("type", &rule.kind)].iter().filter(|(_, value)| !is_reported && value.is_some())
         {
             errors.push(&at.key(field), "is only valid for the CloudEvent event");
         }

@@ -152,7 +152,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 
 /// The condition of this type, or null.
 fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
-    items(&object["status"]["conditions"]).find(|it| it["type"] == kind).unwrap_or(&Value::Null)
+    items(&object["status"]["conditions"]).find(|condition| condition["type"] == kind).unwrap_or(&Value::Null)
 }
 
 /// The rule for kinds whose controller writes `Ready` itself.

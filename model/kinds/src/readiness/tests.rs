@@ -7,9 +7,14 @@ use crate::kinds::{KINDS, OPERATIONS};
 fn kstatus(object: &Value) -> &'static str {
     let status = &object["status"];
     let has = |kind: &str, is: &str| {
-        status["conditions"].as_array().into_iter().flatten().any(|it| it["type"] == kind && it["status"] == is)
+        status["conditions"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .any(|condition| condition["type"] == kind && condition["status"] == is)
     };
-    let is_outdated = status.get("observedGeneration").is_some_and(|it| *it != object["metadata"]["generation"]);
+    let is_outdated =
+        status.get("observedGeneration").is_some_and(|observed| *observed != object["metadata"]["generation"]);
     match () {
         () if is_outdated || has(RECONCILING, "True") => "InProgress",
         () if has(STALLED, "True") => "Failed",
@@ -60,7 +65,7 @@ fn statuses(kind: &str, server: Server) -> Option<[Value; 3]> {
         ("CacheLocation", _) => phases("phase", ["Ready", "Filling", "Partial"]),
         _ if OPERATIONS.iter().any(|info| info.kind == kind) => phases("phase", ["Complete", "Executing", "Failed"]),
         (_, Server::Cluster) if kind.ends_with("Runtime") => states.map(|(is, why)| {
-            json!({ "conditions": (["MasterReady", "WorkersReady", "FusesReady"].map(|it| condition(it, is, why))) })
+            json!({ "conditions": (["MasterReady", "WorkersReady", "FusesReady"].map(|kind| condition(kind, is, why))) })
         }),
         _ => [Health::Ready, Health::Reconciling, Health::Stalled].map(recorded),
     })
@@ -76,7 +81,7 @@ fn check(kind: &Kind, server: Server) {
         assert_eq!(kstatus(&shown), expected, "{name}: {shown}");
         assert_eq!(shown["status"]["observedGeneration"], 2, "{name}: {shown}");
         let conditions: Vec<Condition> = serde_json::from_value(shown["status"]["conditions"].clone()).unwrap();
-        let ready: Vec<_> = conditions.iter().filter(|it| it.kind == READY).collect();
+        let ready: Vec<_> = conditions.iter().filter(|condition| condition.kind == READY).collect();
         assert!(ready.len() == 1 && !ready[0].reason.is_empty() && !ready[0].message.is_empty(), "{name}: {shown}");
         assert_eq!(ready[0].status == ConditionStatus::True, expected == "Current", "{name}: {shown}");
         assert_eq!(derived(name, server, shown.clone()), shown, "{name}: deriving twice");
@@ -91,7 +96,9 @@ fn check(kind: &Kind, server: Server) {
 #[test]
 fn every_kind_with_a_status_is_judged_by_kstatus_as_its_controller_judges_it() {
     // A Namespace's status is Kubernetes' own.
-    for kind in KINDS.iter().filter(|it| (it.info.status && !it.info.group.is_empty()) || applies_to(it.info.kind)) {
+    for kind in
+        KINDS.iter().filter(|kind| (kind.info.status && !kind.info.group.is_empty()) || applies_to(kind.info.kind))
+    {
         assert!(applies_to(kind.info.kind), "{} needs a rule in model/kinds/src/readiness/rules.rs", kind.info.kind);
         let schema = schema(kind);
         for field in ["conditions", "observedGeneration"] {

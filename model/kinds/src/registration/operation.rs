@@ -112,7 +112,8 @@ impl HubOperation for DataMigrate {
     }
 
     fn restrict_to(&mut self, cluster: &str) {
-        if let Some(claim) = self.spec.to.external_storage.as_mut().filter(|it| it.is_claim() && it.cluster.is_empty())
+        if let Some(claim) =
+            self.spec.to.external_storage.as_mut().filter(|external| external.is_claim() && external.cluster.is_empty())
         {
             cluster.clone_into(&mut claim.cluster);
         }

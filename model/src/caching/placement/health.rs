@@ -84,7 +84,8 @@ pub fn obstacle(inputs: &Inputs<'_>) -> Option<Readiness> {
 
 /// Names the chosen clusters whose agents have stopped responding. Their last reports no longer prove anything.
 fn silent_clusters(decision: &Decision, clusters: &BTreeMap<String, Cluster>) -> Option<Readiness> {
-    let is_silent = |name: &&String| clusters.get(*name).is_some_and(|it| it.state() == ClusterState::Unreachable);
+    let is_silent =
+        |name: &&String| clusters.get(*name).is_some_and(|cluster| cluster.state() == ClusterState::Unreachable);
     let silent: Vec<&str> = decision.clusters.iter().filter(is_silent).take(MAX_NAMED).map(String::as_str).collect();
     if silent.is_empty() {
         return None;

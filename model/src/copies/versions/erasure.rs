@@ -83,13 +83,17 @@ pub fn erase(
     }
     status.homes.iter_mut().for_each(|home| home.keeping.needs_cleanup = true);
     // The manifests in each copy's stored description still name the erased path, so it is written from scratch.
-    status.homes.iter_mut().flat_map(|home| &mut home.claim.description).for_each(|it| it.written = None);
+    status
+        .homes
+        .iter_mut()
+        .flat_map(|home| &mut home.claim.description)
+        .for_each(|description| description.written = None);
     Ok(erasure)
 }
 
 fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<(), Refusal> {
     let has_path = |version: &&Version| rewritten.contains_key(&version.root);
-    if let Some(version) = status.kept_versions().filter(has_path).find(|it| it.in_use) {
+    if let Some(version) = status.kept_versions().filter(has_path).find(|version| version.in_use) {
         return Err(Refusal::InUse(version.number));
     } else if let Some(version) = status.current_version().filter(has_path) {
         return Err(if status.rollback.is_some() { Refusal::InUse(version.number) } else { Refusal::AtSource });
@@ -97,7 +101,7 @@ fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<
         return Err(Refusal::AtSource);
     }
     for home in status.homes.iter().filter(|home| home.state != HomeState::Removing) {
-        let is_described = home.claim.description.as_ref().is_some_and(|it| it.writing.is_some());
+        let is_described = home.claim.description.as_ref().is_some_and(|description| description.writing.is_some());
         if home.keeping.pass.is_some() || home.keeping.maintenance.is_some() || is_described {
             return Err(Refusal::Busy(home.storage.clone()));
         } else if rewritten.contains_key(&home.root) {
@@ -177,7 +181,7 @@ mod tests {
     fn versions_keep_their_numbers_tags_and_times_unless_they_become_equal() {
         let (mut status, rewritten) = before();
         let erasure = erase(&mut status, &RelativePath::parse("secret").unwrap(), &rewritten).unwrap();
-        let merged: Vec<_> = erasure.versions.iter().map(|it| (it.number, it.merged_into)).collect();
+        let merged: Vec<_> = erasure.versions.iter().map(|version| (version.number, version.merged_into)).collect();
         assert_eq!(merged, [(1, None), (2, Some(3))]);
         let number = |reference| status.resolve_at(reference, Timestamp::MAX).unwrap().number;
         assert_eq!(["1", "v2", "1970-01-01T00:00:15", "1970-01-01T00:00:25"].map(number), [1, 3, 1, 3]);

@@ -38,7 +38,7 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     if !storages.is_empty() {
         return Keeping::Kept(storages.into_iter().collect());
     }
-    let is_at_sources = status.version_at_sources().is_some_and(|it| it.number == version.number);
+    let is_at_sources = status.version_at_sources().is_some_and(|other| other.number == version.number);
     let mut homes = status.homes.iter().filter(|home| home.state == HomeState::Ready && !dataset.has_source_in(home));
     if !version.tags.is_empty()
         && let Some(home) = homes.find(|home| may_have_files_of(status, home, version))
@@ -47,7 +47,7 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     }
     let rules = status.protection.iter().flat_map(|protection| &protection.rules);
     let working_rule =
-        rules.filter(|state| !state.rule.is_empty() && !state.stalled).map(|it| format!("rule {}", it.rule));
+        rules.filter(|state| !state.rule.is_empty() && !state.stalled).map(|state| format!("rule {}", state.rule));
     let mut copiers = status.operation_ref.values().cloned().chain(working_rule);
     pending.or(obstacle).unwrap_or_else(|| match copiers.next() {
         Some(names) if is_at_sources => {

@@ -108,7 +108,7 @@ impl Graph {
             version,
             upstream: reachable(&runs, &dataset.metadata.uid, version, outputs, inputs),
             downstream: reachable(&runs, &dataset.metadata.uid, version, inputs, outputs),
-            truncated: asked.and_then(|version| version.inherits.as_ref()).is_some_and(|it| it.truncated),
+            truncated: asked.and_then(|version| version.inherits.as_ref()).is_some_and(|inherits| inherits.truncated),
         }
     }
 }

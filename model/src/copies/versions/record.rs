@@ -59,11 +59,13 @@ fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version>
         Some(listing) => status.version_listed_as(listing),
         // An older agent does not report the listing, so only the totals can be compared.
         None if matches!(found.cause, Cause::Migration | Cause::Restore) => {
-            status.current_version().filter(|it| (it.files, it.bytes) == (totals.files, totals.bytes))
+            status.current_version().filter(|version| (version.files, version.bytes) == (totals.files, totals.bytes))
         }
         None => None,
     };
-    status.version_of(root).or(similar.filter(|it| !it.digested && it.aliases.is_empty() && !is_held(status, it)))
+    status
+        .version_of(root)
+        .or(similar.filter(|version| !version.digested && version.aliases.is_empty() && !is_held(status, version)))
 }
 
 /// Records the manifest's root as a name of the version with the same content, and adds a new version if there is none.
@@ -121,7 +123,8 @@ pub fn record_backup(status: &mut DatasetStatus, root: &str, listed_as: &str) {
     };
     // If the version already has a root with digests, that root differs from the snapshot's, so the contents differ
     // too.
-    let lacks_digests = |it: &&mut Version| it.number == number && !it.digested && it.aliases.is_empty();
+    let lacks_digests =
+        |version: &&mut Version| version.number == number && !version.digested && version.aliases.is_empty();
     if let Some(version) = status.versions.iter_mut().find(lacks_digests) {
         version.aliases.push(root.to_owned());
     }
@@ -139,8 +142,14 @@ pub fn record(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
     let number = add_alias(status, found);
     // Digests that were carried over hold only for the files that their scan saw. An equal listing does not prove that
     // these are the same files.
-    status.versions.iter_mut().filter(|it| it.number == number).for_each(|version| version.known_digests = None);
-    if let Some(version) = status.versions.iter_mut().find(|it| it.number == number && found.manifest.digested) {
+    status
+        .versions
+        .iter_mut()
+        .filter(|version| version.number == number)
+        .for_each(|version| version.known_digests = None);
+    if let Some(version) =
+        status.versions.iter_mut().find(|version| version.number == number && found.manifest.digested)
+    {
         if let Some(alias) = version.aliases.iter_mut().find(|alias| **alias == found.manifest.root) {
             std::mem::swap(alias, &mut version.root);
         }

@@ -168,8 +168,8 @@ impl Event {
             // A later event may tell the version of a dataset that an earlier one has only named.
             let versioned = known.iter().filter(|place| matches!(place, Place::Dataset { version: Some(_), .. }));
             let versioned: BTreeSet<String> = versioned.map(Place::to_string).collect();
-            known.retain(|it| {
-                !matches!(it, Place::Dataset { version: None, .. }) || !versioned.contains(&it.to_string())
+            known.retain(|place| {
+                !matches!(place, Place::Dataset { version: None, .. }) || !versioned.contains(&place.to_string())
             });
             if known.len() > MAX_PLACES {
                 return Err(format!("the run has {} {what}; at most {MAX_PLACES} are allowed", known.len()));
@@ -207,7 +207,11 @@ pub fn record(
 ) -> Result<(), String> {
     let is_same = |other: &Producer| other.reported && other.uid == run.uid && other.creator == run.creator;
     let named = status.versions.iter().filter(|version| number.is_none_or(|number| number == version.number));
-    if named.flat_map(|it| &it.made_by).chain(status.reported_runs.iter().map(|it| &it.run)).any(is_same) {
+    if named
+        .flat_map(|version| &version.made_by)
+        .chain(status.reported_runs.iter().map(|reported| &reported.run))
+        .any(is_same)
+    {
         return Ok(());
     }
     match number {
@@ -227,7 +231,9 @@ pub fn record(
 pub fn record_scanned(status: &mut DatasetStatus) {
     let Some(number) = status.version_at_sources().map(|version| version.number) else { return };
     let listed = status.scan.listed_changes;
-    for ReportedRun { run, .. } in Vec::from_iter(status.reported_runs.extract_if(.., |it| it.awaited_scan <= listed)) {
+    for ReportedRun { run, .. } in
+        Vec::from_iter(status.reported_runs.extract_if(.., |reported| reported.awaited_scan <= listed))
+    {
         if run.start_version != Some(number) {
             add_producer(status, number, &run);
         }
@@ -262,7 +268,7 @@ mod tests {
     fn a_location_lies_in_each_directory_above_it_under_any_name_of_its_store() {
         let uris = containing_uris("s3n://lake/trips/day=1");
         assert!(
-            ["s3://lake", "s3a://lake/trips", "s3://lake/trips/day=1"].iter().all(|it| uris.contains(&(*it).into()))
+            ["s3://lake", "s3a://lake/trips", "s3://lake/trips/day=1"].iter().all(|uri| uris.contains(&(*uri).into()))
         );
         assert!(!uris.contains(&"s3://lake/trip".into()) && containing_uris("postgres://db/orders").is_empty());
         let uris = containing_uris("file:///data/old/../new%20data/a");

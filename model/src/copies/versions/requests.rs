@@ -52,7 +52,9 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
     let mut info = VersionInfo {
         version: version.clone(),
         current: status.is_some_and(|status| status.version == version.number),
-        held: status.and_then(|status| status.rollback.as_ref()).is_some_and(|it| it.version == version.number),
+        held: status
+            .and_then(|status| status.rollback.as_ref())
+            .is_some_and(|rollback| rollback.version == version.number),
         kept_until: version.restore_point.and_then(|point| point.expiry()),
         readable: version.only_cached || status.is_some_and(is_readable),
         incomplete: status.is_some_and(|status| status.lost_file_of(version).is_some()),
@@ -118,7 +120,11 @@ pub fn tag(status: &mut DatasetStatus, tag: &str, reference: Option<&str>, force
         }
         None => {}
     }
-    status.versions.iter_mut().filter(|it| it.number == number).for_each(|it| it.tags.push(tag.to_owned()));
+    status
+        .versions
+        .iter_mut()
+        .filter(|version| version.number == number)
+        .for_each(|version| version.tags.push(tag.to_owned()));
     Ok(number)
 }
 
@@ -176,7 +182,9 @@ pub fn roll_back(
             engine.name, engine.cluster
         ));
     }
-    if let Some(mount) = mounts.iter().find(|it| it.status.as_ref().is_some_and(|status| status.mode == "read-write")) {
+    if let Some(mount) =
+        mounts.iter().find(|mount| mount.status.as_ref().is_some_and(|status| status.mode == "read-write"))
+    {
         let directory = &mount.spec.directory;
         let cluster = &mount.spec.cluster;
         return refuse(format!("it is mounted writable at {directory} in cluster {cluster}: unmount that first"));

@@ -120,14 +120,18 @@ pub(crate) fn thin(status: &mut DatasetStatus, now: Timestamp) {
     while points.len() > COUNT {
         // Of equally valuable points the newest is dropped. Damage spreads over time, so a user will want the first
         // versions of a burst.
-        let inner = points.windows(3).rev().filter(|it| Some(it[1].number) != first);
-        let inner = inner.map(|it| (it[1], worth(it[0], it[1], it[2], now)));
+        let inner = points.windows(3).rev().filter(|neighbours| Some(neighbours[1].number) != first);
+        let inner = inner.map(|neighbours| (neighbours[1], worth(neighbours[0], neighbours[1], neighbours[2], now)));
         let least = inner.min_by(|(one, one_worth), (other, other_worth)| {
             one.precedes_silent_change.cmp(&other.precedes_silent_change).then(one_worth.total_cmp(other_worth))
         });
         let Some((Earlier { number, .. }, _)) = least else { return };
         points.retain(|point| point.number != number);
-        status.versions.iter_mut().filter(|it| it.number == number).for_each(|it| it.restore_point = None);
+        status
+            .versions
+            .iter_mut()
+            .filter(|version| version.number == number)
+            .for_each(|version| version.restore_point = None);
         cover_gaps(status);
     }
 }

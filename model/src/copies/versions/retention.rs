@@ -19,7 +19,7 @@ fn removable(status: &DatasetStatus) -> impl Iterator<Item = &Version> {
     let in_homes = status.homes.iter().filter_map(|home| status.version_of(&home.root));
     let latest = [status.current_version(), status.version_at_sources(), status.versions.last()].into_iter().flatten();
     let kept = status.kept_versions().chain(status.restore_points());
-    let mut needed: BTreeSet<u64> = kept.chain(in_homes).chain(latest).map(|it| it.number).collect();
+    let mut needed: BTreeSet<u64> = kept.chain(in_homes).chain(latest).map(|version| version.number).collect();
     if status.versions.iter().any(|version| !version.made_by.is_empty()) {
         // The record of a job is in the version that it made.
         let heirs = status.versions.iter().filter(|version| needed.contains(&version.number));
@@ -47,16 +47,20 @@ pub fn due(metadata: &ObjectMeta, status: &DatasetStatus) -> Option<Timestamp> {
 /// every few seconds still has versions from last week.
 pub fn apply(metadata: &ObjectMeta, status: &mut DatasetStatus, now: Timestamp) {
     let count = keep_versions(metadata).unwrap_or(DEFAULT_COUNT);
-    let (expired, mut others): (Vec<_>, Vec<_>) = removable(status).partition(|it| expiry(metadata, it) <= now);
+    let (expired, mut others): (Vec<_>, Vec<_>) =
+        removable(status).partition(|version| expiry(metadata, version) <= now);
     let untagged = status.versions.iter().filter(|version| version.tags.is_empty()).count();
     let excess = (untagged - expired.len()).saturating_sub(count);
     if excess > 0 {
         let day = |version: &Version| version.time.as_second().div_euclid(86_400);
-        let last_of_day: BTreeMap<i64, u64> = status.versions.iter().map(|it| (day(it), it.number)).collect();
+        let last_of_day: BTreeMap<i64, u64> =
+            status.versions.iter().map(|version| (day(version), version.number)).collect();
         others.sort_by_key(|version| last_current(version));
         let older = others.len().saturating_sub(count / 2);
-        others[..older].sort_by_key(|it| !it.made_by.is_empty() || last_of_day[&day(it)] == it.number);
+        others[..older]
+            .sort_by_key(|version| !version.made_by.is_empty() || last_of_day[&day(version)] == version.number);
     }
-    let removed: BTreeSet<u64> = expired.iter().chain(others.iter().take(excess)).map(|it| it.number).collect();
+    let removed: BTreeSet<u64> =
+        expired.iter().chain(others.iter().take(excess)).map(|version| version.number).collect();
     status.versions.retain(|version| !removed.contains(&version.number));
 }

@@ -48,7 +48,7 @@ fn other_bytes_of_the_same_size_and_time_are_another_version_with_other_etags() 
     assert_eq!((sync(status, "first", "listed"), sync(status, "second", "listed")), (1, 2));
     assert_eq!(see(status, "partly read", Some("listed"), Cause::Scan, START), 3);
     assert_eq!(sync(status, "third", "listed"), 3);
-    let versions: Vec<_> = status.versions.iter().map(|it| (it.root.as_str(), it.rewrites)).collect();
+    let versions: Vec<_> = status.versions.iter().map(|version| (version.root.as_str(), version.rewrites)).collect();
     assert_eq!(versions, [("first", None), ("second", Some(1)), ("third", Some(2))]);
 }
 

@@ -29,9 +29,11 @@ fn awaits_inheritance(status: &DatasetStatus, version: &Version) -> bool {
 /// Whether a tagged version has yet to be compared with the version that the sources have now. Once the sources have
 /// lost one of its files, it is not compared again.
 fn awaits_sources(status: &DatasetStatus, version: &Version) -> bool {
-    let is_open =
-        |scanned: &Version| version.compared_with.is_none_or(|it| it.has_all_files && it.version != scanned.number);
-    !version.tags.is_empty() && status.version_at_sources().is_some_and(|it| it.number != version.number && is_open(it))
+    let is_open = |scanned: &Version| {
+        version.compared_with.is_none_or(|comparison| comparison.has_all_files && comparison.version != scanned.number)
+    };
+    !version.tags.is_empty()
+        && status.version_at_sources().is_some_and(|current| current.number != version.number && is_open(current))
 }
 
 /// The versions before this one that jobs have written, the newest first.
@@ -44,9 +46,12 @@ fn makers_before<'a>(status: &'a DatasetStatus, version: &Version) -> impl Itera
 /// that an earlier version has lost counts as gone for good.
 fn candidates<'a>(status: &'a DatasetStatus, version: &Version) -> (Vec<&'a Version>, bool) {
     let decided = status.versions.iter().rfind(|earlier| earlier.number < version.number && earlier.inherits.is_some());
-    let is_alive =
-        |made: &&Version| decided.is_none_or(|it| made.number >= it.number || it.inherited().contains(&made.number));
-    let is_truncated = decided.and_then(|it| it.inherits.as_ref()).is_some_and(|it| it.truncated);
+    let is_alive = |made: &&Version| {
+        decided
+            .is_none_or(|comparison| made.number >= comparison.number || comparison.inherited().contains(&made.number))
+    };
+    let is_truncated =
+        decided.and_then(|comparison| comparison.inherits.as_ref()).is_some_and(|inherits| inherits.truncated);
     (makers_before(status, version).filter(is_alive).take(MAX_INHERITED + 1).collect(), is_truncated)
 }
 
@@ -68,7 +73,7 @@ pub(super) fn ancestors(status: &DatasetStatus, version: &Version) -> BTreeSet<u
     };
     let own = Some(version).filter(|version| !version.made_by.is_empty());
     let all = inherited.into_iter().chain(own).flat_map(|made| [Some(made), start_of(status, made)]);
-    all.flatten().map(|it| it.number).collect()
+    all.flatten().map(|version| version.number).collect()
 }
 
 /// Makes the comparisons that are due: which jobs each version inherits, and whether the sources still have all files

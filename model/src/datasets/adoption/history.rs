@@ -22,10 +22,10 @@ pub(super) fn add_claimed_tags(description: &mut Description, claim: &Claim, not
     let mut lost = Vec::new();
     for claimed in claim.tags.iter().take(MAX_TAGS) {
         let is_valid = new_tag_problem(&claimed.tag).is_none();
-        if !is_valid || description.versions.iter().any(|it| it.tags.contains(&claimed.tag)) {
+        if !is_valid || description.versions.iter().any(|version| version.tags.contains(&claimed.tag)) {
             continue;
         }
-        match description.versions.iter_mut().find(|it| it.root == claimed.root) {
+        match description.versions.iter_mut().find(|version| version.root == claimed.root) {
             Some(version) => version.tags.push(claimed.tag.clone()),
             None => lost.push(claimed.tag.as_str()),
         }
@@ -50,16 +50,16 @@ pub(super) fn merge(
     let held = description.roots();
     let takes_all = is_newer || status.versions.is_empty();
     if is_lost {
-        let last = description.versions.last().map_or(0, |it| it.number).max(description.next_version);
+        let last = description.versions.last().map_or(0, |version| version.number).max(description.next_version);
         status.next_version = status.next_version.max(last + NUMBER_JUMP);
     }
-    for described in description.versions.iter().filter(|it| takes_all || held.contains(&it.root)) {
+    for described in description.versions.iter().filter(|version| takes_all || held.contains(&version.root)) {
         let number = enter(status, described, held.contains(&described.root), is_newer);
         if number != described.number {
             notes.push(format!("its version {} is version {number} here", described.number));
         }
         for tag in &described.tags {
-            if is_newer || !status.versions.iter().any(|it| it.tags.contains(tag)) {
+            if is_newer || !status.versions.iter().any(|version| version.tags.contains(tag)) {
                 for version in &mut status.versions {
                     version.tags.retain(|own| own != tag);
                     if version.number == number {
@@ -74,8 +74,9 @@ pub(super) fn merge(
 /// Adds a version to the history, without its tags, unless the history already has it. Returns the version's number in
 /// the history.
 fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is_newer: bool) -> u64 {
-    let is_same = |it: &Version| it.number == described.number && described.roots().any(|root| it.has_root(root));
-    let by_root = status.versions.iter().position(|it| it.has_root(&described.root));
+    let is_same =
+        |version: &Version| version.number == described.number && described.roots().any(|root| version.has_root(root));
+    let by_root = status.versions.iter().position(|version| version.has_root(&described.root));
     if let Some(at) = by_root.or_else(|| status.versions.iter().position(is_same)) {
         let known = &mut status.versions[at];
         if has_manifest && (known.root == described.root || known.lacks_manifest || !known.digested) {
@@ -108,7 +109,7 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
         lacks_manifest: !has_manifest,
         ..described.clone()
     };
-    status.versions.insert(status.versions.partition_point(|it| it.number < number), version);
+    status.versions.insert(status.versions.partition_point(|version| version.number < number), version);
     number
 }
 
@@ -116,8 +117,8 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
 /// Nobody could look after them while there was no fleet.
 pub(super) fn renew_restore_points(status: &mut DatasetStatus, description: &Description, now: Timestamp) {
     let held = description.roots();
-    for described in description.versions.iter().filter(|it| held.contains(&it.root)) {
-        let known = status.versions.iter_mut().find(|it| it.has_root(&described.root));
+    for described in description.versions.iter().filter(|version| held.contains(&version.root)) {
+        let known = status.versions.iter_mut().find(|version| version.has_root(&described.root));
         if let Some((known, point)) = known.zip(described.restore_point) {
             known.restore_point.get_or_insert(point).extend(now);
         }
@@ -128,11 +129,17 @@ pub(super) fn renew_restore_points(status: &mut DatasetStatus, description: &Des
 /// rolled back to, or else the latest.
 pub(super) fn choose_current(status: &mut DatasetStatus) {
     let rolled_back = status.rollback.as_ref().map(|rollback| rollback.version);
-    let rank = |it: &&Version| {
-        let is_readable = status.homes.iter().any(|home| home.holds(&it.root));
-        (is_readable, Some(it.number) == rolled_back, it.replaced_time.unwrap_or(Timestamp::MAX), it.number)
+    let rank = |version: &&Version| {
+        let is_readable = status.homes.iter().any(|home| home.holds(&version.root));
+        (
+            is_readable,
+            Some(version.number) == rolled_back,
+            version.replaced_time.unwrap_or(Timestamp::MAX),
+            version.number,
+        )
     };
-    let Some(chosen) = status.versions.iter().filter(|it| !it.lacks_manifest).max_by_key(rank).cloned() else {
+    let Some(chosen) = status.versions.iter().filter(|version| !version.lacks_manifest).max_by_key(rank).cloned()
+    else {
         status.rollback = None;
         return;
     };

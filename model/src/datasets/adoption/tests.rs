@@ -64,7 +64,7 @@ fn run(name: &str, existing: Option<&Dataset>, found: &FoundCopy) -> (Adoption, 
 fn adopted(name: &str, existing: Option<&Dataset>, found: &FoundCopy) -> Dataset {
     let (adoption, dataset) = run(name, existing, found);
     let mut dataset = dataset.unwrap_or_else(|| panic!("{adoption:?}"));
-    dataset.metadata.uid = existing.map_or("new", |it| &it.metadata.uid).to_owned();
+    dataset.metadata.uid = existing.map_or("new", |dataset| &dataset.metadata.uid).to_owned();
     dataset
 }
 
@@ -74,12 +74,12 @@ fn nothing_that_signs_in_is_written_or_read() {
     let world = lost("one", 2);
     let mut found = described(&world);
     let text = json!(found).to_string();
-    assert!(!["hunter2", "agent", "fluvial.io/cluster"].iter().any(|it| text.contains(it)), "{text}");
+    assert!(!["hunter2", "agent", "fluvial.io/cluster"].iter().any(|secret| text.contains(secret)), "{text}");
     let description = &mut contents(&mut found).description;
     description.sources = world.0.spec.mounts;
     description.labels = world.0.metadata.labels;
     let text = json!(adopted("one", None, &found)).to_string();
-    assert!(!["hunter2", "agent", "fluvial.io/cluster"].iter().any(|it| text.contains(it)), "{text}");
+    assert!(!["hunter2", "agent", "fluvial.io/cluster"].iter().any(|secret| text.contains(secret)), "{text}");
     assert!(text.contains("north") && text.contains("team"), "{text}");
 }
 
@@ -88,14 +88,14 @@ fn nothing_that_signs_in_is_written_or_read() {
 fn invalid_descriptions_are_skipped_with_the_value() {
     type Row = (fn(&mut Description), &'static str);
     let table: [Row; 8] = [
-        (|it| it.namespace = "../x".into(), "the namespace \"../x\""),
-        (|it| it.copy.path = "../d".into(), "not a path that a copy may have"),
-        (|it| it.copy.path = "other".into(), "another path"),
-        (|it| it.copy.area = "../../d".into(), "directory of kept files"),
-        (|it| it.copy.kept.push("r".into()), "not the root of a manifest"),
-        (|it| it.versions[1].number = u64::MAX, "out of order"),
-        (|it| it.versions[1].tags.push("v1".into()), "names two versions"),
-        (|it| it.copy.is_source = true, "without a cutover"),
+        (|description| description.namespace = "../x".into(), "the namespace \"../x\""),
+        (|description| description.copy.path = "../d".into(), "not a path that a copy may have"),
+        (|description| description.copy.path = "other".into(), "another path"),
+        (|description| description.copy.area = "../../d".into(), "directory of kept files"),
+        (|description| description.copy.kept.push("r".into()), "not the root of a manifest"),
+        (|description| description.versions[1].number = u64::MAX, "out of order"),
+        (|description| description.versions[1].tags.push("v1".into()), "names two versions"),
+        (|description| description.copy.is_source = true, "without a cutover"),
     ];
     for (change, expected) in table {
         let mut found = described(&lost("one", 2));
@@ -113,7 +113,7 @@ fn storages_merge_in_either_order_and_only_once() {
     for [first, second] in [[&older, &newer], [&newer, &older]] {
         let dataset = adopted(second.0, Some(&adopted(first.0, None, &first.1)), &second.1);
         let status = dataset.status.as_ref().unwrap();
-        let history: Vec<_> = status.versions.iter().map(|it| (it.number, it.lacks_manifest)).collect();
+        let history: Vec<_> = status.versions.iter().map(|version| (version.number, version.lacks_manifest)).collect();
         assert_eq!(history, [(1, false), (2, false), (3, true), (4, false)]);
         assert_eq!((status.version, status.next_version, status.resolve("v1").unwrap().number), (4, 1004, 1));
         assert!(status.homes.iter().all(|home| home.holds(&root(1)) && home.claim.taken_over));
@@ -124,7 +124,7 @@ fn storages_merge_in_either_order_and_only_once() {
     let mut dataset = adopted("one", None, &older.1);
     dataset.status.as_mut().unwrap().versions.push(Version { number: 4, root: root(99), ..Version::default() });
     let status = adopted("two", Some(&dataset), &newer.1).status.unwrap();
-    assert_eq!([99, 4].map(|it| status.version_of(&root(it)).unwrap().number), [4, 1004]);
+    assert_eq!([99, 4].map(|seed| status.version_of(&root(seed)).unwrap().number), [4, 1004]);
 }
 
 // Promise: ownership/existing
@@ -150,7 +150,8 @@ fn claim_and_listing_decide_the_state() {
     contents(&mut shorter).differing = Some("file".into());
     assert_eq!((home(&found).state, home(&shorter).state), (HomeState::Ready, HomeState::Damaged));
 
-    let tags = [("late", 1), ("unknown", 7)].map(|(tag, it)| TaggedVersion { tag: tag.into(), root: root(it) }).into();
+    let tags =
+        [("late", 1), ("unknown", 7)].map(|(tag, seed)| TaggedVersion { tag: tag.into(), root: root(seed) }).into();
     shorter.claim = Some(Claim { counter: 1, changed_at: 1, tags, ..Claim::default() });
     let adoption = run("one", None, &shorter).0;
     assert_eq!((&*adoption.state, adoption.tags.join(" ")), ("Incomplete", "v1 late".to_owned()));

@@ -53,7 +53,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             home.uri, home.storage
         )
     };
-    let bare = next.status.homes.iter().filter(|it| it.keeping.lacks_attributes && !inputs.dataset.has_source_in(it));
+    let bare =
+        next.status.homes.iter().filter(|home| home.keeping.lacks_attributes && !inputs.dataset.has_source_in(home));
     let bare: Vec<String> = bare.map(advice).collect();
     show(inputs, &mut next.status, ATTRIBUTES_KEPT, "CopiedFromFolder", &bare);
 }
@@ -93,8 +94,8 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home, storage: &Sto
     {
         let nothing = KeepReport::default();
         let reported = if let Some(Report::Keep(it)) = report(inputs, &task.cluster, &work) { it } else { &nothing };
-        let message = reported.problem.as_ref().map(|it| format!("{}: {}", it.reason, it.message));
-        let has_failed = reported.problem.as_ref().is_some_and(|it| !it.retrying);
+        let message = reported.problem.as_ref().map(|problem| format!("{}: {}", problem.reason, problem.message));
+        let has_failed = reported.problem.as_ref().is_some_and(|problem| !problem.retrying);
         if reported.inventory.is_none() && !has_failed {
             next.assignments.insert((task.cluster.clone(), WorkById(work)));
             home.keeping.maintenance = Some(task);
@@ -111,7 +112,7 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home, storage: &Sto
         let attempt = fingerprint(home, storage, &task);
         home.keeping.failure = failure.map(|message| MaintenanceFailure { attempt, message });
     }
-    if inputs.clusters.get(&home.cluster).is_some_and(|it| !features::supports(it, features::KEPT_IMPORTS)) {
+    if inputs.clusters.get(&home.cluster).is_some_and(|cluster| !features::supports(cluster, features::KEPT_IMPORTS)) {
         // An older agent cannot compare manifests. The candidates are recorded as not found, so that their tags do not
         // stay pending.
         let candidates = candidates::due(inputs.dataset, &next.status, home);
@@ -121,7 +122,9 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home, storage: &Sto
         home.keeping.failure = None;
         return Ok(());
     };
-    if let Some(failure) = home.keeping.failure.as_ref().filter(|it| it.attempt == fingerprint(home, storage, &task)) {
+    if let Some(failure) =
+        home.keeping.failure.as_ref().filter(|failure| failure.attempt == fingerprint(home, storage, &task))
+    {
         return Err(format!("{}; it is tried again after the next sync or verification", failure.message));
     }
     // Syncs wait for maintenance, so a task is started only if its cluster is connected and supports it.
@@ -214,7 +217,7 @@ fn comparison(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Optio
 /// The roots of the versions for which the replaced copy `old` must stay. A version does not count if it was migrated
 /// to the successor's Storage as a separate copy.
 fn outstanding(status: &DatasetStatus, old: &Home, new: &Home) -> Vec<String> {
-    let stays_beside = |it: &&Home| it.storage == new.storage && !it.mirror && it.keeping.replaced_by.is_none();
+    let stays_beside = |home: &&Home| home.storage == new.storage && !home.mirror && home.keeping.replaced_by.is_none();
     let mut roots = kept::to_hand_over(status, old, new);
     roots.retain(|root| !status.homes.iter().filter(stays_beside).any(|home| home.is_ready_with(root)));
     roots
@@ -225,10 +228,10 @@ fn executor(inputs: &Inputs<'_>, old: &Home, new: &Home) -> Option<String> {
     let ends = [route::home_source(old, inputs.storages)?, route::home_source(new, inputs.storages)?];
     // A folder is reachable only from its own cluster. If both copies are in buckets, only a granted cluster is used.
     let scope = inputs.scope();
-    let has_folder = ends.iter().any(|end| end.endpoints.iter().any(|it| it.uri.is_local()));
+    let has_folder = ends.iter().any(|end| end.endpoints.iter().any(|endpoint| endpoint.uri.is_local()));
     let mut names = vec![&new.cluster, &old.cluster];
     if !scope.may_choose(&new.cluster) {
-        names.extend(inputs.clusters.iter().filter(|(_, it)| route::is_available(it)).map(|(name, _)| name));
+        names.extend(inputs.clusters.iter().filter(|(_, cluster)| route::is_available(cluster)).map(|(name, _)| name));
     }
     names
         .into_iter()

@@ -114,12 +114,13 @@ fn explain_route(route: Option<&Route>, phase: &mut String, message: &mut String
         shown.clone_into(phase);
         message.clone_from(obstacle);
     }
-    (route.description.clone(), route.relayed.as_ref().map(|it| it.relay.cluster.clone()).unwrap_or_default())
+    (route.description.clone(), route.relayed.as_ref().map(|relayed| relayed.relay.cluster.clone()).unwrap_or_default())
 }
 
 /// Returns `text` for the status of a Kubernetes cluster's Dataset. Empty if the cluster's agent is too old to show it.
 fn notice(inputs: &Inputs<'_>, cluster: &str, text: Option<String>) -> String {
-    let shows_it = inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::RELAYED_CACHES));
+    let shows_it =
+        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES));
     if shows_it { text.unwrap_or_default() } else { String::new() }
 }
 
@@ -194,7 +195,8 @@ fn cache_work(
     });
     let hold = if engine.is_none() && !write_targets.is_empty() { next.status.write_hold.as_ref() } else { None };
     let own = registration::cluster_of(inputs.dataset) == Some(cluster);
-    let shows_owners = inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::VOLUME_OWNERS));
+    let shows_owners =
+        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::VOLUME_OWNERS));
     let unreadable = next.status.report.as_ref().filter(|report| shows_owners && own && report.failed > 0);
     CacheWork {
         dataset: key(inputs.dataset),
@@ -266,13 +268,15 @@ fn verification(inputs: &Inputs<'_>, cluster: &str, work: Option<&CacheWork>) ->
         Some(StoredReport { report: Report::Cache(reported), .. }) => Some(reported),
         _ => None,
     };
-    if let Some(result) = reported.and_then(|it| it.verification.as_deref()).filter(|it| it.request == *request) {
+    if let Some(result) =
+        reported.and_then(|report| report.verification.as_deref()).filter(|result| result.request == *request)
+    {
         return Some(result.clone());
     }
     let skipped = match work {
         None => "it has no assignment",
         Some(work) if work.external.is_some() || work.served_by_fluid => "an external engine keeps it",
-        Some(_) if inputs.clusters.get(cluster).is_none_or(|it| it.state() != ClusterState::Ready) => {
+        Some(_) if inputs.clusters.get(cluster).is_none_or(|cluster| cluster.state() != ClusterState::Ready) => {
             "its cluster is not Ready"
         }
         Some(_) if !can_verify(inputs, cluster) => "its agent is too old",

@@ -30,17 +30,20 @@ pub(super) fn record(
         let manifest = covered.iter().find(|(root, _)| root == candidate).map(|(_, manifest)| manifest);
         // The manifest is not used if its root already belongs to another version, because a root must name one version
         // only.
-        let is_free = |root: &str| versions.iter().all(|it| it.root == *candidate || !it.has_root(root));
+        let is_free = |root: &str| versions.iter().all(|version| version.root == *candidate || !version.has_root(root));
         let Some(manifest) = manifest.filter(|manifest| is_free(&manifest.root)) else {
             home.keeping.lacking.entry(candidate.clone()).or_default().push(home.root.clone());
             continue;
         };
-        for version in versions.iter_mut().filter(|it| it.root == *candidate && it.root != manifest.root) {
+        for version in versions.iter_mut().filter(|version| version.root == *candidate && version.root != manifest.root)
+        {
             version.aliases.retain(|alias| *alias != manifest.root);
             version.aliases.push(std::mem::replace(&mut version.root, manifest.root.clone()));
             version.digested = true;
         }
         kept::record(home, &Inventory { bytes: home.kept_bytes, versions: vec![(manifest.root.clone(), None)] });
     }
-    home.keeping.lacking.retain(|root, _| versions.iter().any(|it| it.root == *root && !it.tags.is_empty()));
+    home.keeping
+        .lacking
+        .retain(|root, _| versions.iter().any(|version| version.root == *root && !version.tags.is_empty()));
 }

@@ -49,7 +49,9 @@ pub fn record_paths(status: &mut DatasetStatus, paths: &[String]) -> bool {
     }
     change.prefixes = prefixes;
     change.updates += 1;
-    while changes.len() > KEPT_CHANGES || changes.iter().map(|it| bytes(&it.prefixes)).sum::<usize>() > KEPT_BYTES {
+    while changes.len() > KEPT_CHANGES
+        || changes.iter().map(|change| bytes(&change.prefixes)).sum::<usize>() > KEPT_BYTES
+    {
         changes.remove(0);
     }
     true
@@ -59,7 +61,7 @@ pub fn record_paths(status: &mut DatasetStatus, paths: &[String]) -> bool {
 /// are unknown.
 pub(crate) fn prefixes(status: &DatasetStatus, after: u64, until: u64) -> Vec<String> {
     let known: Vec<_> =
-        status.scan.reported_changes.iter().filter(|it| (after + 1..=until).contains(&it.number)).collect();
+        status.scan.reported_changes.iter().filter(|change| (after + 1..=until).contains(&change.number)).collect();
     if known.len() as u64 != until.saturating_sub(after) {
         return Vec::new();
     }

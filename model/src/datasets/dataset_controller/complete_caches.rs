@@ -80,8 +80,9 @@ pub(super) fn awaits_scan(status: &DatasetStatus, version: &Version) -> bool {
 
 /// Updates the caches of each version. The assignments must be final.
 pub(super) fn record(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
-    let can_be_read =
-        |cluster: &str| inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::CACHE_SOURCES));
+    let can_be_read = |cluster: &str| {
+        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CACHE_SOURCES))
+    };
     for version in &mut next.status.versions {
         let complete = routes.complete_caches(version);
         if version.cached_in.is_empty() && complete.is_empty() {

@@ -128,7 +128,8 @@ fn run<'a>(inputs: &Inputs<'a>, next: &mut Plan, work: ContentsWork) -> Option<&
         _ => None,
     };
     let failure = report.and_then(|report| report.problem.as_ref());
-    *problem(&mut next.status, task) = failure.map(|it| format!("{cluster}: {}", it.message)).unwrap_or_default();
+    *problem(&mut next.status, task) =
+        failure.map(|problem| format!("{cluster}: {}", problem.message)).unwrap_or_default();
     let done = report.filter(|report| report.result_root.is_some());
     if done.is_none() {
         next.assignments.insert((cluster, WorkById(assignment)));

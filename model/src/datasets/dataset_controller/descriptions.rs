@@ -40,7 +40,9 @@ fn all(status: &DatasetStatus) -> impl Iterator<Item = &DescriptionStatus> {
 /// The cluster and assignment id of each description that is being written. These assignments must be kept, although
 /// later plans do not list them.
 pub fn being_written(status: &DatasetStatus) -> impl Iterator<Item = (&str, String)> {
-    all(status).filter_map(|it| it.writing.as_ref()).map(|write| (write.cluster.as_str(), write.assignment.clone()))
+    all(status)
+        .filter_map(|description| description.writing.as_ref())
+        .map(|write| (write.cluster.as_str(), write.assignment.clone()))
 }
 
 /// When the dataset must next be reconciled because a write times out or is to be retried.
@@ -63,7 +65,10 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             known.failure = None;
         }
         problems.extend(
-            known.failure.as_ref().map(|it| format!("{} cannot be adopted as it is now: {}", home.uri, it.message)),
+            known
+                .failure
+                .as_ref()
+                .map(|failure| format!("{} cannot be adopted as it is now: {}", home.uri, failure.message)),
         );
         next.status.homes[at].claim.description = (known != DescriptionStatus::default()).then(|| Box::new(known));
     }
@@ -96,7 +101,7 @@ fn basis(inputs: &Inputs<'_>, home: &Home) -> String {
 /// Whether either end was registered for a location. Nobody has then chosen the Storage as a place for private records.
 fn may_be_public(inputs: &Inputs<'_>, home: &Home) -> bool {
     is_registered(&inputs.dataset.metadata)
-        || inputs.storages.get(&home.storage).is_some_and(|it| is_registered(&it.metadata))
+        || inputs.storages.get(&home.storage).is_some_and(|storage| is_registered(&storage.metadata))
 }
 
 fn attempt(inputs: &Inputs<'_>, home: &Home, storage: &Storage) -> String {
@@ -107,7 +112,7 @@ fn is_able(inputs: &Inputs<'_>, cluster: &str) -> bool {
     inputs
         .clusters
         .get(cluster)
-        .is_some_and(|it| route::is_available(it) && features::supports(it, features::DESCRIPTIONS))
+        .is_some_and(|cluster| route::is_available(cluster) && features::supports(cluster, features::DESCRIPTIONS))
 }
 
 /// Records the result of the running write, and ends the pause after a failure when a retry is due.
@@ -164,7 +169,8 @@ fn begin(
     if last.is_some_and(|entry| entry.hash == hash) {
         return None;
     }
-    let cluster = Some(ownership::executor(inputs, home, features::DESCRIPTIONS)).filter(|it| is_able(inputs, it))?;
+    let cluster =
+        Some(ownership::executor(inputs, home, features::DESCRIPTIONS)).filter(|cluster| is_able(inputs, cluster))?;
     let last = last.filter(|entry| entry.number + 1 < SERIES_LENGTH);
     if last.is_none() {
         // A series is numbered by the time, so that it sorts after the earlier series even if the copy has left the

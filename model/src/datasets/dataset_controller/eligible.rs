@@ -22,9 +22,11 @@ pub(super) fn keep_granted(inputs: &Inputs<'_>, sources: &[Endpoint], order: &mu
     order.retain(|name| scope.may_use(name, is_local));
     order.sort_by_cached_key(|name| !scope.may_choose(name) && !is_last_scanner(inputs, name));
     let refusal = |cluster: &String| {
-        let folders =
-            sources.iter().filter(|it| it.uri.is_folder() && !scope.is_exempt() && inputs.dataset.cutover().is_none());
-        let need = |it: &Endpoint| Need::Folder { cluster: Some(cluster.clone()), path: it.uri.path().to_owned() };
+        let folders = sources
+            .iter()
+            .filter(|source| source.uri.is_folder() && !scope.is_exempt() && inputs.dataset.cutover().is_none());
+        let need =
+            |source: &Endpoint| Need::Folder { cluster: Some(cluster.clone()), path: source.uri.path().to_owned() };
         scope.lacks(&folders.map(need).collect::<Vec<_>>())
     };
     let first_refusal = order.first().and_then(refusal);

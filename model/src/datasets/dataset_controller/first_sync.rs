@@ -25,7 +25,7 @@ use crate::transfer::FIRST_PAGE;
 /// Whether the first scan has left the rest of its listing to a sync, so that the dataset's size is not known.
 pub(crate) fn has_stopped_early(dataset: &Dataset) -> bool {
     rescan::reading_metadata_since(dataset).is_some()
-        && dataset.status.as_ref().is_some_and(|it| it.files >= FIRST_PAGE)
+        && dataset.status.as_ref().is_some_and(|status| status.files >= FIRST_PAGE)
 }
 
 /// Whether the sync with this uid still keeps the scan from reading the objects. During a pause, that is worthwhile only

@@ -36,7 +36,8 @@ pub(super) fn find(
     let read = |root: &str, sources: &[Source]| {
         let sources = route::lent_to(sources, known);
         let route = routes.find(cluster, root, &sources, route::nearest(&sources, cluster))?;
-        let fallbacks = route.source.as_ref().zip(known).map(|(first, it)| fallbacks::choose(first, &sources, it));
+        let fallbacks =
+            route.source.as_ref().zip(known).map(|(first, cluster)| fallbacks::choose(first, &sources, cluster));
         Ok::<_, String>((route, fallbacks.unwrap_or_default()))
     };
     let root = status.root.clone()?;
@@ -47,7 +48,8 @@ pub(super) fn find(
         }
         Err(why) => format!("the cluster {why}"),
     };
-    if status.engine_in(cluster).is_some() || !known.is_some_and(|it| features::supports(it, features::RELAYED_CACHES))
+    if status.engine_in(cluster).is_some()
+        || !known.is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES))
     {
         return Some(Err(why));
     }

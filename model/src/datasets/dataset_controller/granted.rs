@@ -33,11 +33,11 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut unserved: BTreeMap<String, String> = BTreeMap::new();
     let mut unrelayed = refused_relays(inputs, next);
     for (cluster, WorkById(mut work)) in std::mem::take(&mut next.assignments) {
-        let is_its = |it: &&DatasetMount| matches!(&work, Work::Mount(work) if work.mount == it.metadata.uid);
+        let is_its = |mount: &&DatasetMount| matches!(&work, Work::Mount(work) if work.mount == mount.metadata.uid);
         let mount = inputs.mounts.iter().copied().find(is_its);
         // A mount is judged by the rights of its own creator, and all other work by those of the dataset's creator.
         let mut boundary =
-            Boundary::of(grants, inputs.clusters, mount.map_or(&inputs.dataset.metadata, |it| &it.metadata));
+            Boundary::of(grants, inputs.clusters, mount.map_or(&inputs.dataset.metadata, |mount| &mount.metadata));
         let unwritable = confine(inputs, &boundary, &cluster, &mut work);
         if matches!(work, Work::Cache(_) | Work::Engine(_))
             && !grants.allows_cluster(boundary.scope.namespace, &cluster)
@@ -137,8 +137,11 @@ fn confine(inputs: &Inputs<'_>, boundary: &Boundary<'_>, cluster: &str, work: &m
             if writes_to_source { unwritable } else { None }
         }
         Work::Engine(engine) => {
-            let (own, native): (Vec<_>, Vec<_>) =
-                engine.mounts.iter_mut().map(|it| &mut it.endpoint).partition(|it| it.uri.is_engine());
+            let (own, native): (Vec<_>, Vec<_>) = engine
+                .mounts
+                .iter_mut()
+                .map(|mount| &mut mount.endpoint)
+                .partition(|endpoint| endpoint.uri.is_engine());
             let author = if has_users_runtime(inputs) { boundary.of_user() } else { *boundary };
             own.into_iter().for_each(|endpoint| author.confine(cluster, endpoint));
             boundary.confine_sources(inputs.dataset, cluster, native);

@@ -57,7 +57,7 @@ pub(super) fn confirm(inputs: &Inputs<'_>, next: &mut Plan) {
         let cluster = inputs.clusters.get(name);
         let reported = report(inputs, name, work);
         let why = || {
-            let too_old = cluster.and_then(|it| features::cluster_too_old(it, &features::needed(work)));
+            let too_old = cluster.and_then(|cluster| features::cluster_too_old(cluster, &features::needed(work)));
             too_old.unwrap_or_else(|| "a file is open for writing, or there is no answer".to_owned())
         };
         match work {
@@ -69,16 +69,17 @@ pub(super) fn confirm(inputs: &Inputs<'_>, next: &mut Plan) {
                     if let Some(Report::Cache(reported)) = reported { reported.writers.as_deref() } else { None };
                 let writes = cache.hold.is_some() || writers.is_some();
                 hold.has_writers |= writes;
-                if writes && writers.and_then(|it| it.held.as_ref()) != Some(&hold.id) {
-                    let node = writers.and_then(|it| it.waiting_for.as_ref()).map(|node| format!(" on node {node}"));
+                if writes && writers.and_then(|writers| writers.held.as_ref()) != Some(&hold.id) {
+                    let node =
+                        writers.and_then(|writers| writers.waiting_for.as_ref()).map(|node| format!(" on node {node}"));
                     waiting.push(format!("the pod volumes{} in cluster {name} ({})", node.unwrap_or_default(), why()));
                 }
             }
             Work::Mount(mount) => {
                 let reported = if let Some(Report::Mount(reported)) = reported { Some(reported) } else { None };
-                let writes = mount.hold.is_some() || reported.is_some_and(|it| it.writable);
+                let writes = mount.hold.is_some() || reported.is_some_and(|report| report.writable);
                 hold.has_writers |= writes;
-                if writes && reported.and_then(|it| it.held.as_ref()) != Some(&hold.id) {
+                if writes && reported.and_then(|report| report.held.as_ref()) != Some(&hold.id) {
                     waiting.push(format!("the mount at {} in cluster {name} ({})", mount.directory, why()));
                 }
             }
@@ -98,7 +99,10 @@ pub(crate) fn breakage(
     clusters: &BTreeMap<String, Cluster>,
     storages: &BTreeMap<String, Storage>,
 ) -> Option<String> {
-    mount.status.as_ref().filter(|it| matches!(it.phase, DatasetMountPhase::Mounted | DatasetMountPhase::Mounting))?;
+    mount
+        .status
+        .as_ref()
+        .filter(|status| matches!(status.phase, DatasetMountPhase::Mounted | DatasetMountPhase::Mounting))?;
     let status = after.status.as_ref()?;
     let cluster = &mount.spec.cluster;
     let endpoints = route::mount_endpoints(after);
@@ -112,7 +116,8 @@ pub(crate) fn breakage(
         if is_read_only(after) && !is_read_only(before) {
             return Some("one of the sources sets readOnly, so the whole copy would be read-only".to_owned());
         }
-        let has_owners = route::mount_endpoints(before).iter().chain(&endpoints).any(|it| it.uri.is_folder());
+        let has_owners =
+            route::mount_endpoints(before).iter().chain(&endpoints).any(|endpoint| endpoint.uri.is_folder());
         return (has_owners && Path::new(&mount.spec.directory).starts_with(JOB_MOUNTS))
             .then(|| "its job would no longer own the files that it has written; let the job end first".to_owned());
     }

@@ -58,7 +58,7 @@ pub(super) fn preconditions(
 ) -> Preconditions {
     let storage = inputs.storages.get(&home.storage);
     Preconditions {
-        claim: storage.and_then(|it| claims::token(home, it, wanted(inputs, status, home), None)),
+        claim: storage.and_then(|storage| claims::token(home, storage, wanted(inputs, status, home), None)),
         ..preconditions
     }
 }
@@ -72,7 +72,10 @@ pub(super) fn knows_claims(inputs: &Inputs<'_>, cluster: &str) -> bool {
 pub(super) fn executor(inputs: &Inputs<'_>, home: &Home, feature: &str) -> String {
     let source = route::home_source(home, inputs.storages);
     let is_able = |name: &&String| {
-        inputs.clusters.get(*name).is_some_and(|it| route::is_available(it) && features::supports(it, feature))
+        inputs
+            .clusters
+            .get(*name)
+            .is_some_and(|cluster| route::is_available(cluster) && features::supports(cluster, feature))
             && source.as_ref().is_some_and(|source| source.is_granted_to(name, inputs.clusters, inputs.scope()))
     };
     std::iter::once(&home.cluster).chain(inputs.clusters.keys()).find(is_able).unwrap_or(&home.cluster).clone()
@@ -107,9 +110,10 @@ pub(super) fn ask<'a>(
         checks_removal,
         describe: None,
     });
-    let reported = if let Some(Report::Claim(it)) = report(inputs, cluster, &work) { Some(it) } else { None };
+    let reported = if let Some(Report::Claim(report)) = report(inputs, cluster, &work) { Some(report) } else { None };
     // A removal check stays assigned after its report, because the decision needs the reports on all copies at once.
-    let is_final = reported.is_some_and(|it| !checks_removal && !it.problem.as_ref().is_some_and(|it| it.retrying));
+    let is_final = reported
+        .is_some_and(|report| !checks_removal && !report.problem.as_ref().is_some_and(|problem| problem.retrying));
     if !is_final && inputs.clusters.contains_key(cluster) {
         next.assignments.insert((cluster.to_owned(), WorkById(work)));
     }

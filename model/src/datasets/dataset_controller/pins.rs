@@ -244,7 +244,8 @@ impl<'a> Resolver<'a> {
         sources.sort_by_key(|source| source.root.is_some());
         let nearest = nearest_preferring(&sources, cluster, |source| source.root.is_none());
         let route = self.routes.find(cluster, &version.root, &sources, nearest.as_ref());
-        let route = route.map(|it| Route { description: format!("unchanged files only: {}", it.description), ..it });
+        let route =
+            route.map(|route| Route { description: format!("unchanged files only: {}", route.description), ..route });
         Route { may_change: true, ..route.unwrap_or_default() }
     }
 }
@@ -252,7 +253,9 @@ impl<'a> Resolver<'a> {
 /// The fallbacks of a pinned version: its other holders, and then the dataset's `own` sources, which can supply the
 /// files that have not changed.
 fn fallbacks_of(first: &Source, holders: &[Source], mut own: Vec<Source>, cluster: &Cluster) -> Vec<Fallback> {
-    own.retain(|own| !holders.iter().any(|it| it == own || fallbacks::confuses_secrets(&it.endpoints, &own.endpoints)));
+    own.retain(|own| {
+        !holders.iter().any(|holder| holder == own || fallbacks::confuses_secrets(&holder.endpoints, &own.endpoints))
+    });
     let mut all = fallbacks::choose(first, holders, cluster);
     all.extend(fallbacks::choose(first, &own, cluster));
     all.truncate(MAX_FALLBACKS);

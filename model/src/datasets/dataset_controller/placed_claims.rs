@@ -28,8 +28,10 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
             versions.insert("");
             // If a tag has moved, the report may still describe the previous version's claim. So look the claim up
             // together with its version number, if the agent is new enough to report that.
-            let is_numbered =
-                inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::RELEASED_CACHES));
+            let is_numbered = inputs
+                .clusters
+                .get(cluster)
+                .is_some_and(|cluster| features::supports(cluster, features::RELEASED_CACHES));
             let work = assigned.get(cluster).filter(|_| is_numbered);
             for version in versions {
                 let pinned = work.and_then(|work| work.version(version));

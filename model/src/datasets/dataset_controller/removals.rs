@@ -22,7 +22,8 @@ const CONDITION: &str = "HomesRemoved";
 /// The copies that are being removed or whose removal is requested. The planner must load the places near these copies,
 /// to check for overlaps.
 pub fn leaving(status: &DatasetStatus) -> impl Iterator<Item = &Home> {
-    let requested = status.removal.as_deref().filter(|it| it.refusal.is_none() && it.approved_time.is_none());
+    let requested =
+        status.removal.as_deref().filter(|removal| removal.refusal.is_none() && removal.approved_time.is_none());
     let is_requested = move |home: &Home| requested.is_some_and(|removal| removal.copies.contains(&home.id()));
     status.homes.iter().filter(move |home| home.state == HomeState::Removing || is_requested(home))
 }
@@ -40,7 +41,7 @@ fn preconditions(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Re
     let Some((storage, uri)) = storage.zip(Uri::parse(&home.uri).ok()) else { return Ok(Preconditions::default()) };
     let gone: Vec<String> = leaving(status).map(Home::id).collect();
     let own = overlaps::of_dataset(inputs.dataset, inputs.storages);
-    let others = inputs.registry.occupants.iter().filter(|it| !it.is_of(&meta.namespace, &meta.name));
+    let others = inputs.registry.occupants.iter().filter(|occupant| !occupant.is_of(&meta.namespace, &meta.name));
     let target = Target {
         endpoint: &route::storage_endpoint(storage, uri),
         cluster: &home.cluster,
@@ -49,7 +50,7 @@ fn preconditions(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Re
     };
     let preconditions = overlaps::preconditions(
         target,
-        own.iter().filter(|it| !gone.contains(&it.copy)).chain(others),
+        own.iter().filter(|occupant| !gone.contains(&occupant.copy)).chain(others),
         inputs.clusters,
     )?;
     Ok(ownership::preconditions(inputs, status, home, preconditions))
@@ -112,7 +113,8 @@ fn check(inputs: &Inputs<'_>, next: &mut Plan, home: &Home, request_id: &str) ->
 pub(super) fn carry_out(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut gone = Vec::new();
     let mut stuck = Vec::new();
-    let retired: Vec<Home> = next.status.homes.iter().filter(|it| it.state == HomeState::Removing).cloned().collect();
+    let retired: Vec<Home> =
+        next.status.homes.iter().filter(|home| home.state == HomeState::Removing).cloned().collect();
     for home in retired {
         match remove(inputs, next, &home) {
             Outcome::Removed => gone.push(home.id()),

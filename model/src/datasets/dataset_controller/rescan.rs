@@ -237,8 +237,8 @@ fn scanner<'a>(status: &'a DatasetStatus, clusters: &BTreeMap<String, Cluster>) 
     if let Some(engine) = status.engines.iter().find(|engine| engine.source && !engine.ready) {
         return Err(format!("{} is not ready", engine.name));
     }
-    if let Some(never) =
-        scanned_condition(status).filter(|it| [scanned::NO_MOUNTS, scanned::UNSUPPORTED].contains(&&*it.reason))
+    if let Some(never) = scanned_condition(status)
+        .filter(|condition| [scanned::NO_MOUNTS, scanned::UNSUPPORTED].contains(&&*condition.reason))
     {
         return Err(never.message.clone());
     }
@@ -300,7 +300,9 @@ pub fn expedite(status: &mut DatasetStatus) -> bool {
 
 /// Why the last scan failed, if it did.
 pub fn failure(status: &DatasetStatus) -> Option<&str> {
-    scanned_condition(status).filter(|it| it.reason == scanned::SOURCE_UNREADABLE).map(|it| it.message.as_str())
+    scanned_condition(status)
+        .filter(|condition| condition.reason == scanned::SOURCE_UNREADABLE)
+        .map(|condition| condition.message.as_str())
 }
 
 /// How a dataset's current version relates to its sources.
@@ -318,11 +320,11 @@ pub enum Freshness {
 /// Whether a tag or a comparison of the current version has a scan to wait for.
 pub fn freshness(dataset: &Dataset) -> Freshness {
     let Some(status) = &dataset.status else { return Freshness::Fixed };
-    let never =
-        scanned_condition(status).filter(|it| [scanned::NO_MOUNTS, scanned::UNSUPPORTED].contains(&&*it.reason));
+    let never = scanned_condition(status)
+        .filter(|condition| [scanned::NO_MOUNTS, scanned::UNSUPPORTED].contains(&&*condition.reason));
     if status.root.is_none() || status.rollback.is_some() || dataset.sources().is_empty() {
         Freshness::Fixed
-    } else if let Some(why) = status.source_problem().or(never.map(|it| it.message.as_str())) {
+    } else if let Some(why) = status.source_problem().or(never.map(|condition| condition.message.as_str())) {
         Freshness::Unknown(why.to_owned())
     } else if status.observed_generation == dataset.metadata.generation
         && status.scan.rescan_handled == requested(dataset)

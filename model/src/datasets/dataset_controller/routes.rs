@@ -63,10 +63,17 @@ impl<'a> Routes<'a> {
             if !report.engine.is_empty() || registration::is_served_by_fluid(inputs.dataset, cluster) {
                 continue;
             }
-            for held in std::iter::once(report).chain(&report.versions).filter(|it| it.phase == CachePhase::Ready) {
+            for held in
+                std::iter::once(report).chain(&report.versions).filter(|cached| cached.phase == CachePhase::Ready)
+            {
                 // A version that is neither current nor pinned is about to be dropped.
                 let stays = |version: &&Version| version.in_use || version.number == next.status.version;
-                if next.status.version_of(&held.root).filter(stays).is_some_and(|it| it.files == held.cached_files) {
+                if next
+                    .status
+                    .version_of(&held.root)
+                    .filter(stays)
+                    .is_some_and(|version| version.files == held.cached_files)
+                {
                     complete.entry(&held.root).or_default().push(cluster);
                 }
             }
@@ -115,7 +122,8 @@ impl<'a> Routes<'a> {
     /// Whether some node of the cluster has all files of a version, or had them before its agent restarted.
     pub(super) fn is_fully_cached(&self, version: &Version, cluster: &str) -> bool {
         let held = self.cache_report(cluster).and_then(|report| report.of_root(&version.root));
-        held.is_some_and(|held| held.cached_files == version.files) || version.cached_in.iter().any(|it| it == cluster)
+        held.is_some_and(|held| held.cached_files == version.files)
+            || version.cached_in.iter().any(|holder| holder == cluster)
     }
 
     /// The versions that the pods of each cluster may be using. A cluster that is leaving keeps none.

@@ -147,7 +147,7 @@ fn mounts(
         // change the engine's mounts and empty its cache.
         let source = sources.iter().rev().find(|source| match source.root {
             // An engine can read only a copy's own files, and not a version whose files are set aside.
-            Some(_) => source.reached_by(cluster) && source.endpoints.iter().all(|it| it.version.is_none()),
+            Some(_) => source.reached_by(cluster) && source.endpoints.iter().all(|endpoint| endpoint.version.is_none()),
             None => is_readable && (source.reached_by(cluster) || (source.maybe_shared && sources.len() == 1)),
         });
         let source = source.ok_or_else(|| {

@@ -253,7 +253,7 @@ fn record_version(
     status.scanned_root = Some(version.root.clone());
     if report.known_digests.is_some() {
         let number = status.version_at_sources().map(|scanned| scanned.number);
-        if let Some(scanned) = status.versions.iter_mut().find(|it| Some(it.number) == number) {
+        if let Some(scanned) = status.versions.iter_mut().find(|version| Some(version.number) == number) {
             scanned.known_digests.clone_from(&report.known_digests);
         }
     }

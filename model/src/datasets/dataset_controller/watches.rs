@@ -17,7 +17,7 @@ const fn watchers<'a>(inputs: &Inputs<'a>, known: &'a DatasetStatus) -> Watchers
 }
 
 fn assign(inputs: &Inputs<'_>, next: &mut Plan, cluster: String, work: Work) {
-    if inputs.clusters.get(&cluster).is_some_and(|it| it.state() != ClusterState::Leaving) {
+    if inputs.clusters.get(&cluster).is_some_and(|cluster| cluster.state() != ClusterState::Leaving) {
         next.assignments.insert((cluster, WorkById(work)));
     }
 }
@@ -54,7 +54,7 @@ pub(super) fn read_queues(inputs: &Inputs<'_>, next: &mut Plan, scanner: impl Fn
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let watchers = watchers(inputs, &next.status);
     let mut wanted = Vec::new();
-    for follower in inputs.followers.iter().filter(|it| hold::is_active(it)) {
+    for follower in inputs.followers.iter().filter(|follower| hold::is_active(follower)) {
         wanted.extend(watchers.folders());
         wanted.extend(follower.status.as_ref().and_then(|status| watchers.polls(follower, status)).unwrap_or_default());
     }

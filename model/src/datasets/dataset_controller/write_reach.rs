@@ -34,7 +34,8 @@ pub(super) fn find(
     if is_relayed || targets.iter().any(|target| is_service_name(target.server())) {
         return WriteReach { probe: None, is_cut_off: true };
     }
-    let can_probe = inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::RELAYED_CACHES));
+    let can_probe =
+        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES));
     // A cache without fallbacks needs no separate probe, because its probe for reading tries the same buckets.
     if !can_probe || cache.fallbacks.is_empty() || !cache.places().any(is_target) {
         return WriteReach::default();

@@ -57,7 +57,8 @@ pub(super) fn wants_to_write(inputs: &Inputs<'_>, mount: &DatasetMount) -> bool 
 /// Whether all of a dataset's sources are buckets that a mount can write to.
 pub(super) fn has_only_buckets(dataset: &Dataset) -> bool {
     let is_bucket = |uri: Uri| uri.takes_mount_writes() && !uri.is_local();
-    !dataset.sources().is_empty() && dataset.sources().iter().all(|it| Uri::parse(&it.mount_point).is_ok_and(is_bucket))
+    !dataset.sources().is_empty()
+        && dataset.sources().iter().all(|source| Uri::parse(&source.mount_point).is_ok_and(is_bucket))
 }
 
 /// Why a mount is read-only, if it is. `engine` is the external engine that serves the dataset in the mount's cluster.
@@ -212,7 +213,7 @@ pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<Write
         }
         // Writers see the mirror as it is, except for the paths that do not belong to the dataset.
         return Ok(WriteTargets {
-            endpoints: endpoints.into_iter().map(|it| Endpoint { filter: mirror.filter(), ..it }).collect(),
+            endpoints: endpoints.into_iter().map(|endpoint| Endpoint { filter: mirror.filter(), ..endpoint }).collect(),
             read_only_paths: mirror.read_only.then(String::new).into_iter().collect(),
         });
     }

@@ -113,10 +113,13 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
     // The Storages that were chosen before come first, so that copies do not move whenever the ranking changes.
     let earlier = state.protection.rules.iter().find(|known| known.rule == request.name);
     let earlier = earlier.map(|known| known.storages.clone()).unwrap_or_default();
-    let mut kept: Vec<Candidate<'_>> = candidates.extract_if(.., |it| earlier.contains(it.name())).collect();
-    kept.sort_by_key(|it| (it.storage.outage().is_some(), !it.has_copy));
+    let mut kept: Vec<Candidate<'_>> =
+        candidates.extract_if(.., |candidate| earlier.contains(candidate.name())).collect();
+    kept.sort_by_key(|candidate| (candidate.storage.outage().is_some(), !candidate.has_copy));
     let mut chosen: Vec<Candidate<'_>> = Vec::new();
-    let fits = |chosen: &[Candidate<'_>], it: &Candidate<'_>| chosen.iter().all(|other| other.domain != it.domain);
+    let fits = |chosen: &[Candidate<'_>], candidate: &Candidate<'_>| {
+        chosen.iter().all(|other| other.domain != candidate.domain)
+    };
     for candidate in kept {
         if chosen.len() < wanted && fits(&chosen, &candidate) {
             chosen.push(candidate)
@@ -126,7 +129,8 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
     }
     // Fill the remaining places with the best candidates that can take a copy now.
     while chosen.len() < wanted
-        && let Some(at) = candidates.iter().position(|it| it.obstacle.is_none() && fits(&chosen, it))
+        && let Some(at) =
+            candidates.iter().position(|candidate| candidate.obstacle.is_none() && fits(&chosen, candidate))
     {
         chosen.push(candidates.remove(at));
     }
@@ -138,8 +142,9 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
         let held = chosen.remove(at);
         let deadline = replace_time(state, request, &held);
         let is_due = deadline.is_some_and(|deadline| state.has_passed(deadline));
-        let is_fit = |it: &Candidate<'_>| it.obstacle.is_none() && fits(&chosen, it);
-        let substitute = candidates.iter().position(|it| is_fit(it) && (it.is_settled || !held.has_copy));
+        let is_fit = |candidate: &Candidate<'_>| candidate.obstacle.is_none() && fits(&chosen, candidate);
+        let substitute =
+            candidates.iter().position(|candidate| is_fit(candidate) && (candidate.is_settled || !held.has_copy));
         if is_due && let Some(found) = substitute {
             chosen.insert(at, std::mem::replace(&mut candidates[found], held));
             continue;
@@ -159,13 +164,14 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
 
     // Every candidate that is left gets a reason, which the user sees if there are too few Storages.
     for other in candidates {
-        let why = other.obstacle.clone().unwrap_or_else(|| match chosen.iter().find(|it| it.domain == other.domain) {
-            Some(rival) => format!("it has the same {} as {}", request.spec.spread_by, rival.name()),
-            None => "enough others come first".to_owned(),
-        });
+        let why =
+            other.obstacle.clone().unwrap_or_else(|| match chosen.iter().find(|taken| taken.domain == other.domain) {
+                Some(rival) => format!("it has the same {} as {}", request.spec.spread_by, rival.name()),
+                None => "enough others come first".to_owned(),
+            });
         reasons.insert(other.name().clone(), Rejection::Unfit(why));
     }
-    let mut storages: Vec<String> = chosen.iter().map(|it| it.name().clone()).collect();
+    let mut storages: Vec<String> = chosen.iter().map(|candidate| candidate.name().clone()).collect();
     storages.sort();
     Choice { storages, reasons, outages }
 }
@@ -235,17 +241,17 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
     }
 
     let beside_source = source_domains(state, spread_by, &sites, &found);
-    let rank = |it: &Candidate<'_>| {
-        let spec = &it.storage.spec;
-        let used = (inputs.used_bytes)(it.name());
+    let rank = |candidate: &Candidate<'_>| {
+        let spec = &candidate.storage.spec;
+        let used = (inputs.used_bytes)(candidate.name());
         // A rule prefers Storages that already have a copy. A drain avoids them, so that the number of copies stays the
         // same.
-        let has_any = state.status().homes.iter().any(|home| home.storage == *it.name());
-        let reuse = if request.follows() { !it.has_copy } else { has_any };
+        let has_any = state.status().homes.iter().any(|home| home.storage == *candidate.name());
+        let reuse = if request.follows() { !candidate.has_copy } else { has_any };
         // Non-negative floats sort in the same order as their bit patterns.
         let price = spec.price_per_gb_month.map_or(u64::MAX, |price| price.abs().to_bits());
         let room = spec.capacity_bytes.map_or(u64::MAX, |capacity| capacity.saturating_sub(used));
-        (beside_source.contains(&it.domain), reuse, !it.is_settled, price, std::cmp::Reverse(room), used)
+        (beside_source.contains(&candidate.domain), reuse, !candidate.is_settled, price, std::cmp::Reverse(room), used)
     };
     found.sort_by_cached_key(rank);
     (found, reasons)
@@ -260,16 +266,16 @@ fn source_domains(state: &State<'_>, spread_by: &str, sites: &Sites<'_>, found: 
         .filter(|(_, site)| site.is_known())
         .filter_map(|(endpoint, site)| domain(state, spread_by, &site, sites.storage_around(endpoint, &site.cluster)))
         .collect();
-    let is_on_their_server = |it: &&Candidate<'_>| {
-        let own = sites::endpoint_of(it.storage).filter(|own| !own.server().is_empty());
+    let is_on_their_server = |candidate: &&Candidate<'_>| {
+        let own = sites::endpoint_of(candidate.storage).filter(|own| !own.server().is_empty());
         let mut all = sources.iter().flat_map(|source| &source.endpoints);
         own.is_some_and(|own| all.any(|source| sites::is_same_server(source, &own)))
     };
     // A Storage on the source's server counts as being in the source's domain, unless that server has Storages of
     // several domains, as a gateway does.
     let on_same_server: Vec<&Candidate<'_>> = found.iter().filter(is_on_their_server).collect();
-    if beside_source.is_empty() && on_same_server.iter().all(|it| it.domain == on_same_server[0].domain) {
-        beside_source.extend(on_same_server.first().map(|it| it.domain.clone()));
+    if beside_source.is_empty() && on_same_server.iter().all(|candidate| candidate.domain == on_same_server[0].domain) {
+        beside_source.extend(on_same_server.first().map(|candidate| candidate.domain.clone()));
     }
     beside_source
 }
@@ -287,7 +293,9 @@ fn domain(state: &State<'_>, spread_by: &str, site: &Site, storage: Option<&Stor
     let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     match spread_by {
         "cloud" if !site.cloud.is_empty() => Some(site.provider().to_owned()),
-        "region" => known(&site.region).map(|it| format!("{}/{it}", site.provider())).or_else(|| label(spread_by)),
+        "region" => {
+            known(&site.region).map(|region| format!("{}/{region}", site.provider())).or_else(|| label(spread_by))
+        }
         "zone" => label(ZONE_LABEL).or_else(|| label(spread_by)),
         "cluster" => known(cluster),
         key => label(key),
@@ -353,7 +361,9 @@ fn obstacle(state: &State<'_>, storage: &Storage, has_copy: bool) -> Option<Stri
         Some(format!("it is unreachable ({})", outage.message))
     } else if !state.inputs.clusters.get(&storage.spec.cluster).is_some_and(route::is_available) {
         Some(format!("its cluster {} is not connected", storage.spec.cluster))
-    } else if let Some(failed) = conditions.find(|it| it.kind == STALLED && it.status == ConditionStatus::True) {
+    } else if let Some(failed) =
+        conditions.find(|condition| condition.kind == STALLED && condition.status == ConditionStatus::True)
+    {
         Some(format!("it cannot be written ({})", failed.message))
     } else if let Some(task) = state.task(name).filter(|task| is_faulty(task)) {
         Some(explain_failure(state, task))

@@ -273,8 +273,9 @@ impl<'a> State<'a> {
 
     /// Whether a user's follower writes to the rules' copy in a Storage.
     pub(super) fn is_followed(&self, storage: &str) -> bool {
-        let followers = self.active_operations().filter(|it| it.spec.follow.is_some());
-        let mut targets = followers.flat_map(|it| it.spec.to.storage.iter().chain(&it.spec.to.storages));
+        let followers = self.active_operations().filter(|operation| operation.spec.follow.is_some());
+        let mut targets =
+            followers.flat_map(|follower| follower.spec.to.storage.iter().chain(&follower.spec.to.storages));
         let is_elsewhere = |path: &str| match path {
             "" => self.named_path(storage).is_some() && self.mirror(storage).is_none(),
             path => self.path(storage).is_some_and(|own| own != path.trim_matches('/')),
@@ -284,7 +285,8 @@ impl<'a> State<'a> {
 
     /// Whether a user's follower writes to any mirror of the dataset in a Storage.
     pub(super) fn has_follower(&self, storage: &str) -> bool {
-        self.active_operations().any(|it| it.spec.follow.is_some() && it.targets().any(|target| target == storage))
+        self.active_operations()
+            .any(|operation| operation.spec.follow.is_some() && operation.targets().any(|target| target == storage))
     }
 
     pub(super) fn task(&self, storage: &str) -> Option<&CopyTask> {

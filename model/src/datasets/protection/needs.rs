@@ -48,7 +48,8 @@ pub(super) fn sync_state(
     if home.is_some_and(|home| home.state == HomeState::Damaged && home.claim.conflict.is_none()) && !has_failed {
         return SyncState::Needs(Need::Verification);
     }
-    let lacks = |version: &&Version| version.number != accepted.number && !home.is_some_and(|it| it.supplies(version));
+    let lacks =
+        |version: &&Version| version.number != accepted.number && !home.is_some_and(|home| home.supplies(version));
     let mut lacking: Vec<&Version> = kept.iter().filter(lacks).collect();
     let is_ahead_of = |version: &Version| home.is_some_and(|home| is_ahead(state, home, version));
     if !can_import(state, storage) {
@@ -76,7 +77,8 @@ pub(super) fn sync_state(
 }
 
 fn can_import(state: &State<'_>, storage: &str) -> bool {
-    let cluster = state.inputs.storages.get(storage).and_then(|it| state.inputs.clusters.get(&it.spec.cluster));
+    let cluster =
+        state.inputs.storages.get(storage).and_then(|storage| state.inputs.clusters.get(&storage.spec.cluster));
     cluster.is_none_or(|cluster| features::supports(cluster, features::KEPT_IMPORTS))
 }
 

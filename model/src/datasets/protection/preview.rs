@@ -28,7 +28,7 @@ pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Li
     let status = state.status();
     let name = &request.name;
     let of_others =
-        state.protection.rules.iter().filter(|other| other.rule != *name).flat_map(|it| it.storages.clone());
+        state.protection.rules.iter().filter(|other| other.rule != *name).flat_map(|state| state.storages.clone());
     let chosen: Vec<String> = of_others.chain(choice.storages.clone()).collect();
     let copies = state.dataset.distinct_copies().into_iter();
     let surplus = copies.filter(|home| surplus::is_given_up_by(&state, home, name, &chosen));

@@ -34,7 +34,7 @@ pub(super) fn confirm(state: &mut State<'_>) {
 /// Records that a rule or a drain is blocked, and returns whether it has been for long enough.
 fn has_lasted(state: &mut State<'_>, earlier: &[Blocked], observed: String, storage: &str) -> bool {
     let now = state.inputs.now;
-    let time = earlier.iter().find(|it| it.observed == observed).map_or(now, |it| it.time.min(now));
+    let time = earlier.iter().find(|seen| seen.observed == observed).map_or(now, |seen| seen.time.min(now));
     state.protection.blocked.push(Blocked { observed, storage: storage.to_owned(), time });
     time.checked_add(GRACE).is_ok_and(|deadline| state.has_passed(deadline))
 }

@@ -22,7 +22,8 @@ pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
         home.state != HomeState::Removing && (state.is_draining(home) || is_given_up)
     };
     let ids: Vec<String> = state.status().homes.iter().filter(is_surplus).map(Home::id).collect();
-    let unmet = rules.iter().filter_map(|it| Some(Unmet { message: it.problem.clone()?, needs_user: it.stalled }));
+    let unmet =
+        rules.iter().filter_map(|rule| Some(Unmet { message: rule.problem.clone()?, needs_user: rule.stalled }));
     let unmet = unmet.max_by_key(|unmet| unmet.needs_user).unwrap_or_else(|| Unmet::for_now("copying"));
     for home in mark(state, &ids) {
         let blocked = match obstacle(state, &home) {
@@ -31,7 +32,12 @@ pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
             None => not_replaced(state, &home, &chosen),
         };
         match blocked {
-            None => state.status_mut().homes.iter_mut().filter(|it| it.id() == home.id()).for_each(home_state::retired),
+            None => state
+                .status_mut()
+                .homes
+                .iter_mut()
+                .filter(|stored| stored.id() == home.id())
+                .for_each(home_state::retired),
             Some(unmet) if state.is_draining(&home) => hold_up_drain(state, unmet),
             Some(_) => {}
         }
@@ -95,7 +101,7 @@ fn not_replaced(state: &mut State<'_>, home: &Home, chosen: &[String]) -> Option
     let status = state.status();
     let now = state.inputs.now;
     let staying = || chosen.iter().filter_map(|name| state.mirror(name));
-    let Some(newest) = staying().max_by_key(|it| it.keeping.protected_time) else {
+    let Some(newest) = staying().max_by_key(|home| home.keeping.protected_time) else {
         return Some(Unmet::for_now("copying"));
     };
     if let Err(loss) = last_copy::check_removal(status, home, newest) {
@@ -116,7 +122,7 @@ fn not_replaced(state: &mut State<'_>, home: &Home, chosen: &[String]) -> Option
     if verified.is_none_or(|time| now.duration_since(time).abs() > VERIFICATION_VALIDITY) {
         let storage = newest.storage.clone();
         let rule =
-            state.protection.rules.iter().find(|rule| rule.storages.contains(&storage)).map(|it| it.rule.clone());
+            state.protection.rules.iter().find(|rule| rule.storages.contains(&storage)).map(|state| state.rule.clone());
         tasks::start(state, &storage, &rule.unwrap_or_default(), Need::Verification);
         let failure = state.task(&storage).filter(|task| task.failures > 0).map(|task| format!(": {}", task.message));
         return Some(Unmet::for_now(format!("verifying the copy in {storage}{}", failure.unwrap_or_default())));

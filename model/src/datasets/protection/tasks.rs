@@ -109,7 +109,8 @@ pub(super) fn collect(state: &mut State<'_>) {
                 state.has_read_source |= task.reads_source;
                 if task.reads_source {
                     let report = status.and_then(|status| status.report.as_ref());
-                    state.protection.busy_files = report.filter(|it| it.count(FileReason::Busy) > 0).map(Summary::line);
+                    state.protection.busy_files =
+                        report.filter(|report| report.count(FileReason::Busy) > 0).map(Summary::line);
                 }
                 let runs = task.runs;
                 forget_failures(task);
@@ -142,7 +143,8 @@ pub(super) fn prune(state: &mut State<'_>, chosen: &[String]) {
     for task in tasks.iter_mut().filter(|task| task.running) {
         let Some(running) = operation(state, task).filter(|operation| !operation.spec.common.cancel) else { continue };
         let problem = running.operation_status().and_then(|status| status.problem.as_deref());
-        let overdue = problem.filter(|it| it.since.checked_add(PATIENCE).is_ok_and(|time| state.has_passed(time)));
+        let overdue =
+            problem.filter(|problem| problem.since.checked_add(PATIENCE).is_ok_and(|time| state.has_passed(time)));
         let outage = inputs.storages.get(&task.storage).and_then(|storage| storage.outage());
         let source_outage = if task.reads_source { state.status().source_outage.as_deref() } else { None };
         let (reason, message) = match (outage.or(source_outage), overdue) {
@@ -248,7 +250,7 @@ fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgen
             spec.keep_foreign = false;
         }
     }
-    if let Some(rule) = state.inputs.rules.iter().find(|it| it.metadata.name == rule) {
+    if let Some(rule) = state.inputs.rules.iter().find(|known| known.metadata.name == rule) {
         apply_options(&rule.spec, state.inputs.storages.get(storage), &mut spec);
     }
     let unique = short_hash(&format!("{} {storage} {}", meta.uid, state.inputs.now), 8);

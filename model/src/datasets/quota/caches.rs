@@ -26,8 +26,9 @@ pub struct Share {
 impl Share {
     /// The share of a cache that existed before the Quota was created or before this hub became the leader.
     pub fn of(report: &CacheReport) -> Self {
-        let filled = std::iter::once(report).chain(&report.versions).filter(|it| it.phase != CachePhase::OnDemand);
-        Self { bytes: filled.map(|it| it.total_bytes).sum::<u64>().max(held(report)), ..Self::default() }
+        let filled =
+            std::iter::once(report).chain(&report.versions).filter(|cached| cached.phase != CachePhase::OnDemand);
+        Self { bytes: filled.map(|cached| cached.total_bytes).sum::<u64>().max(held(report)), ..Self::default() }
     }
 }
 
@@ -76,8 +77,8 @@ pub fn limit(inputs: &Inputs<'_>, plan: &mut Plan) -> Shares {
                 "OverQuota: there is no room for {needed}, as {limit}: remove other Placements or mounts, or have the \
                  quota raised"
             );
-            let location = plan.cache_locations.iter_mut().find(|it| it.spec.cluster == cluster);
-            refuse(work, location.and_then(|it| it.status.as_mut()), &message);
+            let location = plan.cache_locations.iter_mut().find(|location| location.spec.cluster == cluster);
+            refuse(work, location.and_then(|location| location.status.as_mut()), &message);
         }
         reserved = others.saturating_add(share.bytes);
         shares.insert(cluster, share);
@@ -128,8 +129,8 @@ fn resize(
 fn measure(work: &CacheWork, report: Option<&CacheReport>, share: &mut Share) -> Option<u64> {
     let key = [work.root.clone(), work.paths_digest()];
     share.measured.take_if(|(measured, _)| *measured != key);
-    let is_current = |it: &&CacheReport| it.root == key[0] && it.paths_digest == key[1];
-    if let Some(report) = report.filter(is_current).filter(|it| it.phase != CachePhase::OnDemand) {
+    let is_current = |report: &&CacheReport| report.root == key[0] && report.paths_digest == key[1];
+    if let Some(report) = report.filter(is_current).filter(|report| report.phase != CachePhase::OnDemand) {
         share.measured = Some((key, report.total_bytes));
     }
     share.measured.as_ref().map(|(_, bytes)| *bytes)
@@ -145,7 +146,7 @@ fn refuse(work: &mut CacheWork, status: Option<&mut CacheLocationStatus>, messag
             status.paths.clear();
         }
         for version in &mut status.versions {
-            if work.versions.iter().any(|it| !it.on_demand && Some(it.number) == version.version) {
+            if work.versions.iter().any(|pinned| !pinned.on_demand && Some(pinned.number) == version.version) {
                 (version.phase, version.message) = failed();
             }
         }

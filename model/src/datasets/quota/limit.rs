@@ -13,7 +13,7 @@ pub struct Limit<'a> {
 impl<'a> Limit<'a> {
     /// The lowest value of one field among the Quotas of a namespace.
     pub fn lowest(quotas: impl Iterator<Item = &'a Quota>, field: fn(&QuotaSpec) -> Option<u64>) -> Option<Self> {
-        let limits = quotas.filter_map(|it| Some(Self { quota: &it.metadata.name, bytes: field(&it.spec)? }));
+        let limits = quotas.filter_map(|other| Some(Self { quota: &other.metadata.name, bytes: field(&other.spec)? }));
         limits.min_by_key(|limit| limit.bytes)
     }
 

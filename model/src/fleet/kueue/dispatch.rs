@@ -189,7 +189,7 @@ pub fn rank(inputs: &Inputs<'_>) -> Result<Option<Vec<Worker>>, String> {
             name: name.clone(),
             total: Candidate { cluster: cluster.clone(), fits: true, ..Candidate::default() },
             placements: Vec::new(),
-            is_suspect: inputs.clusters.get(cluster).is_some_and(|it| it.state() == ClusterState::Suspect),
+            is_suspect: inputs.clusters.get(cluster).is_some_and(|cluster| cluster.state() == ClusterState::Suspect),
         };
         for claim in &claims {
             if let Err(why) = inputs.add(&mut worker, claim, &choice, &mut rankings) {

@@ -53,11 +53,15 @@ impl Workload {
     pub fn waiting(object: &Value) -> Option<Self> {
         let spec = &object["spec"];
         let status = &object["status"];
-        let condition =
-            |kind: &str| items(&status["conditions"]).find(|it| it["type"] == kind && it["status"] == "True");
+        let condition = |kind: &str| {
+            items(&status["conditions"]).find(|condition| condition["type"] == kind && condition["status"] == "True")
+        };
         let reserved = condition("QuotaReserved")?;
         let is_over = ["Admitted", "Evicted", "Finished"].into_iter().any(|kind| condition(kind).is_some());
-        if is_over || spec["active"] == false || items(&status["admissionChecks"]).all(|it| it["state"] != "Pending") {
+        if is_over
+            || spec["active"] == false
+            || items(&status["admissionChecks"]).all(|check| check["state"] != "Pending")
+        {
             return None;
         }
         let check = |check: &Value| Check {

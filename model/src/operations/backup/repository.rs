@@ -83,7 +83,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     if task == (RepositoryTask::List { create: true }) && status.observed_generation == 0 {
         let advice = "choose another location, or set spec.create to false to open a repository that is there";
         let target = Target { endpoint: &endpoint, cluster: &cluster, dataset: ("", ""), advice };
-        let others = inputs.registry.occupants.iter().filter(|it| it.role != Role::Repository);
+        let others = inputs.registry.occupants.iter().filter(|occupant| occupant.role != Role::Repository);
         match overlaps::preconditions(target, others, inputs.clusters) {
             Ok(found) => preconditions = Some(Box::new(found)),
             Err(why) => {
@@ -101,7 +101,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
 fn outside(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> BTreeMap<String, String> {
     let grants = &*inputs.registry.grants;
     let BackupRepository { metadata, spec, .. } = inputs.repository;
-    let is_local = endpoint(inputs.repository).is_some_and(|it| it.uri.is_local()) && !spec.cluster.is_empty();
+    let is_local =
+        endpoint(inputs.repository).is_some_and(|endpoint| endpoint.uri.is_local()) && !spec.cluster.is_empty();
     let mut needs = vec![Need::Repository(metadata.name.clone())];
     if is_local {
         needs.push(Need::Cluster(spec.cluster.clone()));

@@ -212,12 +212,13 @@ fn preconditions(inputs: &Inputs<'_>, storage: &Storage, endpoint: &Endpoint) ->
     let dataset = (&*meta.namespace, &*spec.dataset);
     let origin = spec.origin(&meta.namespace);
     // A restore into a directory may overlap the dataset's own source, so that lost files can be put back there.
-    let is_own_source = |it: &overlaps::Occupant| {
-        it.role == Role::Source
-            && it.namespace == meta.namespace
-            && [dataset, origin].iter().any(|(ns, name)| it.is_of(ns, name))
+    let is_own_source = |occupant: &overlaps::Occupant| {
+        occupant.role == Role::Source
+            && occupant.namespace == meta.namespace
+            && [dataset, origin].iter().any(|(ns, name)| occupant.is_of(ns, name))
     };
-    let occupants = inputs.registry.occupants.iter().filter(|it| spec.directory.is_none() || !is_own_source(it));
+    let occupants =
+        inputs.registry.occupants.iter().filter(|occupant| spec.directory.is_none() || !is_own_source(occupant));
     let advice = if spec.directory.is_some() { "choose another directory" } else { "choose another Storage" };
     let target = Target { endpoint, cluster: &storage.spec.cluster, dataset, advice };
     let mut preconditions = overlaps::preconditions(target, occupants, inputs.clusters)?;
@@ -278,7 +279,12 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
         let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
         return finish(inputs, status, phase, Reason::ClusterRemoved, &message);
     };
-    hold_up::record(&mut status.operation, executor, inputs.report.and_then(|it| it.copy.problem.as_ref()), inputs.now);
+    hold_up::record(
+        &mut status.operation,
+        executor,
+        inputs.report.and_then(|report| report.copy.problem.as_ref()),
+        inputs.now,
+    );
     let Some(report) = inputs.report.filter(|report| !report.copy.is_elsewhere(&work.copy.target)) else {
         status.operation.message = format!("waiting for the agent of {cluster}");
         return keep(status, stop);

@@ -103,7 +103,7 @@ fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &
 fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
     let is_it = |home: &&Home| {
         route::home_source(home, state.inputs.storages)
-            .is_some_and(|it| it.what == source.what && it.endpoints[0].uri == source.endpoints[0].uri)
+            .is_some_and(|held| held.what == source.what && held.endpoints[0].uri == source.endpoints[0].uri)
     };
     let Some(home) = state.known.homes.iter().find(is_it) else {
         return state.known.is_scanned() && state.chosen.is_none();
@@ -121,7 +121,7 @@ fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
 /// when a copy in a directory lies between two object stores.
 pub(super) fn loses_attributes(state: &State<'_>, copy: &[Endpoint], target: &Storage) -> bool {
     copy.iter().any(|endpoint| endpoint.is_home)
-        && sites::endpoint_of(target).is_some_and(|it| it.uri.is_object_store())
+        && sites::endpoint_of(target).is_some_and(|endpoint| endpoint.uri.is_object_store())
         && state.inputs.dataset.is_some_and(Dataset::has_object_attributes)
 }
 
@@ -158,13 +158,13 @@ pub(super) fn onward(
 /// operations with a running pass. A waiting operation has none, so two operations never wait for each other.
 pub(super) fn reason_to_wait(state: &State<'_>, prices: &Prices<'_>, rate: Rate, target: &Storage) -> Option<String> {
     let own = state.inputs.operation;
-    let copies_once = |it: &DataMigrate| {
-        matches!(it.spec.mode, MigrateMode::Copy | MigrateMode::Sync)
-            && it.spec.from.dataset.is_some()
-            && it.spec.follow.is_none()
+    let copies_once = |operation: &DataMigrate| {
+        matches!(operation.spec.mode, MigrateMode::Copy | MigrateMode::Sync)
+            && operation.spec.from.dataset.is_some()
+            && operation.spec.follow.is_none()
             && !own.spec.copy.keep_owners
             && !own.spec.copy.keep_locks
-            && !it.spec.common.dry_run
+            && !operation.spec.common.dry_run
     };
     let running = state.inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);
     let mut copying = running.filter(|peer| {

@@ -153,7 +153,7 @@ fn describe_source(copy: &CheckedCopy, dataset: &Dataset) -> String {
 
 pub(super) fn describe(state: &State<'_>, copy: &CheckedCopy) -> String {
     // The user has never seen the name of a Storage that was registered for a location.
-    let is_unnamed = state.inputs.storages.get(&copy.storage).is_some_and(|it| is_registered(&it.metadata));
+    let is_unnamed = state.inputs.storages.get(&copy.storage).is_some_and(|storage| is_registered(&storage.metadata));
     let mut text = if is_unnamed { format!("{} ", copy.uri) } else { format!("{} in {} ", copy.uri, copy.storage) };
     text += match copy.result {
         CheckResult::Intact => "is intact",
@@ -326,7 +326,8 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
             && (matches!(home.state, HomeState::Ready | HomeState::Damaged) || source_lost)
     };
     if let Some(home) = state.known.homes.iter_mut().find(is_checked) {
-        let checked = report.result.iter().flat_map(|result| &result.inventory).flat_map(|it| &it.versions);
+        let checked =
+            report.result.iter().flat_map(|result| &result.inventory).flat_map(|inventory| &inventory.versions);
         for (root, missing) in checked.filter(|(root, _)| home.kept.contains(root)) {
             match missing {
                 Some(path) => home.keeping.damaged.insert(root.clone(), path.clone()),

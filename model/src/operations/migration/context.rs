@@ -202,12 +202,12 @@ impl<'a> State<'a> {
 
     /// The size of the version that is to be copied.
     pub(super) fn total_bytes(&self) -> u64 {
-        self.chosen.as_ref().map_or(self.known.total_bytes, |it| it.version.bytes)
+        self.chosen.as_ref().map_or(self.known.total_bytes, |chosen| chosen.version.bytes)
     }
 
     /// The number of files in the version that is to be copied.
     pub(super) fn total_files(&self) -> u64 {
-        self.chosen.as_ref().map_or(self.known.files, |it| it.version.files)
+        self.chosen.as_ref().map_or(self.known.files, |chosen| chosen.version.files)
     }
 
     /// Whether the operation copies a chosen version that is not the current one.
@@ -243,7 +243,7 @@ impl<'a> State<'a> {
 
     /// Whether a source is one of the dataset's copies, and not its own sources.
     pub(super) fn is_copy(&self, source: &route::Source) -> bool {
-        let is_in = |home: &Home| source.endpoints.iter().all(|it| it.place(&home.cluster) == home.place());
+        let is_in = |home: &Home| source.endpoints.iter().all(|endpoint| endpoint.place(&home.cluster) == home.place());
         self.known.homes.iter().any(is_in)
     }
 
@@ -260,7 +260,7 @@ impl<'a> State<'a> {
         let (Some(dataset), None) = (self.inputs.dataset, &work.root) else {
             // This pass may itself have given the version a new root, so compare with the reported root too.
             return self.known.root != work.root
-                && self.known.root.as_ref() != report.version.as_ref().map(|it| &it.root);
+                && self.known.root.as_ref() != report.version.as_ref().map(|version| &version.root);
         };
         let listed = report.result.as_ref().and_then(|result| result.listed_as.as_ref());
         let is_same = self.known.root.as_ref() == report.version.as_ref().map(|version| &version.root)
@@ -348,7 +348,7 @@ impl<'a> State<'a> {
             let why = if is_rollback { ", to which the dataset is rolled back" } else { "" };
             self.note(format!("this is {}{why}", kept::label(version)));
         } else if is_from_copy
-            && let Some(remark) = self.status.operation.scan.as_ref().and_then(|it| it.remark.clone())
+            && let Some(remark) = self.status.operation.scan.as_ref().and_then(|scan| scan.remark.clone())
         {
             self.note(remark);
         }

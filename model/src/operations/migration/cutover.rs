@@ -226,7 +226,8 @@ fn left_out(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Optio
 
 /// The source's entries that cannot belong to the dataset in this mirror, because the Storage reserves their names.
 fn reserved_names(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Vec<String> {
-    let reserved = state.storage().map(|it| reserved_in(it, &work.target.uri.to_string())).unwrap_or_default();
+    let reserved =
+        state.storage().map(|storage| reserved_in(storage, &work.target.uri.to_string())).unwrap_or_default();
     result.reserved.iter().filter(|name| reserved.contains(&name.as_str())).cloned().collect()
 }
 
@@ -248,8 +249,8 @@ fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<ForeignPath
         return is_whole.then(|| ForeignPaths { excluded: foreign.collect(), included: Vec::new() });
     };
     let (mut excluded, included): (Vec<String>, Vec<String>) =
-        foreign.partition(|path| earlier.iter().any(|it| is_within(path, it)));
-    let may_remain = |path: &&String| !is_whole || included.iter().any(|it| is_within(path, it));
+        foreign.partition(|path| earlier.iter().any(|directory| is_within(path, directory)));
+    let may_remain = |path: &&String| !is_whole || included.iter().any(|directory| is_within(path, directory));
     if !is_whole {
         excluded.clear();
     }
@@ -283,8 +284,8 @@ pub(super) fn switched(
         files: state
             .status
             .version
-            .and_then(|it| state.known.version_numbered(it))
-            .map_or(state.known.files, |it| it.files),
+            .and_then(|number| state.known.version_numbered(number))
+            .map_or(state.known.files, |version| version.files),
         executor: state.status.plan.as_ref().map(|plan| plan.reader().to_owned()).unwrap_or_default(),
         patterns: dataset.spec.mounts.iter().map(patterns).collect(),
         left_out: state.status.operation.report.as_ref().map(LeftOutEntries::of).unwrap_or_default(),

@@ -104,7 +104,7 @@ impl Round<'_> {
         }
         self.state.chosen = chosen.unwrap_or_default();
         self.state.status.version =
-            self.state.chosen.as_ref().map(|it| it.version.number).or(self.state.status.version);
+            self.state.chosen.as_ref().map(|chosen| chosen.version.number).or(self.state.status.version);
         let prices = cheapest::prices(&self.state, &dataset, operation.spec.verify);
         tree::arrange(&self.state, &prices, &dataset, &mut self.targets);
         if !self.state.status.passes.estimated
@@ -202,7 +202,9 @@ impl Round<'_> {
                 self.start(at, dataset, None);
             }
         }
-        let running = summary::message(self.targets.iter().filter(|it| it.operation.is_some() && !it.phase.is_final()));
+        let running = summary::message(
+            self.targets.iter().filter(|target| target.operation.is_some() && !target.phase.is_final()),
+        );
         let is_stranded = |target| is_unstarted(target) && self.upstream(target).is_some_and(has_failed);
         if !running.is_empty() || self.targets.iter().any(is_stranded) {
             return Err(self.state.wait(format!("waiting for estimates: {running}")));
@@ -212,8 +214,8 @@ impl Round<'_> {
             let first = chain.take(self.targets.len()).last();
             let estimate =
                 first.and_then(|first| Some((first.storage.as_str(), part_of(self.parts, first)?.status.as_ref()?)));
-            if let Some((plan, changes)) =
-                estimate.and_then(|it| tree::plan_onward(&self.state, prices, dataset, &self.targets[at], it))
+            if let Some((plan, changes)) = estimate
+                .and_then(|estimate| tree::plan_onward(&self.state, prices, dataset, &self.targets[at], estimate))
             {
                 self.targets[at].plan = Some(plan);
                 self.targets[at].changes = changes;
@@ -253,11 +255,14 @@ impl Round<'_> {
     fn copy(&mut self, dataset: &Dataset) -> Next {
         for at in 0..self.targets.len() {
             let upstream = self.upstream(&self.targets[at]);
-            if is_unstarted(&self.targets[at]) && upstream.is_none_or(|it| it.phase == OperationPhase::Complete) {
+            if is_unstarted(&self.targets[at])
+                && upstream.is_none_or(|upstream| upstream.phase == OperationPhase::Complete)
+            {
                 // Pass on the upstream copy's version, so that the part does not read the source again if it has
                 // changed since.
-                let version =
-                    upstream.and_then(|it| self.state.known.version_of(it.root.as_ref()?)).map(|it| it.number);
+                let version = upstream
+                    .and_then(|upstream| self.state.known.version_of(upstream.root.as_ref()?))
+                    .map(|version| version.number);
                 self.start(at, dataset, version);
             }
         }
@@ -327,8 +332,8 @@ impl Round<'_> {
         let own = cost(&self.targets[at]);
         // After a failure the plans are out of date: a target that was going to read a copy for free may now have to
         // pay.
-        let is_replanned =
-            self.targets[at].after.is_none() && self.targets.iter().any(|it| has_failed(it) && it.max_cost.is_some());
+        let is_replanned = self.targets[at].after.is_none()
+            && self.targets.iter().any(|target| has_failed(target) && target.max_cost.is_some());
         if is_replanned || planned <= 0.0 { left - (planned - own) } else { left * (own / planned) }.max(own).min(left)
     }
 
@@ -336,7 +341,8 @@ impl Round<'_> {
     fn is_source(&self, at: usize, dataset: &Dataset) -> bool {
         let Inputs { operation, storages, .. } = self.state.inputs;
         let name = &self.targets[at].storage;
-        let Some((cutover, storage)) = dataset.cutover().filter(|it| it.storage == *name).zip(storages.get(name))
+        let Some((cutover, storage)) =
+            dataset.cutover().filter(|cutover| cutover.storage == *name).zip(storages.get(name))
         else {
             return false;
         };

@@ -116,10 +116,14 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
     }
     let observed = Observations::of(state);
     // A watch is assigned only after the first scan, so the wait for it counts from that scan.
-    let scanned =
-        state.known.conditions.iter().find(|it| it.kind == scanned::CONDITION).map(|it| it.last_transition_time);
+    let scanned = state
+        .known
+        .conditions
+        .iter()
+        .find(|condition| condition.kind == scanned::CONDITION)
+        .map(|condition| condition.last_transition_time);
     let since = operation.metadata.creation_timestamp.map(|created| created.max(scanned.unwrap_or(created)));
-    let is_new = since.is_some_and(|it| seconds(it, now) < WATCH_PATIENCE_SECONDS);
+    let is_new = since.is_some_and(|since| seconds(since, now) < WATCH_PATIENCE_SECONDS);
     let seen = triggers(operation, &state.known);
     let listed = state.known.scan.listed_changes;
     let status = &mut state.status;
@@ -182,7 +186,8 @@ pub(super) fn fail_unless_begun(state: &mut State<'_>, reason: Reason, message: 
 fn has_found_nothing(state: &State<'_>) -> bool {
     let status = &state.status;
     let mut changes = status.targets.iter().flat_map(|target| target.changes).chain(status.changes);
-    changes.all(|it| it.is_empty()) && state.inputs.operation.status.as_ref().is_some_and(|it| it.root == status.root)
+    changes.all(|changed| changed.is_empty())
+        && state.inputs.operation.status.as_ref().is_some_and(|other| other.root == status.root)
 }
 
 /// Ends a pass. An ordinary operation finishes with this result, whereas a follower records it and schedules its next
@@ -208,7 +213,8 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     if let Some(storage) = operation.target() {
         rules::record(follow, storage, &reason, status.changes, now);
     }
-    let fell_back = is_complete && observed.folders.is_some_and(|it| it.problem.is_some() || it.remark.is_some());
+    let fell_back =
+        is_complete && observed.folders.is_some_and(|folders| folders.problem.is_some() || folders.remark.is_some());
     let remark = match &follow.watch {
         Some(watch) if fell_back => format!("; {watch}"),
         _ => String::new(),

@@ -144,8 +144,11 @@ fn add_home<'s>(state: &'s mut State<'_>, work: &MigrateWork) -> Result<Option<&
     let storage =
         state.storage().ok_or_else(|| (Reason::StorageNotFound, format!("Storage {target} was deleted meanwhile")))?;
     let mut home = state.new_home(storage, work);
-    home.claim.counter =
-        work.preconditions.as_ref().and_then(|it| it.claim.as_ref()).map_or(0, |(_, token)| token.claim.counter);
+    home.claim.counter = work
+        .preconditions
+        .as_ref()
+        .and_then(|preconditions| preconditions.claim.as_ref())
+        .map_or(0, |(_, token)| token.claim.counter);
     if !home.is_in(storage) || state.status.plan.as_ref().is_some_and(|plan| plan.to_cluster != home.cluster) {
         return Err((
             Reason::StorageNotFound,
@@ -198,7 +201,10 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     // copying adds them, which changes the root, and the agent has compared everything else.
     let gains_digests = |root: &str| {
         let is_chosen = state.status.version.is_some();
-        state.known.version_of(root).is_some_and(|it| !it.digested || (is_chosen && it.has_root(&version.root)))
+        state
+            .known
+            .version_of(root)
+            .is_some_and(|known| !known.digested || (is_chosen && known.has_root(&version.root)))
     };
     if let Some(root) = work.root.as_ref().filter(|root| **root != version.root && !gains_digests(root)) {
         return Err((Reason::Corrupt, format!("the copy has root {}, but its source has {root}", version.root)));

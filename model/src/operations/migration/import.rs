@@ -17,7 +17,8 @@ use crate::transfer::Payload;
 
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
-    let Some((target, version)) = state.storage().zip(state.chosen.as_ref().map(|it| it.version.clone())) else {
+    let Some((target, version)) = state.storage().zip(state.chosen.as_ref().map(|chosen| chosen.version.clone()))
+    else {
         return state.fail(Reason::Invalid, "only a version that is named can be added to those that a mirror keeps");
     };
     let uri = match location::target_uri(inputs.operation, dataset, target) {
@@ -37,10 +38,12 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return state.wait(format!("waiting until {} has maintained the kept files", task.cluster));
     }
     let suppliers = state.known.homes.iter().filter(|other| other.id() != home.id() && other.supplies(&version));
-    let mut sources: Vec<_> = suppliers.clone().filter_map(|it| kept_source(state, it, &version.root)).collect();
+    let mut sources: Vec<_> =
+        suppliers.clone().filter_map(|supplier| kept_source(state, supplier, &version.root)).collect();
     cheapest::prefer_attributes(state, &mut sources, target);
     // This is an upper bound, because the files in which the version differs from the mirror are not known here.
-    let bytes = suppliers.map(|it| if it.root == version.root { version.bytes } else { it.kept_bytes }).min();
+    let bytes =
+        suppliers.map(|supplier| if supplier.root == version.root { version.bytes } else { supplier.kept_bytes }).min();
     let bytes = match bytes {
         Some(bytes) if !sources.is_empty() => bytes,
         _ => return state.fail(Reason::VersionGone, &reads::version_gone(dataset, &version)),

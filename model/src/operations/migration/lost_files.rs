@@ -50,6 +50,11 @@ pub(super) fn continue_with_rest(state: &mut State<'_>, work: &MigrateWork) -> N
     let root = state.home_of(work).map(|home| home.root.clone()).unwrap_or_default();
     let rest = state.known.version_of(&root).map(|version| version.number);
     let broken = std::mem::replace(&mut state.status.version, rest).filter(|number| Some(*number) != rest);
-    state.known.versions.iter_mut().filter(|it| Some(it.number) == broken).for_each(|it| it.restore_point = None);
+    state
+        .known
+        .versions
+        .iter_mut()
+        .filter(|version| Some(version.number) == broken)
+        .for_each(|version| version.restore_point = None);
     Next::Continue
 }

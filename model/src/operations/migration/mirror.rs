@@ -32,8 +32,9 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Ok(uri) => uri,
         Err(why) => return state.fail(Reason::Invalid, &why),
     };
-    if let Some(cutover) =
-        dataset.cutover().filter(|it| it.storage == target.metadata.name && it.source.mount_point == uri.to_string())
+    if let Some(cutover) = dataset
+        .cutover()
+        .filter(|cutover| cutover.storage == target.metadata.name && cutover.source.mount_point == uri.to_string())
     {
         let message =
             format!("{uri} has been the dataset's source since {:.0}, so nothing is copied to it", cutover.time);
@@ -133,8 +134,9 @@ fn may_read_copies(state: &State<'_>) -> bool {
 /// Orders the sources of a chosen version. The mirror at `uri` comes last if it should already have the version, or is
 /// damaged, because it cannot supply the files that it lacks.
 pub(super) fn others_first(sources: &[Source], uri: &Uri) -> Vec<Source> {
-    let is_itself =
-        |it: &Endpoint| it.uri == *uri && it.version.as_ref().is_none_or(|it| it.is_present || it.is_damaged);
+    let is_itself = |endpoint: &Endpoint| {
+        endpoint.uri == *uri && endpoint.version.as_ref().is_none_or(|version| version.is_present || version.is_damaged)
+    };
     let mut sources = sources.to_vec();
     sources.sort_by_key(|source| source.endpoints.iter().any(is_itself));
     sources

@@ -68,7 +68,10 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
     // For an undo, an agent that is too old to compare sources counts the files in an ordinary dry run instead.
     let compares = is_verification
-        || inputs.clusters.get(&executor).is_some_and(|it| features::supports(it, features::SOURCE_COMPARISON));
+        || inputs
+            .clusters
+            .get(&executor)
+            .is_some_and(|cluster| features::supports(cluster, features::SOURCE_COMPARISON));
     let task = Task::Mirror { previous_root: None, rules: MirrorRules::default() };
     let target = &Storage::new("", "", StorageSpec::default());
     let uri = mirror.uri.clone();
@@ -99,7 +102,7 @@ fn refuse_undo(state: &mut State<'_>, dataset: &Dataset, reason: Reason, problem
 
 /// Handles the result of the pass that listed the old sources.
 pub(super) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
-    let Some((dataset, cutover)) = state.inputs.dataset.and_then(|it| Some((it, it.cutover()?))) else {
+    let Some((dataset, cutover)) = state.inputs.dataset.and_then(|dataset| Some((dataset, dataset.cutover()?))) else {
         return Next::Continue;
     };
     let Some(result) = &report.result else { return unlisted(state, dataset, failure(report).1) };

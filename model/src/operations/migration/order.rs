@@ -34,8 +34,9 @@ pub fn earlier<'a>(own: &DataMigrate, due: &[Peer<'a>]) -> Option<&'a str> {
         return None;
     }
     let position = due.iter().position(|peer| peer.migration.metadata.uid == own.metadata.uid)?;
-    let is_between_passes =
-        |it: &DataMigrate| it.spec.follow.is_none() && it.status.as_ref().is_some_and(|status| status.passes.ended > 0);
+    let is_between_passes = |operation: &DataMigrate| {
+        operation.spec.follow.is_none() && operation.status.as_ref().is_some_and(|status| status.passes.ended > 0)
+    };
     let rank = |at: usize| {
         let Peer { migration, is_running } = due[at];
         (!is_running, !is_between_passes(migration), migration.spec.follow.is_some(), at)

@@ -56,7 +56,7 @@ pub(super) fn note_problem(state: &mut State<'_>, cluster: &str, work: &MigrateW
     let relay = work.relay.as_ref().map(|relay| relay.cluster.as_str());
     let mut agents = relay.into_iter().chain([cluster]).filter_map(|name| inputs.clusters.get(name));
     let away = agents.clone().find(|agent| agent.state() == ClusterState::Unreachable);
-    let last_pass_failed = status.follow.as_ref().is_some_and(|it| it.failures > 0);
+    let last_pass_failed = status.follow.as_ref().is_some_and(|follow| follow.failures > 0);
     let earlier = if last_pass_failed { status.operation.problem.clone() } else { None };
     if let Some(agent) = away.or(agents.next_back()) {
         hold_up::record(&mut status.operation, agent, reported, inputs.now);
@@ -110,8 +110,8 @@ pub(super) fn is_obsolete(state: &State<'_>, work: &MigrateWork) -> bool {
     let is_declared_lost = peers
         .any(|peer| peer.spec.action().replaces_lost_source() && !peer.spec.common.dry_run && !peer.is_cancelled());
     let is_cut_over = || {
-        inputs.dataset.is_some_and(|it| {
-            it.cutover().is_some() && route::refreshed_sources(&work.sources, it, inputs.storages).is_none()
+        inputs.dataset.is_some_and(|dataset| {
+            dataset.cutover().is_some() && route::refreshed_sources(&work.sources, dataset, inputs.storages).is_none()
         })
     };
     let is_held_up = state.status.operation.problem.is_some();

@@ -51,10 +51,10 @@ fn preconditions(
     let home = state.known.homes.iter().find(is_itself);
     let itself = home.map(Home::id);
     let own = overlaps::of_dataset(dataset, inputs.storages);
-    let others = inputs.registry.occupants.iter().filter(|it| !it.is_of(&meta.namespace, &meta.name));
+    let others = inputs.registry.occupants.iter().filter(|occupant| !occupant.is_of(&meta.namespace, &meta.name));
     let target = Target { endpoint, cluster, dataset: (&meta.namespace, &meta.name), advice };
     let came_first = home.is_some_and(overlaps::is_established_mirror);
-    let others = others.filter(|it| !(came_first && it.is_source_on(target, inputs.clusters)));
+    let others = others.filter(|occupant| !(came_first && occupant.is_source_on(target, inputs.clusters)));
     let may_share = came_first || names_location(state);
     let gives_way = |other: &Occupant| may_share && other.gives_way && other.namespace == meta.namespace;
     // Among the dataset's own places, only a copy nested with the target may be overlapped. Its source never may, and
@@ -224,8 +224,9 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     }
     // The stored claim records each pass that wrote or compared files, even if the version stayed the same. The copy's
     // description must match the claim, so record the pass here too.
-    let had_work = |it: &PassResult| {
-        it.stopped_by.is_none() && (!it.changes.is_empty() || it.changes.compared > 0 || work.keeps_owners())
+    let had_work = |result: &PassResult| {
+        result.stopped_by.is_none()
+            && (!result.changes.is_empty() || result.changes.compared > 0 || work.keeps_owners())
     };
     if work.updates_mirror()
         && report.result.as_deref().is_some_and(had_work)
@@ -234,7 +235,7 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
         home.claim.changed_at = home.claim.counter;
         // The pass has stored this plain claim, so mark it as written. Writing it again could overwrite the claim of
         // another source that shares the directory.
-        if let Some((_, token)) = work.preconditions.as_ref().and_then(|it| it.claim.as_ref())
+        if let Some((_, token)) = work.preconditions.as_ref().and_then(|preconditions| preconditions.claim.as_ref())
             && token.claim.is_plain()
         {
             home.claim.recorded = claims::hash(&token.claim);

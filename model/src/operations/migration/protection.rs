@@ -57,7 +57,8 @@ pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWor
     let has_ended = |report: &MigrateReport| {
         report.pass == work.pass_number() && matches!(report.phase, MigratePhase::Done | MigratePhase::Failed)
     };
-    let is_able = state.inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::KEPT_VERSIONS));
+    let is_able =
+        state.inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::KEPT_VERSIONS));
     if !work.updates_mirror() || !is_able || state.is_stopping() || state.inputs.report.is_some_and(has_ended) {
         return;
     }
@@ -100,11 +101,13 @@ pub(super) fn note_unkept_version(state: &mut State<'_>, work: &MigrateWork) {
     let storage = state.inputs.operation.target();
     let mirror = before.find(|home| home.uri == work.target.uri.to_string() && Some(&*home.storage) == storage);
     let Some((mirror, dataset)) = mirror.zip(state.dataset()) else { return };
-    let tagged = state.known.versions.iter().filter(|it| !it.tags.is_empty());
-    let mut had = tagged.filter(|it| mirror.root == it.root || mirror.kept.contains(&it.root));
+    let tagged = state.known.versions.iter().filter(|version| !version.tags.is_empty());
+    let mut had = tagged.filter(|version| mirror.root == version.root || mirror.kept.contains(&version.root));
     let warning = had.find_map(|version| match keeping(&dataset, version) {
         Keeping::NotKept(why) => Some(format!("{} is not kept, because {why}", kept::label(version))),
-        Keeping::Pending(why) if state.known.homes.iter().any(|it| may_have_files_of(&state.known, it, version)) => {
+        Keeping::Pending(why)
+            if state.known.homes.iter().any(|home| may_have_files_of(&state.known, home, version)) =>
+        {
             Some(format!("{} is not kept so far: {why}", kept::label(version)))
         }
         _ => None,

@@ -27,7 +27,10 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassRes
     let mut own = buckets::lost_locks(spec, result);
     if !options.relocate_tables {
         own.extend(iceberg_warning(state, work, result));
-        own.extend(rules::table_problems(state).map(|it| format!("these tables may still need the old place: {it}")));
+        own.extend(
+            rules::table_problems(state)
+                .map(|problems| format!("these tables may still need the old place: {problems}")),
+        );
     }
     if options.allow_left_out && result.changes.foreign_in_tables > 0 {
         own.push(foreign_files(&result.changes, &result.foreign_in_tables));

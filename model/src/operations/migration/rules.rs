@@ -42,14 +42,17 @@ pub(super) fn of(state: &State<'_>) -> MirrorRules {
         accepts_later_commits: state.action.cutover().allow_left_out,
         // A follower with several targets runs its passes as parts, which have the annotation `RECENTLY_REMOVED`.
         defers_doubtful: spec.follow.is_some()
-            || [FOR_RULE, RECENTLY_REMOVED].iter().any(|it| operation.metadata.annotations.contains_key(*it)),
+            || [FOR_RULE, RECENTLY_REMOVED].iter().any(|key| operation.metadata.annotations.contains_key(*key)),
     }
 }
 
 /// How many recent removals in a Storage count against the deletion limit of a follower's next pass.
 pub(super) fn recently_removed(state: &State<'_>, storage: &str) -> u64 {
-    let recent = state.status.follow.iter().flat_map(|follow| &follow.removals).filter(|it| it.storage == storage);
-    let counted = recent.flat_map(|it| it.hours.iter().filter(|hour| it.stopped || is_recent(hour, state.inputs.now)));
+    let recent =
+        state.status.follow.iter().flat_map(|follow| &follow.removals).filter(|removals| removals.storage == storage);
+    let counted = recent.flat_map(|removals| {
+        removals.hours.iter().filter(|hour| removals.stopped || is_recent(hour, state.inputs.now))
+    });
     counted.map(|hour| hour.files).sum()
 }
 
@@ -65,7 +68,7 @@ pub(super) fn record(
     changes: Option<Changes>,
     now: Timestamp,
 ) {
-    let at = follow.removals.iter().position(|it| it.storage == storage);
+    let at = follow.removals.iter().position(|removals| removals.storage == storage);
     let mut recent = at.map_or_else(
         || RecentRemovals { storage: storage.to_owned(), ..RecentRemovals::default() },
         |at| follow.removals.remove(at),
@@ -206,7 +209,8 @@ pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> Vec<String> {
 
 /// Names the first tables that cannot be relocated, and why.
 pub(super) fn table_problems(state: &State<'_>) -> Option<String> {
-    let mut all = state.status.tables.iter().filter_map(|it| Some(format!("{:?} ({})", it.path, it.problem.as_ref()?)));
+    let mut all =
+        state.status.tables.iter().filter_map(|table| Some(format!("{:?} ({})", table.path, table.problem.as_ref()?)));
     let first = all.by_ref().take(5).collect::<Vec<_>>().join(", ");
     if first.is_empty() {
         return None;

@@ -60,7 +60,7 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     // A report about an earlier pass or another target says nothing about this pass.
     let is_current = |report: &&MigrateReport| report.pass == work.pass_number() && !report.is_elsewhere(&work.target);
     let report = inputs.report.filter(is_current);
-    let has_ended = report.is_some_and(|it| matches!(it.phase, MigratePhase::Done | MigratePhase::Failed));
+    let has_ended = report.is_some_and(|report| matches!(report.phase, MigratePhase::Done | MigratePhase::Failed));
     if outage::is_abandoned(state, cluster, work) && (stop || !has_ended) {
         // The pass's progress is unknown, so assume that it has written to the mirror.
         interrupt_mirror(state, work, true);

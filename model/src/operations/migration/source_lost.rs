@@ -44,7 +44,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     state.status.version = Some(version.number);
     if spec.common.dry_run {
         let back = if version.has_root(&home.root) { "" } else { "go back, " };
-        let is_whole = version.has_root(&home.root) || state.known.homes.iter().any(|it| it.supplies(&version));
+        let is_whole = version.has_root(&home.root) || state.known.homes.iter().any(|other| other.supplies(&version));
         let lost = if is_whole {
             ""
         } else {
@@ -141,8 +141,8 @@ fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<Strin
     }
     let foreign = report.count(FileReason::Foreign);
     let earlier = state.status.passes.lost.as_deref();
-    let losses = || earlier.into_iter().chain([&report]).filter(|it| it.failed > 0);
-    let mut remark: String = losses().map(|it| format!("; lost and left out: {}", it.line())).collect();
+    let losses = || earlier.into_iter().chain([&report]).filter(|report| report.failed > 0);
+    let mut remark: String = losses().map(|report| format!("; lost and left out: {}", report.line())).collect();
     if foreign > 0 {
         remark += &format!(
             "; {foreign} files or directories at its path are not of that version, and stay out of the dataset"
@@ -182,7 +182,7 @@ fn switch(
     status.source_outage = None;
     status.report = None;
     status.observed_generation = dataset.metadata.generation;
-    for source in status.homes.iter_mut().filter(|it| it.id() == home.id()) {
+    for source in status.homes.iter_mut().filter(|stored| stored.id() == home.id()) {
         claims::outdate(source);
         source.keeping.is_former_source = false;
     }

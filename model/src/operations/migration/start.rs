@@ -57,7 +57,7 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     let routed = best(&readable).or_else(|_| best(sources));
     let has_fallback = routed.as_ref().is_ok_and(|route| {
         let others: Vec<Source> =
-            readable.iter().filter(|it| it.endpoints != route.source.endpoints).cloned().collect();
+            readable.iter().filter(|source| source.endpoints != route.source.endpoints).cloned().collect();
         route.source.root.is_some() && route.relay.is_none() && best(&others).is_ok()
     });
     let route = match routed {
@@ -189,7 +189,7 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
         state.status.plan.as_ref().is_none_or(|old| (&old.from_uri, &old.executor) == (&plan.from_uri, &plan.executor));
     let estimate = if state.status.passes.estimated { state.status.changes } else { None };
     let traffic = measure(state, prices, request, route, estimate, &mut plan);
-    let files = estimate.map_or(plan.files, |it| it.at_source());
+    let files = estimate.map_or(plan.files, |estimate| estimate.at_source());
     plan.room = Room::for_files(files).filter(|_| estimate.is_some() || !state.size_is_unknown());
     prices.fill(&mut plan, route, request.target, &traffic, files);
     if let Some(path) = inputs.path(route.relay.as_ref(), &route.executor) {
@@ -209,7 +209,8 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
     }
     // A price of 0 counts as priced too, because only an estimate shows how much must be read back from the target for
     // comparison.
-    let is_priced = plan.legs.iter().any(|leg| leg.link.is_some()) || plan.requests.iter().any(|it| it.cost.is_some());
+    let is_priced =
+        plan.legs.iter().any(|leg| leg.link.is_some()) || plan.requests.iter().any(|requests| requests.cost.is_some());
     if is_priced && estimate.is_none() && external::source(inputs.operation).is_some() {
         let why = state.status.passes.source_problem.as_deref().unwrap_or("its agent has not listed it");
         plan.unpriced.push(format!("the size of {} is not known: {why}", plan.from_uri));
@@ -485,7 +486,8 @@ pub(super) fn expected_traffic(
     let inside = route::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
     // A new copy must read each file whose digest is unknown. All digests are known only when the source is a copy's
     // own files, without set-aside ones.
-    let is_plain_copy = route.source.root.is_some() && route.source.endpoints.iter().all(|it| it.version.is_none());
+    let is_plain_copy =
+        route.source.root.is_some() && route.source.endpoints.iter().all(|endpoint| endpoint.version.is_none());
     let may_copy = may_copy && (is_plain_copy || matches!(request.task, Task::Mirror { .. }));
     match inside {
         Some(true) if may_copy => {

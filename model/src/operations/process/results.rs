@@ -72,11 +72,15 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
             _ if !has_written && waited > WRITE_REPORT_TIMEOUT => {
                 // Fail the job only if its main dataset changed before it exited. A change that only the final scan
                 // found may be older than the job, and another volume may be an output that the job did not use.
-                let replaced = known.versions.iter().find(|it| it.number == *start).and_then(|it| it.replaced_time);
+                let replaced = known
+                    .versions
+                    .iter()
+                    .find(|version| version.number == *start)
+                    .and_then(|version| version.replaced_time);
                 if index == 0 && replaced.is_none_or(|time| time < exited) {
                     results.failure = results.failure.or(change.map(|message| (Reason::DatasetChanged, message)));
                 } else {
-                    results.warnings.extend(change.map(|it| format!("; warning: {it}")));
+                    results.warnings.extend(change.map(|change| format!("; warning: {change}")));
                 }
             }
             Some(why) if waited > SCAN_TIMEOUT => {
@@ -93,7 +97,8 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
     if results.waits_for.is_none() {
         status.outputs = outputs.into_iter().collect();
         status.inputs = volumes::read(&status.volumes, &status.outputs);
-        let has_failed = results.failure.is_some() || inputs.report.is_some_and(|it| it.phase != ProcessPhase::Done);
+        let has_failed =
+            results.failure.is_some() || inputs.report.is_some_and(|report| report.phase != ProcessPhase::Done);
         record(inputs.operation, status, has_failed, &mut datasets);
     }
     Results { datasets: datasets.into_values().collect(), ..results }
@@ -134,6 +139,10 @@ fn record(process: &DataProcess, status: &DataProcessStatus, failed: bool, datas
         let is_written = |volume: &&JobVolume| volume.mode == VolumeMode::Writable && volume.start.uid == output.uid;
         let start_version = status.volumes.iter().find(is_written).map(|volume| volume.start.version);
         lineage::add_producer(known, output.version, &Producer { start_version, failed, ..producer.clone() });
-        known.versions.iter_mut().filter(|it| it.number == output.version).for_each(|it| it.cause = Cause::Job);
+        known
+            .versions
+            .iter_mut()
+            .filter(|version| version.number == output.version)
+            .for_each(|version| version.cause = Cause::Job);
     }
 }

@@ -101,7 +101,8 @@ impl Fixture {
         let known = self.mount.take().and_then(|mount| mount.status);
         self.planned = next.mounts;
         let first = self.planned.first().cloned();
-        self.mount = first.map(|it| DatasetMount { status: known, ..DatasetMount::new(&it.namespace, "m", it.spec) });
+        self.mount =
+            first.map(|spec| DatasetMount { status: known, ..DatasetMount::new(&spec.namespace, "m", spec.spec) });
         self.assigned = next.assignment;
         let reported = next.status.operation.clone();
         self.operation.status = Some(next.status);
@@ -429,7 +430,7 @@ fn a_volume_is_read_only_if_it_names_another_namespace() {
 
     played.step();
 
-    let planned = played.planned.iter().map(|it| (&*it.namespace, &*it.spec.version, it.spec.read_only));
+    let planned = played.planned.iter().map(|mount| (&*mount.namespace, &*mount.spec.version, mount.spec.read_only));
     assert_eq!(
         Vec::from_iter(planned),
         [("n", "", false), ("other", "1", true), ("other", "2", true), ("n", "", false)]

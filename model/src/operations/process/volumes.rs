@@ -44,7 +44,7 @@ pub(super) fn first_unplaced(inputs: &Inputs<'_>, cluster: &str) -> Option<Strin
         let is_source = registration::cluster_of(dataset) == Some(cluster)
             && route::mount_endpoints(dataset)
                 .iter()
-                .any(|it| it.uri.is_claim() && it.uri.authority() == claim.dataset);
+                .any(|endpoint| endpoint.uri.is_claim() && endpoint.uri.authority() == claim.dataset);
         // A named version comes to the cluster with the job.
         claim.version.is_none() && !is_source
     };
@@ -124,7 +124,7 @@ pub(super) fn read_only_results(inputs: &Inputs<'_>, cluster: &str) -> Option<St
 fn first_read_only(inputs: &Inputs<'_>, cluster: &str, claims: impl Iterator<Item = ClaimedDataset>) -> Option<String> {
     claims.filter(|claim| !claim.read_only && claim.version.is_none()).find_map(|claim| {
         let dataset = inputs.datasets.get(&claim.dataset);
-        let dataset = dataset.filter(|it| access(&it.spec.access_modes) == WriteAccess::Many)?;
+        let dataset = dataset.filter(|dataset| access(&dataset.spec.access_modes) == WriteAccess::Many)?;
         let why = writes::refusal_in(cluster, &route::mount_endpoints(dataset), &[])?;
         Some(format!("dataset {} is read-only in cluster {cluster}: {why}", claim.dataset))
     })
@@ -146,7 +146,8 @@ fn is_writable(dataset: &Dataset, cluster: &Cluster, is_native: bool) -> bool {
 /// The versions that a job has read: that of its main dataset, and those of its other datasets, except the writable
 /// ones that are among its `outputs`.
 pub(super) fn read(volumes: &[JobVolume], outputs: &[VersionId]) -> Vec<VersionId> {
-    let is_output = |it: &JobVolume| it.mode == VolumeMode::Writable && outputs.iter().any(|id| id.uid == it.start.uid);
+    let is_output =
+        |volume: &JobVolume| volume.mode == VolumeMode::Writable && outputs.iter().any(|id| id.uid == volume.start.uid);
     let mut seen = BTreeSet::new();
     let inputs = volumes.iter().enumerate().filter(|(index, volume)| *index == 0 || !is_output(volume));
     inputs.map(|(_, volume)| &volume.start).filter(|id| seen.insert(*id)).cloned().collect()
@@ -156,8 +157,9 @@ pub(super) fn read(volumes: &[JobVolume], outputs: &[VersionId]) -> Vec<VersionI
 pub(super) fn pinned_claims(volumes: &[JobVolume]) -> BTreeMap<String, u64> {
     // One claim may be mounted read-only at one path, and writable at another.
     let is_written =
-        |claim: &str| volumes.iter().skip(1).any(|it| it.claim == claim && it.mode == VolumeMode::Writable);
-    let pinned = volumes.iter().enumerate().filter(|(_, it)| it.mode == VolumeMode::Pinned);
-    let named = pinned.map(|(index, it)| (if index == 0 { String::new() } else { it.claim.clone() }, it.start.version));
+        |claim: &str| volumes.iter().skip(1).any(|volume| volume.claim == claim && volume.mode == VolumeMode::Writable);
+    let pinned = volumes.iter().enumerate().filter(|(_, volume)| volume.mode == VolumeMode::Pinned);
+    let named = pinned
+        .map(|(index, volume)| (if index == 0 { String::new() } else { volume.claim.clone() }, volume.start.version));
     named.filter(|(claim, _)| !is_written(claim)).collect()
 }

@@ -104,7 +104,7 @@ fn a_storage_lends_only_to_what_the_hub_derives_from_it() {
         area: None,
         preconditions: None,
     });
-    let is_lent = |work: &Work| work.endpoints().all(|it| it.identity_refusal(Access::Write).is_none());
+    let is_lent = |work: &Work| work.endpoints().all(|endpoint| endpoint.identity_refusal(Access::Write).is_none());
     let assigned = for_cluster(&lent(), "b", &work);
     assert!(is_lent(&assigned) && !is_lent(&work));
     assert!(
@@ -131,7 +131,10 @@ fn external_engines_do_not_get_the_identity() {
 #[test]
 fn every_way_of_lending_keeps_users_programs_away_until_a_grant_names_their_namespace() {
     let refusing = |loans: &Loans, namespace: &str| {
-        ["a", "b", "c"].into_iter().filter(|it| loans.program_refusal(it, namespace).is_some()).collect::<String>()
+        ["a", "b", "c"]
+            .into_iter()
+            .filter(|cluster| loans.program_refusal(cluster, namespace).is_some())
+            .collect::<String>()
     };
     let programs = from_value(json!({ "clusters": ["a", "c"], "namespaces": ["team"], "programs": true })).unwrap();
     let mut loans = lent();

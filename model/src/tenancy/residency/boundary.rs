@@ -29,7 +29,8 @@ impl<'a> Boundary<'a> {
     /// This cluster, and the clusters on the same machine in which the namespace is granted folders.
     fn on_machine_of(&self, cluster: &'a str) -> impl Iterator<Item = &'a str> + use<'a> {
         let Self { scope, clusters } = *self;
-        let named = scope.grants.of(scope.namespace).flat_map(|(_, spec)| &spec.folders).map(|it| it.cluster.as_str());
+        let named =
+            scope.grants.of(scope.namespace).flat_map(|(_, spec)| &spec.folders).map(|folder| folder.cluster.as_str());
         std::iter::once(cluster).chain(named.filter(move |other| folders::share_machine(cluster, other, clusters)))
     }
 
@@ -43,7 +44,7 @@ impl<'a> Boundary<'a> {
         if !self.is_confined() {
             return FolderAccess::Unrestricted;
         }
-        let lists = self.on_machine_of(cluster).map(|it| self.scope.grants.folders(self.scope.namespace, it));
+        let lists = self.on_machine_of(cluster).map(|sharing| self.scope.grants.folders(self.scope.namespace, sharing));
         lists.collect::<Option<Vec<_>>>().map_or(FolderAccess::Open, |lists| {
             FolderAccess::Granted(BTreeSet::from_iter(lists.concat()).into_iter().collect())
         })
@@ -78,7 +79,8 @@ impl<'a> Boundary<'a> {
         let author = Boundary::of(self.scope.grants, self.clusters, &dataset.metadata);
         if author.is_confined() || !self.scope.grants.is_open() {
             let named = dataset.spec.readable_mounts();
-            let is_named = |it: &&mut Endpoint| !it.is_home && named.iter().any(|(_, uri)| *uri == it.uri);
+            let is_named =
+                |endpoint: &&mut Endpoint| !endpoint.is_home && named.iter().any(|(_, uri)| *uri == endpoint.uri);
             endpoints.into_iter().filter(is_named).for_each(|endpoint| author.confine(cluster, endpoint));
         }
     }
@@ -101,7 +103,7 @@ impl<'a> Boundary<'a> {
         if work.cancel {
             return;
         }
-        let imports_into = dataset.filter(|it| operation.spec.to.dataset.is_some() && it.cutover().is_none());
+        let imports_into = dataset.filter(|dataset| operation.spec.to.dataset.is_some() && dataset.cutover().is_none());
         if let Some(dataset) = imports_into {
             Boundary::of(self.scope.grants, self.clusters, &dataset.metadata).confine(cluster, &mut work.target);
         } else if operation.spec.to.external_storage.is_some() {
@@ -125,9 +127,10 @@ impl<'a> Boundary<'a> {
         let is_here =
             |other: &str| other == fluvial_kinds::lending::ALL || folders::share_machine(cluster, other, self.clusters);
         let stores = stores.filter(|(other, _)| is_here(other)).filter_map(|(_, uri)| Uri::parse(uri).ok());
-        let granted = self.scope.grants.specs.values().flat_map(|spec| &spec.folders).filter(|it| is_here(&it.cluster));
+        let granted =
+            self.scope.grants.specs.values().flat_map(|spec| &spec.folders).filter(|folder| is_here(&folder.cluster));
         let others = granted
-            .map(|it| it.path.trim_end_matches('/').to_owned())
+            .map(|folder| folder.path.trim_end_matches('/').to_owned())
             .filter(|path| !path.is_empty() && !own.iter().any(|own| crate::place::is_within(path, own)));
         let hidden: BTreeSet<String> =
             stores.filter(Uri::is_folder).map(|uri| uri.path().to_owned()).chain(others).collect();
@@ -141,7 +144,7 @@ impl<'a> Boundary<'a> {
         let need =
             |cluster: &str, path: &str| Need::Folder { cluster: Some(cluster.to_owned()), path: path.to_owned() };
         let allows = |need: Need| self.scope.grants.allows(self.scope.namespace, &need);
-        let missing = paths.filter(|path| !self.on_machine_of(cluster).any(|it| allows(need(it, path))));
+        let missing = paths.filter(|path| !self.on_machine_of(cluster).any(|sharing| allows(need(sharing, path))));
         BTreeSet::from_iter(missing).into_iter().map(|path| need(cluster, path)).collect()
     }
 
@@ -209,9 +212,9 @@ impl<'a> Boundary<'a> {
             lending::preconditions_mut(work).into_iter().flat_map(|preconditions| &mut preconditions.nearby_places)
         {
             nearby.endpoint.take_if(|endpoint| {
-                endpoint
-                    .hub_secrets()
-                    .any(|it| !own.contains(it) && !self.scope.grants.allows_cluster(&it.namespace, cluster))
+                endpoint.hub_secrets().any(|secret| {
+                    !own.contains(secret) && !self.scope.grants.allows_cluster(&secret.namespace, cluster)
+                })
             });
         }
     }
@@ -227,7 +230,7 @@ impl<'a> Boundary<'a> {
         cluster: &str,
         endpoints: &[Endpoint],
     ) -> Result<Vec<Endpoint>, String> {
-        let has_files = endpoints.iter().all(|it| it.uri.is_local())
+        let has_files = endpoints.iter().all(|endpoint| endpoint.uri.is_local())
             && dataset.status.as_ref().is_some_and(|status| {
                 status.source_cluster.as_deref() == Some(cluster)
                     || status.homes.iter().any(|home| home.cluster == cluster)
@@ -237,7 +240,7 @@ impl<'a> Boundary<'a> {
         }
         let mut endpoints = endpoints.to_vec();
         self.confine_sources(dataset, cluster, &mut endpoints);
-        if endpoints.iter().all(|it| it.folder_access.granted().is_none()) {
+        if endpoints.iter().all(|endpoint| endpoint.folder_access.granted().is_none()) {
             return Ok(endpoints);
         }
         let too_old =

@@ -95,7 +95,7 @@ pub fn record_refusal(status: &mut OperationStatus, why: &str, now: Timestamp) {
 /// clusters that are granted to the largest number of the namespaces that may use the place.
 pub fn maintenance_clusters<T>(grants: &Grants, place: &Need, clusters: &BTreeMap<String, T>) -> BTreeSet<String> {
     let users: Vec<&String> =
-        grants.namespaces.keys().filter(|it| !grants.is_open() && grants.allows(it, place)).collect();
+        grants.namespaces.keys().filter(|namespace| !grants.is_open() && grants.allows(namespace, place)).collect();
     let count = |cluster: &String| users.iter().filter(|namespace| grants.allows_cluster(namespace, cluster)).count();
     let most = clusters.keys().map(count).max().unwrap_or_default().max(usize::from(!users.is_empty()));
     clusters.keys().filter(|cluster| count(cluster) == most).cloned().collect()

@@ -115,7 +115,7 @@ fn work_outside_is_never_begun_and_is_paused_or_cancelled_without_the_sources_ke
     assert!(matches!(&*boundary.admit("us", &work, true).unwrap(), Work::Paused(paused) if paused.without_secrets));
     let work = cancelled(work).unwrap();
     let admitted = boundary.admit("us", &work, true).unwrap();
-    let secrets = admitted.endpoints().flat_map(Endpoint::hub_secrets).map(|it| &*it.namespace);
+    let secrets = admitted.endpoints().flat_map(Endpoint::hub_secrets).map(|secret| &*secret.namespace);
     assert_eq!(
         (secrets.collect::<Vec<_>>(), admitted.preconditions().unwrap().endpoints().count()),
         (vec!["system"], 0)
@@ -131,7 +131,7 @@ fn keys_of_a_nearby_place_go_only_to_its_own_clusters() {
     for (grants, expected) in [(grants(), &["default"][..]), (Grants::default(), &["default", "other"])] {
         let admitted = Boundary::of(&grants, &clusters, &object).admit("eu", &work, false).unwrap();
         let secrets = admitted.preconditions().unwrap().endpoints().flat_map(Endpoint::hub_secrets);
-        assert_eq!(secrets.map(|it| &*it.namespace).collect::<Vec<_>>(), expected);
+        assert_eq!(secrets.map(|secret| &*secret.namespace).collect::<Vec<_>>(), expected);
     }
 }
 

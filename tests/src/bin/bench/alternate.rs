@@ -51,7 +51,8 @@ pub(crate) async fn run(arguments: Arguments, report: &mut Report) -> Result<()>
             continue;
         }
         seen.push(case);
-        let values = |all: &[Figure]| Vec::from_iter(all.iter().filter(|it| it.case == *case).map(|it| it.ours));
+        let values =
+            |all: &[Figure]| Vec::from_iter(all.iter().filter(|figure| figure.case == *case).map(|figure| figure.ours));
         report.add(Case {
             area: "experiment",
             case: case.clone(),

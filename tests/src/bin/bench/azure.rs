@@ -35,7 +35,7 @@ pub(crate) async fn run(
     report: &mut Report,
 ) -> Result<()> {
     let Workload { name, amount, unit, rounds } = workload;
-    let [tree, copy, state] = [name, "from-azure", "state"].map(|it| folder.join(it).display().to_string());
+    let [tree, copy, state] = [name, "from-azure", "state"].map(|below| folder.join(below).display().to_string());
     let [mut our_uploads, mut our_downloads, mut peer_uploads, mut peer_downloads] = [const { Vec::new() }; 4];
     for round in 1..=rounds {
         eprintln!("azure-{name}: round {round} of {rounds}");

@@ -152,8 +152,8 @@ impl Fleet<'_> {
 
     async fn sample(&self, length: Duration) -> Result<Load> {
         let counts = || {
-            let scans = self.storages.iter().map(|it| &it.scans);
-            let health_checks = self.storages.iter().map(|it| &it.health_checks);
+            let scans = self.storages.iter().map(|storage| &storage.scans);
+            let health_checks = self.storages.iter().map(|storage| &storage.health_checks);
             let scans: usize = scans.map(|count| count.load(Ordering::Relaxed)).sum();
             let health_checks: usize = health_checks.map(|count| count.load(Ordering::Relaxed)).sum();
             [scans, health_checks, self.stats.count().stored]

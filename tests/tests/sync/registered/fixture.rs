@@ -27,7 +27,7 @@ pub fn files_below(path: &Path) -> Vec<PathBuf> {
 /// The sorted paths of the files in a folder.
 pub fn names(folder: &Path) -> String {
     let mut all: Vec<_> =
-        files_below(folder).iter().map(|it| it.strip_prefix(folder).unwrap().display().to_string()).collect();
+        files_below(folder).iter().map(|file| file.strip_prefix(folder).unwrap().display().to_string()).collect();
     all.sort();
     all.join(" ")
 }

@@ -86,7 +86,7 @@ pub(super) async fn annotate(client: &Client, arguments: Annotate) -> Result<()>
     let given = [
         (OWNER, owner),
         (DESCRIPTION, description),
-        (annotations::READ_CONTENTS, read_contents.map(|it| it.to_string())),
+        (annotations::READ_CONTENTS, read_contents.map(|reads| reads.to_string())),
     ];
     // A merge patch removes an annotation whose value is null.
     let change =
@@ -281,7 +281,7 @@ async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
     for placement in objects::list::<Placement>(client, namespace).await? {
         rename_in(client, &Placement::INFO, &placement.metadata, placement.spec.datasets.names, old, new).await?;
     }
-    if let Some(status) = old.status.as_ref().filter(|it| !it.homes.is_empty() || !it.versions.is_empty()) {
+    if let Some(status) = old.status.as_ref().filter(|status| !status.homes.is_empty() || !status.versions.is_empty()) {
         let copies = format!("{}/copies", path(namespace, name)?);
         let transfer = client::with_query(&copies, [("to", new.metadata.name.as_str())]);
         match client::write(client, Method::POST, &transfer, None).await {
@@ -292,7 +292,9 @@ async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
         }
     }
     match rename_in_rules(client, old, new).await {
-        Err(error) if client::is_forbidden(&error) && old.status.as_ref().is_none_or(|it| it.protection.is_none()) => {}
+        Err(error)
+            if client::is_forbidden(&error) && old.status.as_ref().is_none_or(|status| status.protection.is_none()) => {
+        }
         Err(error) => eprintln!("warning: rules that name \"{name}\" no longer protect it: {error:#}"),
         Ok(()) => {}
     }

@@ -26,7 +26,9 @@ pub(super) fn of(dataset: &Dataset, mounts: &[Mount], asked: Asked) -> Vec<Strin
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
     let mirrors: Vec<&str> = homes
         .filter(|home| home.mirror && home.state != HomeState::Removing)
-        .filter(|home| cutover.is_none_or(|it| (&it.storage, &it.source.mount_point) != (&home.storage, &home.uri)))
+        .filter(|home| {
+            cutover.is_none_or(|cutover| (&cutover.storage, &cutover.source.mount_point) != (&home.storage, &home.uri))
+        })
         .map(|home| home.uri.as_str())
         .collect();
     let has_other_place = cutover.is_none() && locations != dataset.spec.locations();
@@ -76,7 +78,7 @@ fn after_cutover(dataset: &Dataset, cutover: &Cutover, mounts: &[Mount], asked: 
     }
     let was_filtered = |(old, new): (&Mount, &Mount)| {
         (!old.include.is_empty() && old.include != new.include)
-            || old.exclude.iter().any(|it| !new.exclude.contains(it))
+            || old.exclude.iter().any(|pattern| !new.exclude.contains(pattern))
     };
     if old.iter().zip(mounts).any(was_filtered) {
         warnings.push(format!("files that the patterns left out before the cutover were never copied to {mirror}"));

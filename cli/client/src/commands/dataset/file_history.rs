@@ -188,7 +188,11 @@ impl FileHistory<'_> {
 /// Whether a copy still holds the erased file's contents, or a stored description that names the file.
 fn is_pending(home: &Home) -> bool {
     home.keeping.needs_cleanup
-        || home.claim.description.as_ref().is_some_and(|it| it.series > 0 && it.written.is_none())
+        || home
+            .claim
+            .description
+            .as_ref()
+            .is_some_and(|description| description.series > 0 && description.written.is_none())
 }
 
 fn describe(ErasedVersion { number, tags, merged_into, .. }: &ErasedVersion) -> String {

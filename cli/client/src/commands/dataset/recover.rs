@@ -166,14 +166,18 @@ async fn restore(
 }
 
 async fn versions(client: &Client, namespace: &str, name: &str, reference: Option<&str>) -> Result<Vec<VersionInfo>> {
-    let url = client::with_query(&format!("{}/versions", path(namespace, name)?), reference.map(|it| ("version", it)));
+    let url = client::with_query(
+        &format!("{}/versions", path(namespace, name)?),
+        reference.map(|version| ("version", version)),
+    );
     objects::decode_answer(&client::get(client, &url, JSON).await?["items"])
 }
 
 /// The name for a version beside the present file, such as `notes.v3.txt`.
 fn beside(present: &Path, version: u64) -> Result<PathBuf> {
     let stem = present.file_stem().context("name a place for the restored directory with --to")?.to_string_lossy();
-    let extension = present.extension().filter(|_| !present.is_dir()).map(|it| format!(".{}", it.to_string_lossy()));
+    let extension =
+        present.extension().filter(|_| !present.is_dir()).map(|extension| format!(".{}", extension.to_string_lossy()));
     let name = match extension {
         Some(extension) => format!("{stem}.v{version}{extension}"),
         None => format!("{}.v{version}", present.file_name().unwrap_or_default().to_string_lossy()),

@@ -78,7 +78,8 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
         return Ok(());
     }
     // Shell variables and Spark settings have one endpoint for the whole bucket, so one member must serve all datasets.
-    let serves_all = |one: &&Endpoint| all.iter().all(|it| it.items.iter().any(|other| other.cluster == one.cluster));
+    let serves_all =
+        |one: &&Endpoint| all.iter().all(|page| page.items.iter().any(|other| other.cluster == one.cluster));
     let endpoint = all[0].items.iter().find(serves_all).with_context(|| {
         format!("no one member serves all of {}: name them one at a time, or use --format duckdb", names.join(", "))
     })?;
@@ -95,8 +96,10 @@ async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arg
     let ttl = ttl.as_secs().to_string();
     let query =
         [("machine", machine.as_str()), ("ttlSeconds", &ttl), ("cluster", cluster.as_deref().unwrap_or_default())];
-    let path =
-        client::with_query(&format!("{dataset}/access"), query.into_iter().chain(version.map(|it| ("version", it))));
+    let path = client::with_query(
+        &format!("{dataset}/access"),
+        query.into_iter().chain(version.map(|version| ("version", version))),
+    );
     let answer = client::write(client, Method::POST, &path, None).await?;
     let access: Access = serde_json::from_value(answer).context("reading the hub's response")?;
     if access.items.is_empty() {

@@ -132,9 +132,11 @@ async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
         let page = places::send(client, namespace, &request).await?.list.context("the hub's response has no items")?;
         match arguments.output {
             _ if arguments.total => {
-                page.items.iter().filter(|it| it["type"] != "directory").for_each(|it| total.add(it))
+                page.items.iter().filter(|item| item["type"] != "directory").for_each(|item| total.add(item))
             }
-            Listing::Table => output::print(&page.items.iter().map(|it| line(it, arguments.long)).collect::<String>())?,
+            Listing::Table => {
+                output::print(&page.items.iter().map(|item| line(item, arguments.long)).collect::<String>())?
+            }
             Listing::Json => all.extend(page.items),
         }
         after = page.next;

@@ -303,8 +303,8 @@ impl Removal<'_> {
                     self.request((namespace, name), stage).await.context(kept)?;
                     Ok(Check::Done(Waited::Verified))
                 }
-                removal if stage == Stage::Check && removal.is_none_or(|it| it.approved_time.is_some()) => {
-                    if let Some(loss) = removal.and_then(|it| it.loss.as_deref()) {
+                removal if stage == Stage::Check && removal.is_none_or(|removal| removal.approved_time.is_some()) => {
+                    if let Some(loss) = removal.and_then(|removal| removal.loss.as_deref()) {
                         eprintln!("warning: {uri} is the last copy of {} of dataset {name}", output::plain(loss));
                     }
                     Ok(Check::Done(Waited::Ended))

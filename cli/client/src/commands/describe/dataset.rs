@@ -46,12 +46,15 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> V
     if status.homes.is_empty() {
         lines.push(Line::fact("Copies", &format!("none; `fluvial sync {name} --to TARGET` makes one")));
     }
-    for rule in status.protection.iter().flat_map(|it| &it.rules).filter(|state| !state.rule.is_empty()) {
+    for rule in status.protection.iter().flat_map(|protection| &protection.rules).filter(|state| !state.rule.is_empty())
+    {
         let copies = output::count(rule.wanted.into(), "copy", "copies");
         let points = output::count(status.restore_points().count() as u64, "restore point", "restore points");
         lines.push(Line::fact("Protected", &format!("the rule {} keeps {copies}, with {points}", rule.rule)));
     }
-    lines.extend(problems(dataset, status).iter().map(|it| Line { tone: Tone::Bad, ..Line::fact("Problem", it) }));
+    lines.extend(
+        problems(dataset, status).iter().map(|problem| Line { tone: Tone::Bad, ..Line::fact("Problem", problem) }),
+    );
     if status.root.is_some() {
         lines.push(Line::fact("To read it", &format!("`fluvial ls {name}`, or `fluvial mount {name} DIRECTORY`")));
         lines.extend(about.map(|about| Line::fact("In Python", &about.python)));
@@ -91,7 +94,7 @@ fn is_exact(home: &Home) -> bool {
 /// What to do about the copies that are not plainly up to date.
 fn next_steps(dataset: &Dataset, status: &DatasetStatus, flag: &str) -> Vec<Line> {
     let name = &dataset.metadata.name;
-    let has_rule = status.protection.iter().flat_map(|it| &it.rules).any(|rule| !rule.rule.is_empty());
+    let has_rule = status.protection.iter().flat_map(|protection| &protection.rules).any(|rule| !rule.rule.is_empty());
     let step = |home: &Home| match home.state {
         _ if dataset.has_source_in(home) || home.outage.is_some() => None,
         HomeState::Incomplete if status.first_sync.is_some() => {
@@ -125,7 +128,8 @@ fn problems(dataset: &Dataset, status: &DatasetStatus) -> Vec<String> {
         _ => condition.status == ConditionStatus::False,
     };
     let conditions = status.conditions.iter().filter(is_problem).map(|condition| condition.message.clone());
-    let rules = status.protection.iter().flat_map(|it| &it.rules).filter_map(|rule| rule.problem.clone());
+    let rules =
+        status.protection.iter().flat_map(|protection| &protection.rules).filter_map(|rule| rule.problem.clone());
     let outside = status.outside.iter().map(|place| place.reason.clone());
     let mut all: Vec<String> = Vec::new();
     for problem in dataset.redundancy().risk.into_iter().chain(rules).chain(outside).chain(conditions) {

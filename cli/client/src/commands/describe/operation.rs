@@ -23,7 +23,7 @@ pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Li
     } else if !status.executor.is_empty() {
         lines.push(Line::fact("Cluster", &status.executor));
     }
-    if let Some(schedule) = operation["spec"]["schedule"].as_str().filter(|it| !it.is_empty()) {
+    if let Some(schedule) = operation["spec"]["schedule"].as_str().filter(|schedule| !schedule.is_empty()) {
         let next = status.runs.as_ref().and_then(|runs| runs.next_schedule_time);
         lines.push(Line::fact(
             "Schedule",

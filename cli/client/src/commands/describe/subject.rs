@@ -21,7 +21,8 @@ pub(super) async fn find(client: &Client, namespace: &str, word: &str) -> Result
         let Some(holder) = holders.first() else {
             bail!("{} lies in no source or copy that this fleet knows; `fluvial status` lists those", redacted(word));
         };
-        let others: BTreeSet<&str> = holders.iter().map(|it| it.dataset).filter(|it| *it != holder.dataset).collect();
+        let others: BTreeSet<&str> =
+            holders.iter().map(|holder| holder.dataset).filter(|dataset| *dataset != holder.dataset).collect();
         if !others.is_empty() {
             let others = Vec::from_iter(others).join(", ");
             eprintln!("note: other datasets have {} too, each with its own copies: {others}", redacted(word));

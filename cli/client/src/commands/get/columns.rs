@@ -67,7 +67,10 @@ fn definition(name: &str, style: Style) -> Value {
 
 /// The message of the condition `kind`, if that condition is false.
 fn unmet(conditions: &[Condition], kind: &str) -> Option<String> {
-    conditions.iter().find(|it| it.kind == kind && it.status == ConditionStatus::False).map(|it| it.message.clone())
+    conditions
+        .iter()
+        .find(|condition| condition.kind == kind && condition.status == ConditionStatus::False)
+        .map(|condition| condition.message.clone())
 }
 
 fn dataset(dataset: &Dataset) -> Row {
@@ -85,7 +88,8 @@ fn dataset(dataset: &Dataset) -> Row {
     let known = |number: u64| if status.root.is_some() || number > 0 { json!(number) } else { json!("-") };
     let wanted = redundancy.wanted.map(|wanted| format!("/{wanted}")).unwrap_or_default();
     // Count copies as a CopyRule does: without those in Storages that the namespace may no longer use.
-    let is_ungranted = |home: &&Home| status.has_current(home) && status.outside.iter().any(|it| it.uri == home.uri);
+    let is_ungranted =
+        |home: &&Home| status.has_current(home) && status.outside.iter().any(|outside| outside.uri == home.uri);
     let ungranted = if redundancy.wanted.is_some() { status.homes.iter().filter(is_ungranted).count() } else { 0 };
     let copies = (redundancy.copies as usize).saturating_sub(ungranted);
     let sources: Vec<String> = dataset.sources().iter().map(|source| redacted(&source.mount_point)).collect();
@@ -135,9 +139,10 @@ fn access_grant(AccessGrant { spec, .. }: &AccessGrant) -> Row {
         let all: Vec<String> = names.iter().cloned().chain(labels).collect();
         json!(if all.is_empty() { "-".to_owned() } else { all.join(",") })
     };
-    let paths = spec.storage_paths.iter().map(|it| format!("{}:{}", it.storage, it.path));
+    let paths = spec.storage_paths.iter().map(|granted| format!("{}:{}", granted.storage, granted.path));
     let storages: Vec<String> = spec.storages.iter().cloned().chain(paths).collect();
-    let folders: Vec<String> = spec.folders.iter().map(|it| format!("{}:{}", it.cluster, it.path)).collect();
+    let folders: Vec<String> =
+        spec.folders.iter().map(|folder| format!("{}:{}", folder.cluster, folder.path)).collect();
     let cells = vec![
         ("Namespaces", Style::Text, cell(&spec.namespaces, &spec.namespace_selector)),
         ("Clusters", Style::Text, cell(&spec.clusters, &spec.cluster_selector)),

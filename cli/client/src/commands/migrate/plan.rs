@@ -173,7 +173,8 @@ fn intent(plan: &MigratePlan, changes: Option<Changes>, report: Option<&Summary>
     let mut steps: Vec<String> = steps.into_iter().filter(|(_, files)| *files > 0).enumerate().map(step).collect();
     let Some(last) = steps.pop() else {
         // Directories are named in the report, but not counted as files.
-        let names_any = report.is_some_and(|it| it.count(FileReason::Added) + it.count(FileReason::Removed) > 0);
+        let names_any =
+            report.is_some_and(|report| report.count(FileReason::Added) + report.count(FileReason::Removed) > 0);
         let what = if names_any { "only directories" } else { "nothing" };
         return Line::plain(format!("Would change {what} in {target}."));
     };
@@ -218,7 +219,8 @@ pub(super) fn tables(status: &DataMigrateStatus) -> Vec<Line> {
 
 /// Whether to show a plan's costs: with `-v`, if a configured price applies, or unless the plan is known to be free.
 fn shows_costs(plan: &MigratePlan) -> bool {
-    let has_price = plan.legs.iter().any(|leg| leg.link.is_some()) || plan.requests.iter().any(|it| it.cost.is_some());
+    let has_price =
+        plan.legs.iter().any(|leg| leg.link.is_some()) || plan.requests.iter().any(|requests| requests.cost.is_some());
     output::is_verbose() || has_price || plan.cost != Some(0.0)
 }
 
@@ -236,7 +238,9 @@ fn details(plan: &MigratePlan) -> Vec<Line> {
         let traffic = format!("{} {} from {from} to {to}: {price}", kind.as_str(), output::bytes(*bytes));
         lines.push(Line::fact("Traffic", &traffic));
     }
-    for Requests { uri, reads, writes, cost } in plan.requests.iter().filter(|it| is_verbose || it.cost.is_some()) {
+    for Requests { uri, reads, writes, cost } in
+        plan.requests.iter().filter(|requests| is_verbose || requests.cost.is_some())
+    {
         let price = cost.map_or_else(|| "no price, not counted".to_owned(), amount);
         let [reads, writes] = [*reads, *writes].map(output::number);
         lines.push(Line::fact("Requests", &format!("{reads} to read and {writes} to write or list at {uri}: {price}")));

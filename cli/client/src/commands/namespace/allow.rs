@@ -137,7 +137,8 @@ impl Wanted {
     /// Like [`Self::parse`], but leaves out the clusters and Storages that are named only as part of a folder or path.
     fn named_by(arguments: &Arguments) -> Result<Self> {
         let mut wanted = Self::parse(arguments)?;
-        let is_named = |texts: &[String], name: &String| texts.iter().any(|text| text.split(',').any(|it| it == name));
+        let is_named =
+            |texts: &[String], name: &String| texts.iter().any(|text| text.split(',').any(|word| word == name));
         wanted.clusters.names.retain(|name| is_named(&arguments.cluster, name));
         wanted.storages.names.retain(|name| is_named(&arguments.storage, name));
         Ok(wanted)
@@ -265,7 +266,7 @@ async fn warn_of_missing<R: Resource>(client: &Client, names: &[String]) {
 async fn warn_of_empty<R: Resource>(client: &Client, selectors: &[LabelSelector]) {
     for selector in selectors {
         let Ok(all) = objects::list::<R>(client, "").await else { return };
-        if !all.iter().any(|it| it.to_bytes().is_ok_and(|bytes| selector.matches(&labels_of(&bytes)))) {
+        if !all.iter().any(|object| object.to_bytes().is_ok_and(|bytes| selector.matches(&labels_of(&bytes)))) {
             eprintln!("warning: no {} has the labels {selector} yet", R::INFO.singular);
         }
     }

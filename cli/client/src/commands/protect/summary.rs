@@ -17,7 +17,7 @@ const CAUSES: usize = 3;
 pub(super) async fn lines(client: &Client, rule: &CopyRule) -> Vec<Line> {
     let namespace = &rule.metadata.namespace;
     let flag = namespace_flag(namespace, client.default_namespace());
-    let datasets = rule.status.as_ref().map_or(0, |it| it.protected);
+    let datasets = rule.status.as_ref().map_or(0, |status| status.protected);
     let mut lines = match rule.spec.datasets.names.first().filter(|_| datasets == 1) {
         Some(name) if let Ok(Some(dataset)) = objects::get(client, namespace, name).await => {
             of_one(rule, &dataset, &flag)
@@ -61,7 +61,11 @@ fn of_one(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
     let size = output::bytes(status.total_bytes);
     let start = format!("Protected {source} ({files}, {size}) with {copies} of version {}:", status.version);
     let mut lines = vec![Line::new(Tone::Good, start)];
-    let states = status.protection.iter().flat_map(|it| &it.rules).filter(|it| it.rule == rule.metadata.name);
+    let states = status
+        .protection
+        .iter()
+        .flat_map(|protection| &protection.rules)
+        .filter(|state| state.rule == rule.metadata.name);
     for storage in states.flat_map(|state| &state.storages) {
         // A Storage may hold other copies of the dataset beside the rule's.
         let path = rule.spec.storages.paths.get(storage).map_or("", |path| path.trim_matches('/'));

@@ -27,7 +27,7 @@ pub(super) struct Section {
 }
 
 pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
-    let rows = |key: &str| sections.iter().find(|it| it.key == key).map_or(&[][..], |it| &it.rows);
+    let rows = |key: &str| sections.iter().find(|section| section.key == key).map_or(&[][..], |section| &section.rows);
     let is_shown = |section: &&Section| match section.key {
         _ if output::is_verbose() => true,
         "datasets" => {
@@ -37,7 +37,7 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
         }
         "hubs" => section.rows.iter().any(|hub| hub["state"] != "Ready" || hub["role"] == "learner"),
         "clusters" => {
-            section.rows.iter().any(|it| it["state"] != "Ready" || it["full_percent"].as_f64() > Some(NEARLY_FULL))
+            section.rows.iter().any(|row| row["state"] != "Ready" || row["full_percent"].as_f64() > Some(NEARLY_FULL))
         }
         "storages" => false,
         _ => true,
@@ -45,10 +45,11 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
     let rank = |section: &&Section| {
         [&DATA[..], &WORK, &[], &FLEET].iter().position(|keys| keys.contains(&section.key)).unwrap_or(2)
     };
-    let mut shown: Vec<&Section> = sections.iter().filter(|it| !it.rows.is_empty()).filter(is_shown).collect();
+    let mut shown: Vec<&Section> =
+        sections.iter().filter(|section| !section.rows.is_empty()).filter(is_shown).collect();
     shown.sort_by_key(rank);
     let is_running = !rows("running").is_empty();
-    let has_problems = shown.iter().any(|it| rank(it) == 2 || (rank(it) == 3 && !output::is_verbose()));
+    let has_problems = shown.iter().any(|section| rank(section) == 2 || (rank(section) == 3 && !output::is_verbose()));
     let mut closing = Vec::new();
     if DATA.iter().all(|key| rows(key).is_empty()) && rows("unlisted").is_empty() {
         closing.push("There is no data yet. To make a first copy: fluvial sync ./FOLDER --to TARGET".to_owned());

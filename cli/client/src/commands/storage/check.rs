@@ -85,7 +85,7 @@ pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: 
 
     let failed = answers.iter().filter(|answer| answer.writable != Some(true));
     let problems: Vec<_> =
-        failed.map(|it| format!("on cluster \"{}\": {}", it.cluster, output::plain(&it.message))).collect();
+        failed.map(|check| format!("on cluster \"{}\": {}", check.cluster, output::plain(&check.message))).collect();
     if form == Form::Table {
         print(&answers)?;
     } else {

@@ -82,10 +82,13 @@ async fn wait(client: &Client, name: &str, limit: Duration) -> Result<()> {
         } else if status.homes == 0 && left.is_empty() && status.observed_generation == storage.metadata.generation {
             return Ok(Check::Done(()));
         }
-        let describe =
-            |it: &Left| format!("; {}/{}: {}", it.namespace, it.dataset, it.problem.as_deref().unwrap_or("moving"));
-        let is_stalled = status.conditions.iter().any(|it| {
-            it.kind == DRAINED && it.reason == STALLED && it.observed_generation == storage.metadata.generation
+        let describe = |left: &Left| {
+            format!("; {}/{}: {}", left.namespace, left.dataset, left.problem.as_deref().unwrap_or("moving"))
+        };
+        let is_stalled = status.conditions.iter().any(|condition| {
+            condition.kind == DRAINED
+                && condition.reason == STALLED
+                && condition.observed_generation == storage.metadata.generation
         });
         let details: String = left.iter().take(if is_stalled { NAMED } else { 1 }).map(describe).collect();
         let progress = format!(

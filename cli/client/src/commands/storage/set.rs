@@ -50,7 +50,7 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
     // A Secret in the old namespace is updated in place, because other objects may refer to it too.
     let old = secret_of(OLD_NAMESPACE, &name, BTreeMap::new());
     let mut used = references.iter().map(|option| &option.value_from.secret_key_ref);
-    let is_old = used.any(|it| it.name == old.name() && matches!(it.namespace.as_str(), "" | OLD_NAMESPACE));
+    let is_old = used.any(|used| used.name == old.name() && matches!(used.namespace.as_str(), "" | OLD_NAMESPACE));
     let namespace = if is_old || secret.is_empty() { OLD_NAMESPACE } else { fleet_keys::namespace(client).await? };
     if is_old && !secret.is_empty() {
         eprintln!("warning: the editors of namespace {namespace} can read these keys: run `fluvial storage move-keys`");

@@ -78,7 +78,7 @@ impl Requested {
     /// A cache's result, once it has one and, with `repair`, has fetched its damaged files again.
     fn result(&self, what: &str, status: CacheLocationStatus, repair: bool) -> Result<Option<CacheVerification>> {
         let phases = || status.versions.iter().map(|version| &version.phase).chain([&status.phase]);
-        let is_in = |phase: CachePhase| phases().any(|it| it == phase.as_str());
+        let is_in = |phase: CachePhase| phases().any(|current| current == phase.as_str());
         // The result of a later request will do too. Request tokens are timestamps, so they can be compared.
         let is_recent =
             |found: &&CacheVerification| found.request == self.token || is_later(&found.request, &self.token);

@@ -89,7 +89,8 @@ impl Side {
     fn new(reading: &Reading, version: &Version, other: &Version) -> Result<Self, HashError> {
         let root = version.digests().root.parse()?;
         let alias = if version.digested && !other.digested { version.aliases.first() } else { None };
-        let alias = alias.and_then(|it| it.parse::<Root>().ok()).filter(|it| reading.node(it.block()).is_ok());
+        let alias =
+            alias.and_then(|alias| alias.parse::<Root>().ok()).filter(|root| reading.node(root.block()).is_ok());
         Ok(Self { root, compared: alias.unwrap_or(version.root.parse()?) })
     }
 

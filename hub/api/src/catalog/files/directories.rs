@@ -157,7 +157,12 @@ impl Directories {
                 Node::Index { children, .. } if at < children.len() => {
                     let directory = frame.directory.clone();
                     let until = children.get(at + 1).map(|next| next.first.as_str());
-                    if self.wanted.prefixes.iter().all(|it| it.allows_names(&directory, &children[at].first, until)) {
+                    if self
+                        .wanted
+                        .prefixes
+                        .iter()
+                        .all(|prefix| prefix.allows_names(&directory, &children[at].first, until))
+                    {
                         self.descend(children[at].block, directory, depth);
                     }
                 }

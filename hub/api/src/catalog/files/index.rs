@@ -221,7 +221,8 @@ impl IndexReader {
     fn containing(&self, parts: &[String], limit: Option<usize>) -> rusqlite::Result<Option<Vec<i64>>> {
         let mut trigrams = BTreeSet::new();
         for letters in parts.iter().map(|part| Vec::from_iter(part.chars())) {
-            trigrams.extend(letters.windows(words::MIN_CHARACTERS).map(|it| words::quoted(&String::from_iter(it))));
+            trigrams
+                .extend(letters.windows(words::MIN_CHARACTERS).map(|window| words::quoted(&String::from_iter(window))));
         }
         if trigrams.is_empty() {
             return Ok(None);

@@ -99,8 +99,8 @@ impl<'a> IndexWriter<'a> {
 
     /// Records the texts of a dataset. `dataset` is `None` if it is gone.
     pub fn set_texts(&self, name: &DatasetName, dataset: Option<&Dataset>) -> Result<(), IndexError> {
-        let described =
-            dataset.and_then(|it| it.status.as_ref()?.described_version()?.contents_root.as_ref()?.parse().ok());
+        let described = dataset
+            .and_then(|dataset| dataset.status.as_ref()?.described_version()?.contents_root.as_ref()?.parse().ok());
         let contents = described.and_then(|root| Contents::read(root, &self.index.block).ok());
         let texts = dataset.map(|dataset| search::texts(dataset, contents.as_ref())).unwrap_or_default();
         Ok(words::set(self.db, name, &texts)?)
@@ -163,8 +163,9 @@ impl<'a> IndexWriter<'a> {
             if let Some(node) = node {
                 let lacks_digest = |item: &Item| matches!(item, Item::File(file) if file.digest.is_none());
                 let mut is_digested =
-                    !matches!(&node, Node::Page(entries) if entries.iter().any(|it| lacks_digest(&it.item)));
-                let children: Vec<_> = node.below().iter().map(|it| block_id(self.db, it)).collect::<Result<_, _>>()?;
+                    !matches!(&node, Node::Page(entries) if entries.iter().any(|entry| lacks_digest(&entry.item)));
+                let children: Vec<_> =
+                    node.below().iter().map(|child| block_id(self.db, child)).collect::<Result<_, _>>()?;
                 for child in &children {
                     is_digested = is_digested && self.is_digested(*child)? == Some(true);
                 }

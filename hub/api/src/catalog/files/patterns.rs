@@ -28,6 +28,7 @@ pub(super) fn of_name(pattern: &str) -> Vec<String> {
 
 /// A case-insensitive regular expression that matches whatever any of the `LIKE` patterns matches.
 pub(super) fn matcher(patterns: &[String]) -> Option<Regex> {
-    let each: Vec<String> = patterns.iter().map(|it| regex::escape(it).replace('%', ".*").replace('_', ".")).collect();
+    let each: Vec<String> =
+        patterns.iter().map(|pattern| regex::escape(pattern).replace('%', ".*").replace('_', ".")).collect();
     Regex::new(&format!("(?is)^(?:{})$", each.join("|"))).ok()
 }

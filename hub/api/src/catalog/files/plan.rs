@@ -43,7 +43,10 @@ impl Conditions {
     }
 
     pub fn value(&self, column: &str, test: Test) -> Option<&str> {
-        self.0.iter().find(|it| it.column == column && it.test == test).map(|it| it.value.as_str())
+        self.0
+            .iter()
+            .find(|condition| condition.column == column && condition.test == test)
+            .map(|condition| condition.value.as_str())
     }
 }
 

@@ -237,7 +237,9 @@ impl Candidates {
         let fields = query.words().iter().map(|word| words::find(db, word)).collect::<Result<_, _>>()?;
         let mut candidates = Self { fields, waiting: BinaryHeap::new() };
         let fewest = candidates.fields.iter().min_by_key(|found| found.len()).into_iter().flat_map(HashMap::keys);
-        let entry = |it: &Document| Some((candidates.weight(*it, true)?, Reverse(it.name_length()), Reverse(*it)));
+        let entry = |document: &Document| {
+            Some((candidates.weight(*document, true)?, Reverse(document.name_length()), Reverse(*document)))
+        };
         candidates.waiting = fewest.filter_map(entry).collect();
         Ok(candidates)
     }

@@ -121,7 +121,7 @@ impl Reading {
     /// The error for a manifest that cannot be read.
     pub fn unreadable(&self, version: &VersionName, why: &dyn std::error::Error) -> Failure {
         let VersionName { namespace, dataset, number } = version;
-        let version = format!("{namespace}/{dataset}{}", number.map(|it| format!("@{it}")).unwrap_or_default());
+        let version = format!("{namespace}/{dataset}{}", number.map(|number| format!("@{number}")).unwrap_or_default());
         let error = QueryError::Manifest { version, dataset: dataset.clone(), why: why.to_string() };
         self.check_deadline().err().unwrap_or(Failure::Query(error))
     }
@@ -163,7 +163,9 @@ impl Reading {
                     block = child.block.hash;
                 }
                 Node::Page(entries) => {
-                    let Ok(at) = entries.binary_search_by(|it| it.name.as_str().cmp(name)) else { return Ok(None) };
+                    let Ok(at) = entries.binary_search_by(|entry| entry.name.as_str().cmp(name)) else {
+                        return Ok(None);
+                    };
                     match (&entries[at].item, rest) {
                         (Item::Directory { block: below, .. }, Some(rest)) => {
                             block = below.hash;

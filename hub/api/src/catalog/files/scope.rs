@@ -76,7 +76,7 @@ impl Scope {
             } else if let Some(after) = self.after.take() {
                 let page = heads::after(&self.reading.catalog.locked(), &after)?;
                 let namespace = self.conditions.value("namespace", Test::Equal);
-                let last = page.last().filter(|last| namespace.is_none_or(|it| it == last.name.0));
+                let last = page.last().filter(|last| namespace.is_none_or(|namespace| namespace == last.name.0));
                 self.after = last.map(|last| last.name.clone());
                 self.page = page.into_iter();
             } else {
@@ -100,7 +100,7 @@ impl Scope {
         }
         let status = self.reading.status(&head.name)?;
         let versions = self.versions("version", head, &status)?;
-        Ok(versions.iter().rev().map(|it| (head.version(Some(it.number)), it.digests().root)).collect())
+        Ok(versions.iter().rev().map(|version| (head.version(Some(version.number)), version.digests().root)).collect())
     }
 
     /// The versions of a dataset that meet the conditions on `column`.
@@ -111,7 +111,9 @@ impl Scope {
         status: &'a DatasetStatus,
     ) -> Result<Vec<&'a Version>, Failure> {
         let mut versions: Vec<&Version> = status.versions.iter().collect();
-        for Condition { test, value, .. } in self.conditions.on(column).filter(|it| it.test != Test::Later) {
+        for Condition { test, value, .. } in
+            self.conditions.on(column).filter(|condition| condition.test != Test::Later)
+        {
             if *test != Test::Equal {
                 let bound: f64 = value.parse().map_err(|_| {
                     invalid(format!(
@@ -158,11 +160,12 @@ impl Scope {
 
     fn check_references(&mut self) -> Result<(), Failure> {
         let conditions = &self.conditions;
-        let is_joined = conditions.on("namespace").chain(conditions.on("dataset")).any(|it| !it.is_literal);
+        let is_joined =
+            conditions.on("namespace").chain(conditions.on("dataset")).any(|condition| !condition.is_literal);
         for (reference, error) in std::mem::take(&mut self.references) {
             let Some(error) = error else { continue };
             // A join runs a separate scan for each dataset, and a tag in the statement need not exist in all of them.
-            let is_literal = conditions.0.iter().any(|it| it.is_literal && it.value == reference);
+            let is_literal = conditions.0.iter().any(|condition| condition.is_literal && condition.value == reference);
             if !(is_joined && is_literal && self.is_known_elsewhere(reference)?) {
                 return Err(invalid(error));
             }

@@ -40,12 +40,14 @@ impl Wanted {
         let pattern = |column| {
             let like = conditions.value(column, Test::Like).map(str::to_owned);
             let pattern = like.or_else(|| conditions.value(column, Test::Glob).map(patterns::from_glob));
-            pattern.filter(|it| it.len() <= MAX_PATTERN_BYTES && !it.contains('\0'))
+            pattern.filter(|pattern| pattern.len() <= MAX_PATTERN_BYTES && !pattern.contains('\0'))
         };
         // A malformed digest matches no file, so the zero digest can stand in for it.
         let digest = equal("digest").map(|text| Key::Digest(text.parse().unwrap_or(Digest::from_bytes([0; 32]))));
         let name = equal("name").or_else(|| equal("path")?.rsplit('/').next()).map(|name| Key::Name(name.to_owned()));
-        let names = pattern("name").map(|it| vec![it]).or_else(|| pattern("path").map(|it| patterns::of_name(&it)));
+        let names = pattern("name")
+            .map(|pattern| vec![pattern])
+            .or_else(|| pattern("path").map(|pattern| patterns::of_name(&pattern)));
         let key = digest.or(name).or(names.filter(|names| names[0] != "%").map(Key::Patterns));
         Self {
             path: equal("path").map(str::to_owned),
@@ -194,12 +196,12 @@ impl Search {
     }
 
     fn can_skip(&self, block: &BlockHash, is_below_indexed: bool) -> bool {
-        let is_no_candidate = self.candidates.as_ref().is_some_and(|it| !it.blocks.contains(block));
+        let is_no_candidate = self.candidates.as_ref().is_some_and(|candidates| !candidates.blocks.contains(block));
         self.fruitless.contains(block) || (is_no_candidate && (is_below_indexed || self.reading.is_indexed(block)))
     }
 
     fn open(&mut self, hash: BlockHash, directory: String) -> Result<(), ReadError> {
-        let is_indexed = self.candidates.as_ref().is_some_and(|it| it.blocks.contains(&hash));
+        let is_indexed = self.candidates.as_ref().is_some_and(|candidates| candidates.blocks.contains(&hash));
         let node = self.reading.node(hash)?;
         self.stack.push(Frame { hash, node, next: 0, directory, is_indexed, leads_before: self.leads });
         Ok(())

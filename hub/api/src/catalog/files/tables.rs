@@ -67,7 +67,9 @@ impl Tables {
         }
         let status = self.reading.status(&head.name)?;
         let versions = self.scope.versions("version", head, &status)?.into_iter().rev();
-        Ok(versions.filter_map(|it| Some((head.version(Some(it.number)), it.contents_root.clone()?))).collect())
+        Ok(versions
+            .filter_map(|version| Some((head.version(Some(version.number)), version.contents_root.clone()?)))
+            .collect())
     }
 
     fn contents(&self, version: &VersionName, root: &str) -> Result<Contents, Failure> {

@@ -209,7 +209,9 @@ async fn searches_equal_a_full_scan_in_every_state_of_the_index() {
         "path LIKE '%img%' AND dataset != 'b'",
     ];
     let check = async |fleet: &Fleet, state: &str| {
-        for (condition, versions) in conditions.iter().flat_map(|it| [(it, "1"), (it, "version > 0")]) {
+        for (condition, versions) in
+            conditions.iter().flat_map(|condition| [(condition, "1"), (condition, "version > 0")])
+        {
             let all = format!("WITH f AS MATERIALIZED (SELECT * FROM files WHERE {versions}) SELECT * FROM f");
             let expected = fleet.ask(&format!("{all} WHERE {condition}")).await.unwrap();
             let found = fleet.ask(&format!("SELECT * FROM files WHERE {versions} AND ({condition})")).await.unwrap();

@@ -107,7 +107,8 @@ unsafe impl<S: Scan> VTabCursor for Cursor<S> {
     fn filter(&mut self, number: c_int, plan: Option<&str>, values: &Filters<'_>) -> rusqlite::Result<()> {
         if number == plan::READS_UNCHOSEN_VERSION && self.access.has_indirect_condition.load(Ordering::Relaxed) {
             let Table { name: table, columns, .. } = S::TABLE;
-            let column = columns.iter().map(|it| it.name).rfind(|name| plan::is_version(name)).unwrap_or_default();
+            let column =
+                columns.iter().map(|column| column.name).rfind(|name| plan::is_version(name)).unwrap_or_default();
             let message = format!(
                 "{table} shows current versions, and a condition in HAVING, NOT IN or an expression chooses no others: \
                  add one such as {column} > 0 to WHERE"

@@ -101,7 +101,7 @@ impl S3Target {
             self.table().remove(path);
             self.keep(&new_path, staged);
         }
-        self.bucket.runtime.block_on(self.remove_all(moves.iter().map(|it| &it.from)))?;
+        self.bucket.runtime.block_on(self.remove_all(moves.iter().map(|moved| &moved.from)))?;
         self.remove(from)
     }
 
@@ -124,7 +124,7 @@ impl S3Target {
         };
         let copies = stream::iter(moves).map(copy).buffer_unordered(CONCURRENT_OBJECTS).try_collect().await;
         if copies.is_err()
-            && let Err(error) = self.remove_all(moves.iter().map(|it| &it.to)).await
+            && let Err(error) = self.remove_all(moves.iter().map(|moved| &moved.to)).await
         {
             tracing::warn!(%error, "a directory could not be renamed, and some copies stay under the new name");
         }

@@ -21,7 +21,9 @@ impl Keys {
     /// is an error.
     pub(super) fn find(names: [&str; 3], get: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, String> {
         match names.map(get) {
-            [Some(id), Some(secret), token] => Ok(Some(Self { id, secret, token: token.filter(|it| !it.is_empty()) })),
+            [Some(id), Some(secret), token] => {
+                Ok(Some(Self { id, secret, token: token.filter(|token| !token.is_empty()) }))
+            }
             [None, None, _] => Ok(None),
             [Some(_), None, _] => Err(format!("`{}` is given without `{}`", names[0], names[1])),
             [None, Some(_), _] => Err(format!("`{}` is given without `{}`", names[1], names[0])),

@@ -48,8 +48,11 @@ pub(crate) fn all(environment: &Environment, home: Option<&Path>) -> Vec<PathBuf
     };
     let gcloud = named("CLOUDSDK_CONFIG");
     let settings = SETTINGS.into_iter().flat_map(|(variable, default)| [named(variable), in_home(default)]);
-    let settings: Vec<_> =
-        settings.chain([gcloud.as_ref().map(|it| it.join(GCLOUD_LOGIN))]).flatten().filter_map(expanded).collect();
+    let settings: Vec<_> = settings
+        .chain([gcloud.as_ref().map(|directory| directory.join(GCLOUD_LOGIN))])
+        .flatten()
+        .filter_map(expanded)
+        .collect();
     let indirect: Vec<_> = settings.iter().flat_map(|file| named_in(file)).collect();
     let direct = IN_HOME.map(in_home).into_iter().chain(VARIABLES.map(named)).chain([gcloud, Some(PROJECTED.into())]);
     let all = direct.flatten().chain(indirect).filter_map(expanded).chain(settings);

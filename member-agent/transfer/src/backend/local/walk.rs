@@ -59,7 +59,8 @@ pub(super) fn walk_prefixes(
     found: &mpsc::Sender<Found>,
 ) -> Result<bool, TransferError> {
     // An empty root may be the mount point of an unmounted file system, which only a full walk handles.
-    let has_entries = inner.resolved(&inner.root, |_, root| enter(root)).is_ok_and(|mut it| it.next().is_some());
+    let has_entries =
+        inner.resolved(&inner.root, |_, root| enter(root)).is_ok_and(|mut entries| entries.next().is_some());
     if !has_entries || inner.view.selector.has_include() || inner.view.follows_links_within.is_some() {
         return Ok(false);
     }
@@ -80,7 +81,8 @@ pub(super) fn walk_prefixes(
             if inner.view.selector.skips(next.as_str(), true) || !walk.look_up(&directory, &next)? {
                 continue 'directories;
             }
-            let is_open = walk.open.len() > waiting && inner.resolved(&inner.full(&next), |_, it| enter(it)).is_ok();
+            let is_open = walk.open.len() > waiting
+                && inner.resolved(&inner.full(&next), |_, directory| enter(directory)).is_ok();
             if !is_open {
                 return Ok(false);
             }

@@ -252,8 +252,9 @@ impl Service for Azure {
         let request = self.container("list versions").flag("comp=list").query("include", "snapshots,versions");
         let request = request.query("prefix", &self.client.prefix);
         let Listing { blobs, next_marker } = request.query("marker", token).xml("EnumerationResults").await?;
-        let is_old =
-            |it: &&Blob| !it.snapshot.is_empty() || (!it.version_id.is_empty() && it.is_current_version != "true");
+        let is_old = |blob: &&Blob| {
+            !blob.snapshot.is_empty() || (!blob.version_id.is_empty() && blob.is_current_version != "true")
+        };
         let objects = blobs.blob.iter().filter(is_old).map(|blob| blob.properties.size).collect();
         Ok(key_ranges::Page { objects, next: next_marker })
     }
@@ -268,10 +269,11 @@ impl Service for Azure {
         let prefixes = blobs.blob_prefix.iter().map(|directory| directory.name.clone()).collect();
         // In a hierarchical namespace, a listing of one level gives a directory's properties with its prefix, whereas a
         // recursive listing shows it as a blob. Convert the prefixes, so that both look the same.
-        let directories = blobs.blob_prefix.into_iter().filter(|it| !it.properties.etag.is_empty()).map(|mut it| {
-            it.name.pop();
-            Object { is_directory: true, ..it.into() }
-        });
+        let directories =
+            blobs.blob_prefix.into_iter().filter(|prefix| !prefix.properties.etag.is_empty()).map(|mut prefix| {
+                prefix.name.pop();
+                Object { is_directory: true, ..prefix.into() }
+            });
         let objects = blobs.blob.into_iter().map(Object::from).chain(directories).collect();
         Ok(next_marker.is_empty().then_some((objects, prefixes)))
     }

@@ -55,7 +55,7 @@ pub struct Descendant {
 impl Objects {
     /// The backend, if it is S3.
     pub(crate) fn if_s3(backend: &dyn Reader) -> Option<&Self> {
-        backend.downcast_ref::<Self>().filter(|it| it.dialect.has_live_calls)
+        backend.downcast_ref::<Self>().filter(|objects| objects.dialect.has_live_calls)
     }
 
     /// The first `count` keys and common prefixes, or all if there are fewer. A store may spend whole pages on delete markers.

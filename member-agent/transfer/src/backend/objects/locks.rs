@@ -142,7 +142,7 @@ impl Objects {
                 _ => None,
             };
         let has_legal_hold =
-            reply.header("x-amz-object-lock-legal-hold").is_some_and(|it| it.eq_ignore_ascii_case("ON"));
+            reply.header("x-amz-object-lock-legal-hold").is_some_and(|value| value.eq_ignore_ascii_case("ON"));
         Ok(Version {
             tag: Object::from_headers(key, &reply, self.dialect).tag(),
             id: reply.header("x-amz-version-id").unwrap_or_default().to_owned(),

@@ -221,7 +221,9 @@ mod tests {
     #[test]
     fn abfs_uris_name_the_blob_endpoint_of_their_account() {
         let url = |rest: &str| {
-            Objects::azblob(&Location::new(format!("abfss://{rest}")), rest).ok().map(|it| it.client.route.url.clone())
+            Objects::azblob(&Location::new(format!("abfss://{rest}")), rest)
+                .ok()
+                .map(|opened| opened.client.route.url.clone())
         };
         assert_eq!(url("c@acme.dfs.core.windows.net/a@b").unwrap(), "https://acme.blob.core.windows.net/c");
         assert_eq!(url("c@acme.dfs.core.chinacloudapi.cn").unwrap(), "https://acme.blob.core.chinacloudapi.cn/c");

@@ -179,7 +179,9 @@ impl Objects {
             unless_refused(self.service.delete(key).await)?;
         }
 
-        let is_listed = |key: &String| listed.iter().any(|it| it.key == *key && it.size == size && !it.is_directory);
+        let is_listed = |key: &String| {
+            listed.iter().any(|object| object.key == *key && object.size == size && !object.is_directory)
+        };
         Ok(if keys.iter().all(is_listed) {
             Support::Kept
         } else if shape == Shape::Marker && listed.iter().any(|object| object.is_directory) {

@@ -177,7 +177,7 @@ fn enter(listing: &Listing, path: &RelativePath, found: Option<Found>, is_store:
     match found {
         // A store has no object under the name of a directory.
         None if is_store && was_directory => {}
-        _ if found.as_ref().is_none_or(|it| !it.entry.is_directory()) && listing.has_children(path)? => {
+        _ if found.as_ref().is_none_or(|found| !found.entry.is_directory()) && listing.has_children(path)? => {
             return Ok(false);
         }
         None => {

@@ -147,7 +147,9 @@ impl Live {
         listing: &Listing,
         mut each: impl FnMut(Listed, Commit) -> Result<(), TransferError>,
     ) -> Result<(), TransferError> {
-        for_rows_below(listing, &self.changed, |row| self.tables.commit(&row).map_or(Ok(()), |it| each(row, it)))
+        for_rows_below(listing, &self.changed, |row| {
+            self.tables.commit(&row).map_or(Ok(()), |commit| each(row, commit))
+        })
     }
 
     fn pointers(&self) -> Result<Vec<Listed>, TransferError> {
@@ -277,7 +279,7 @@ impl Live {
                 Some(Role::Pointer) if self.tables.pinned.contains_key(&row.path) => true,
                 Some(_) => second.get(&row.path)?.is_some(),
                 None => {
-                    let below = self.tables.versioned_around(&row.path).and_then(|it| row.path.strip_prefix(it));
+                    let below = self.tables.versioned_around(&row.path).and_then(|table| row.path.strip_prefix(table));
                     below.is_some_and(|below| !is_temporary(below.as_str()))
                 }
             };

@@ -80,7 +80,7 @@ impl<'a> ForeignInTables<'a> {
             there
                 .path
                 .strip_prefix(top)
-                .is_some_and(|it| there.entry.is_directory() || patterns.skips(it.as_str(), false))
+                .is_some_and(|below| there.entry.is_directory() || patterns.skips(below.as_str(), false))
         };
         is_own_record(there.path.as_str()) || self.filters.iter().any(skips)
     }
@@ -116,7 +116,7 @@ impl<'a> ForeignInTables<'a> {
         }
         let mut found = false;
         for directory in [table.join("metadata"), Ok(table.clone())] {
-            let Ok(start) = directory.and_then(|it| it.join(RELOCATED_PREFIX)) else { continue };
+            let Ok(start) = directory.and_then(|directory| directory.join(RELOCATED_PREFIX)) else { continue };
             let next = self.pass.at_target.path_after(&start)?;
             found |= next.is_some_and(|path| path.as_str().starts_with(start.as_str()));
         }

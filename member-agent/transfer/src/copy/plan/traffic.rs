@@ -22,7 +22,7 @@ impl<'a> Estimate<'a> {
         let sources = self.pass.sources.iter().zip(&self.traffic.read);
         let copied = self.traffic.copied.bytes;
         let charged = sources.map(|(source, read)| {
-            source.backend.as_bucket().map_or(0, |it| it.charged_bytes().min(read.bytes + copied))
+            source.backend.as_bucket().map_or(0, |bucket| bucket.charged_bytes().min(read.bytes + copied))
         });
         self.traffic.retrieved = charged.collect();
         if self.traffic.retrieved.iter().all(|bytes| *bytes == 0) {
@@ -65,7 +65,8 @@ impl<'a> Estimate<'a> {
     /// The previous copy has the file. That saves the transfer only if the target can copy from there.
     pub(crate) fn take_from_previous(&mut self, row: &Listed) {
         let Pass { target, previous, .. } = self.pass;
-        if target.capabilities().is_local || previous.as_ref().is_some_and(|it| target.copies_from(&*it.backend)) {
+        if target.capabilities().is_local || previous.as_ref().is_some_and(|mount| target.copies_from(&*mount.backend))
+        {
             self.reuse(row);
         } else {
             self.transfer(row);

@@ -113,7 +113,10 @@ fn losing_tables(pass: &Pass, tables: &Tables) -> Result<Vec<Losing>, TransferEr
         let mut commits = Vec::new();
         for_rows_below(&pass.listing, std::slice::from_ref(&table), |row| {
             commits.extend(
-                tables.commit(&row).filter(|it| it.table == table && it.role != Role::Marker).map(|it| (row, it)),
+                tables
+                    .commit(&row)
+                    .filter(|commit| commit.table == table && commit.role != Role::Marker)
+                    .map(|commit| (row, commit)),
             );
             Ok(())
         })?;
@@ -148,7 +151,9 @@ fn name(path: &str) -> &str {
 impl Evidence {
     fn is_routine(&self, path: &RelativePath) -> bool {
         match (Commit::at(path).map(|commit| commit.role), &self.data) {
-            (Some(role), _) => role == Role::Summary || role.version().is_some_and(|it| Some(it) < self.snapshot),
+            (Some(role), _) => {
+                role == Role::Summary || role.version().is_some_and(|version| Some(version) < self.snapshot)
+            }
             (None, Data::Removed(names)) => names.contains(name(path.as_str())),
             (None, Data::Needed(names)) => !names.contains(name(path.as_str())),
             (None, Data::Unknown) => false,
@@ -160,7 +165,8 @@ async fn evidence(pass: &Pass, table: &Losing) -> Result<Evidence, TransferError
     let snapshot = table.commits.iter().find(|(_, commit)| matches!(commit.role, Role::Snapshot(_)));
     let data = match (table.commits[0].1.format.name, snapshot) {
         (DELTA, _) => {
-            let logs = table.commits.iter().filter(|(_, it)| matches!(it.role, Role::Log(_))).map(|(row, _)| row);
+            let logs =
+                table.commits.iter().filter(|(_, commit)| matches!(commit.role, Role::Log(_))).map(|(row, _)| row);
             let mut room = MAX_BYTES;
             let fits = |row: &&Listed| room.checked_sub(row.size()).map(|left| room = left).is_some();
             let reads: Vec<_> = logs.take(MAX_COMMITS).take_while(fits).map(|row| read(pass, row)).collect();
@@ -221,11 +227,11 @@ fn named_in(manifest: &[u8], files: &[Listed]) -> HashSet<String> {
     const SUFFIX: &str = ".lance";
     let names: HashSet<&str> = files.iter().map(|file| name(file.path.as_str())).collect();
     let lengths: HashSet<usize> = names.iter().map(|name| name.len()).collect();
-    let ends = manifest.windows(SUFFIX.len()).enumerate().filter(|(_, it)| *it == SUFFIX.as_bytes());
+    let ends = manifest.windows(SUFFIX.len()).enumerate().filter(|(_, window)| *window == SUFFIX.as_bytes());
     let found = ends.flat_map(|(at, _)| {
         let end = at + SUFFIX.len();
         lengths.iter().filter_map(move |length| str::from_utf8(&manifest[end.checked_sub(*length)?..end]).ok())
     });
     let unknown = names.iter().copied().filter(|name| !name.ends_with(SUFFIX) && !name.ends_with(".txn"));
-    found.filter(|it| names.contains(it)).chain(unknown).map(str::to_owned).collect()
+    found.filter(|name| names.contains(name)).chain(unknown).map(str::to_owned).collect()
 }

@@ -115,8 +115,11 @@ impl Commits {
 
 /// Returns the target's file at the row's path, if Fluvial wrote that file and the source's file has changed since.
 fn outdated(pass: &Pass, row: &Listed) -> Result<Option<Listed>, TransferError> {
-    let Some(there) = pass.at_target.get(&row.path)?.filter(|it| !it.entry.is_directory()) else { return Ok(None) };
-    let is_unchanged = pass.journal.done_file(&pass.job.id, &row.path)?.is_some_and(|it| pass.is_unchanged(row, &it));
+    let Some(there) = pass.at_target.get(&row.path)?.filter(|there| !there.entry.is_directory()) else {
+        return Ok(None);
+    };
+    let is_unchanged =
+        pass.journal.done_file(&pass.job.id, &row.path)?.is_some_and(|done| pass.is_unchanged(row, &done));
     Ok((!is_unchanged && pass.steps.owner(&row.path)? == Owner::Fluvial).then_some(there))
 }
 

@@ -150,7 +150,7 @@ impl Writer {
             .pass
             .journal
             .upload(&self.pass.job.id, &row.path)?
-            .filter(|it| it.source_tag == row.tag && self.pass.job.adapts);
+            .filter(|upload| upload.source_tag == row.tag && self.pass.job.adapts);
         let wanted = begun.map_or_else(|| self.pass.flow.part_size(), |upload| upload.part_size);
         Ok(wanted.min(size.next_power_of_two() / 2).max(smallest))
     }

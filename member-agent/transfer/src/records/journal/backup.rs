@@ -290,7 +290,7 @@ mod tests {
         let stored = folder.path().join("stored");
         let place = Location::new(format!("file://{}", stored.display()));
         let names =
-            || -> HashSet<_> { std::fs::read_dir(&stored).unwrap().map(|it| it.unwrap().file_name()).collect() };
+            || -> HashSet<_> { std::fs::read_dir(&stored).unwrap().map(|entry| entry.unwrap().file_name()).collect() };
         let path = RelativePath::parse("large").unwrap();
         let upload = Upload { path: path.clone(), upload: "u".into(), part_size: 5, source_tag: Tag("t".into()) };
         let part = DonePart { path: path.clone(), number: 1, value: [7; 32], receipt: "r".into() };

@@ -136,7 +136,7 @@ impl Listing {
             // Rows that stay as they are must not count as changed.
             let columns = |row| {
                 ["key", "kind", "size", "mtime", "mode", "target", "tag", "mount", "digest"]
-                    .map(|it| format!("{row}.{it}"))
+                    .map(|column| format!("{row}.{column}"))
                     .join(", ")
             };
             let same = format!("({}) IS ({})", columns("known"), columns("found"));

@@ -15,7 +15,7 @@ const ABSOLUTE: [(&str, &str); 3] = [
 const HINTS: [&str; 3] = ["_last_checkpoint", "latest_version_hint.json", "version-hint.text"];
 
 fn is_metadata_name(name: &str) -> bool {
-    let has = |word: &[u8]| name.as_bytes().windows(word.len()).any(|it| it.eq_ignore_ascii_case(word));
+    let has = |word: &[u8]| name.as_bytes().windows(word.len()).any(|window| window.eq_ignore_ascii_case(word));
     // Checkpoints of PyTorch have a `.metadata` that is no table.
     DIRECTORIES.contains(&name) || (name != ".metadata" && (has(b"metadata") || has(b"manifest")))
 }
@@ -43,7 +43,7 @@ pub fn absolute_by_name(path: &RelativePath) -> Option<&'static str> {
 /// exists and cannot be read.
 pub fn is_hint(path: &RelativePath) -> bool {
     HINTS.iter().any(|name| path.as_str().ends_with(name))
-        && Commit::at(path).is_some_and(|it| it.role == Role::Pointer)
+        && Commit::at(path).is_some_and(|commit| commit.role == Role::Pointer)
 }
 
 #[cfg(test)]

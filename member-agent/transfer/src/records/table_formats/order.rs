@@ -65,26 +65,26 @@ pub(crate) fn to_write(commits: Vec<Planned>, exists: impl Fn(&RelativePath) -> 
 /// reader can cross the gap without it.
 fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
     let of = |role: fn(Role) -> bool| table.iter().filter(move |(_, commit)| role(commit.role));
-    let logs = of(|it| matches!(it, Role::Log(_)));
-    let checkpoints = of(|it| matches!(it, Role::Snapshot(_)));
+    let logs = of(|role| matches!(role, Role::Log(_)));
+    let checkpoints = of(|role| matches!(role, Role::Snapshot(_)));
     let version = |(_, commit): &Planned| commit.role.version();
     let first_new = logs.clone().find(|(path, _)| !exists(path));
     let newest = checkpoints.clone().next().and_then(version);
-    let mut waves = if first_new.is_none_or(|(path, _)| predecessor(path).is_some_and(|it| exists(&it))) {
+    let mut waves = if first_new.is_none_or(|(path, _)| predecessor(path).is_some_and(|before| exists(&before))) {
         let (present, new): (Vec<_>, Vec<_>) = logs.partition(|(path, _)| exists(path));
         [vec![paths(present)], in_turn(new), vec![paths(checkpoints)]].concat()
     } else {
-        let is_newest = |it: &&Planned| version(it) == newest;
-        let is_older = |it: &&Planned| version(it) < newest;
+        let is_newest = |planned: &&Planned| version(planned) == newest;
+        let is_older = |planned: &&Planned| version(planned) < newest;
         let mut base = [logs.clone().filter(is_newest), checkpoints.clone().filter(is_newest)].map(paths);
         let has_older_log = first_new.and_then(|(path, _)| path.parent()).is_some_and(|log| exists(&log));
         if has_older_log {
             base.reverse();
         }
         let older = [logs.clone().filter(is_older), checkpoints.filter(is_older)].map(paths);
-        [base.into(), older.into(), in_turn(logs.filter(|it| version(it) > newest))].concat()
+        [base.into(), older.into(), in_turn(logs.filter(|planned| version(planned) > newest))].concat()
     };
-    waves.extend(in_turn(of(|it| it.version().is_none())));
+    waves.extend(in_turn(of(|role| role.version().is_none())));
     waves
 }
 
@@ -102,7 +102,8 @@ fn predecessor(path: &RelativePath) -> Option<RelativePath> {
 /// oldest first, as the formats' own cleaners do it, because Hudi's readers skip the files of a hole in the timeline.
 pub(crate) fn to_remove(commits: Vec<Planned>, newest: impl Fn(&Commit) -> Option<u128>) -> Waves {
     let mut waves = by_table(commits, |table| {
-        let is_expired = |(_, commit): &&Planned| matches!(commit.role, Role::Log(it) if Some(it) < newest(commit));
+        let is_expired =
+            |(_, commit): &&Planned| matches!(commit.role, Role::Log(version) if Some(version) < newest(commit));
         let (expired, others): (Vec<_>, Vec<_>) = table.iter().partition(is_expired);
         // A checkpoint replaces a Delta log's earlier commits, so they can be removed in one wave.
         let expired = if table[0].1.format.name == DELTA { vec![paths(expired)] } else { in_turn(expired) };

@@ -105,7 +105,7 @@ fn merged_filter(mounts: &[Mount]) -> SourceFilter {
     let (top, below): (Vec<&Mount>, Vec<&Mount>) = mounts.iter().partition(|mount| mount.tree_path().is_empty());
     let mut filter = top.first().map(|top| top.filter()).unwrap_or_default();
     let top_excludes = !filter.exclude.is_empty();
-    let any_includes = mounts.iter().any(|it| !it.include.is_empty());
+    let any_includes = mounts.iter().any(|mount| !mount.include.is_empty());
     if any_includes && !top.is_empty() && filter.include.is_empty() {
         filter.include.push("/*".to_owned());
     }
@@ -116,7 +116,7 @@ fn merged_filter(mounts: &[Mount]) -> SourceFilter {
             // The exclusions of the source at `/` must not apply to the other sources mounted inside it, so add
             // exceptions for those.
             let above = path.match_indices('/').map(|(end, _)| literal_pattern(&path[..end]));
-            filter.exclude.extend(above.chain([directory.clone()]).map(|it| format!("!{it}/")));
+            filter.exclude.extend(above.chain([directory.clone()]).map(|directory| format!("!{directory}/")));
             filter.exclude.push(format!("!{directory}/**"));
         }
         filter.exclude.extend(mount.exclude.iter().map(|pattern| moved(pattern, &directory)));

@@ -25,7 +25,10 @@ pub struct DescriptionStatus {
 impl DescriptionStatus {
     /// When the current write times out, or when a failed write is retried.
     pub fn due(&self) -> Option<Timestamp> {
-        self.writing.as_ref().map(|write| write.deadline).or(self.failure.as_ref().and_then(|it| it.retry_time))
+        self.writing
+            .as_ref()
+            .map(|write| write.deadline)
+            .or(self.failure.as_ref().and_then(|failure| failure.retry_time))
     }
 }
 

@@ -46,7 +46,8 @@ pub enum UnknownVersion {
 pub(super) fn by_name<'a>(versions: &'a [Version], reference: &str) -> Result<&'a Version, UnknownVersion> {
     // A reference with a leading zero is not a version number, because it may be the prefix of a root.
     let number = if reference.starts_with(['0', '+']) { None } else { reference.parse::<u64>().ok() };
-    let is_named = |it: &&Version| Some(it.number) == number || it.tags.iter().any(|tag| tag == reference);
+    let is_named =
+        |version: &&Version| Some(version.number) == number || version.tags.iter().any(|tag| tag == reference);
     if let Some(version) = versions.iter().find(is_named) {
         return Ok(version);
     }
@@ -55,7 +56,7 @@ pub(super) fn by_name<'a>(versions: &'a [Version], reference: &str) -> Result<&'
     }
     let prefix = reference.to_ascii_lowercase();
     let has_prefix =
-        |it: &&Version| prefix.len() >= MIN_ROOT_PREFIX && it.roots().any(|root| root.starts_with(&prefix));
+        |version: &&Version| prefix.len() >= MIN_ROOT_PREFIX && version.roots().any(|root| root.starts_with(&prefix));
     let mut found = versions.iter().filter(has_prefix);
     match (found.next(), found.next()) {
         (Some(version), None) => Ok(version),
@@ -112,7 +113,7 @@ pub(super) fn by_time(
         Some((version, (latest.min(*period.end()), *period.start(), version.number)))
     });
     let Some((version, _)) = ranked.clone().max_by_key(|(version, rank)| (is_stored(version), *rank)) else {
-        return Err(match versions.iter().map(|it| it.time).min() {
+        return Err(match versions.iter().map(|version| version.time).min() {
             Some(oldest) => UnknownVersion::TooEarly { asked: time, oldest },
             None => UnknownVersion::NotFound(format!("{time:.0}")),
         });
@@ -248,9 +249,10 @@ mod tests {
             Version { gaps: gap(30_000, 33_000), ..version(2, 20_500, Some(34_000)) },
             Version { gaps: gap(33_000, 34_000), ..version(3, 30_000, Some(40_000)) },
         ];
-        let select =
-            |time, unstored: &[u64]| by_time(&versions, (1, at(50_000)), at(time), |it| !unstored.contains(&it.number));
-        let number = |time, unstored: &[u64]| select(time, unstored).map(|it| it.version.number);
+        let select = |time, unstored: &[u64]| {
+            by_time(&versions, (1, at(50_000)), at(time), |version| !unstored.contains(&version.number))
+        };
+        let number = |time, unstored: &[u64]| select(time, unstored).map(|selected| selected.version.number);
         let times =
             [(10_000, 1), (20_000, 2), (20_400, 1), (29_000, 2), (31_000, 3), (33_500, 2), (35_000, 3), (45_000, 1)];
         for (time, expected) in times {
@@ -259,7 +261,7 @@ mod tests {
         }
         assert_eq!((number(35_000, &[3]), number(35_000, &[1, 2, 3])), (Ok(2), Ok(3)));
         assert!(select(35_000, &[3]).unwrap().to_string().ends_with("kept: version 3 was current then"));
-        assert_eq!(select(35_000, &[3]).unwrap().for_listing().map(|it| it.version.number), Ok(3));
+        assert_eq!(select(35_000, &[3]).unwrap().for_listing().map(|selected| selected.version.number), Ok(3));
         let without_second = [versions[0].clone(), versions[2].clone()];
         let forgotten = by_time(&without_second, (1, at(50_000)), at(25_000), |_| true).unwrap().for_listing();
         assert_eq!(forgotten, Err(UnknownVersion::Forgotten { asked: at(25_000), nearest: 1 }));

@@ -37,7 +37,13 @@ impl World {
     }
 
     fn status_in(&self, cluster: &str) -> CacheLocationStatus {
-        self.plan().cache_locations.into_iter().find(|it| it.spec.cluster == cluster).unwrap().status.unwrap()
+        self.plan()
+            .cache_locations
+            .into_iter()
+            .find(|location| location.spec.cluster == cluster)
+            .unwrap()
+            .status
+            .unwrap()
     }
 
     fn served_by(&self, cluster: &str) -> Vec<ServeWork> {

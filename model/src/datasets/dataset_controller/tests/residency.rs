@@ -22,7 +22,14 @@ fn a_scan_avoids_tainted_and_drained_clusters_while_there_are_others() {
     assert_eq!(clusters_of(&world, "scan"), ["c"]);
     world.clusters.get_mut("c").unwrap().status.as_mut().unwrap().state = ClusterState::Unreachable;
     assert_eq!(clusters_of(&world, "scan"), [""; 0]);
-    assert!(world.plan().status.conditions.iter().any(|it| it.message.contains("neither tainted nor drained")));
+    assert!(
+        world
+            .plan()
+            .status
+            .conditions
+            .iter()
+            .any(|condition| condition.message.contains("neither tainted nor drained"))
+    );
     world.clusters.remove("c");
     assert_eq!(clusters_of(&world, "scan"), ["a"]);
 }

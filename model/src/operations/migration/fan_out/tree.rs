@@ -22,7 +22,7 @@ pub(super) fn is_unstarted(target: &TargetStatus) -> bool {
 /// The copy in a Storage that the operation would update or replace.
 pub(super) fn existing<'s>(state: &'s State<'_>, storage: &str) -> Option<&'s Home> {
     let spec = &state.inputs.operation.spec;
-    let path = spec.to.storages.iter().find(|it| it.name == storage)?.path.trim_matches('/');
+    let path = spec.to.storages.iter().find(|target| target.name == storage)?.path.trim_matches('/');
     state.known.homes.iter().rfind(|home| {
         home.storage == storage
             && home.state == HomeState::Ready
@@ -74,8 +74,8 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
             // Break ties by age: the oldest copy was read from the sources, so its agent knows which source files it
             // already has.
             let age = state.known.homes.iter().position(|home| Some(home) == existing(state, &target.storage));
-            let is_bucket = sites::endpoint_of(storage).is_some_and(|it| it.uri.is_object_store());
-            (rate.is_none(), std::cmp::Reverse(version.map(|it| it.number)), *rate, !is_bucket, age)
+            let is_bucket = sites::endpoint_of(storage).is_some_and(|endpoint| endpoint.uri.is_object_store());
+            (rate.is_none(), std::cmp::Reverse(version.map(|version| version.number)), *rate, !is_bucket, age)
         };
         let Some(next) = (0..open.len()).reduce(|best, at| if rank(at) < rank(best) { at } else { best }) else {
             return;
@@ -110,13 +110,13 @@ pub(super) fn plan_onward(
     };
     let mut plan = start::plan(&request, &route);
     let root = |storage| existing(state, storage).map(|home| &home.root);
-    let is_alike = |it: &Changes| {
-        root(first) == root(&target.storage) && (root(first).is_some() || it.compared + it.unchanged == 0)
+    let is_alike = |changes: &Changes| {
+        root(first) == root(&target.storage) && (root(first).is_some() || changes.compared + changes.unchanged == 0)
     };
     let changes = estimate.changes.filter(is_alike);
     let theirs = changes.and(estimate.passes.traffic.clone()).unwrap_or_default();
-    (plan.bytes, plan.files) =
-        changes.map_or((state.total_bytes(), state.total_files()), |it| (it.bytes, it.added + it.changed));
+    (plan.bytes, plan.files) = changes
+        .map_or((state.total_bytes(), state.total_files()), |changes| (changes.bytes, changes.added + changes.changed));
     if changes.is_none() && root(&target.storage).is_some() {
         plan.reasons.push(start::UPPER_BOUND.to_owned());
     }

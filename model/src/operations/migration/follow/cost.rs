@@ -14,14 +14,16 @@ fn listings(state: &State<'_>, count: u64) -> Vec<Requests> {
     let sources = route::mount_endpoints(dataset);
     let share = state.known.files / sources.len().max(1) as u64;
     let targets = inputs.operation.targets().filter_map(|name| sites::endpoint_of(inputs.storages.get(name)?));
-    let ends = sources.into_iter().map(|source| (source, share)).chain(targets.map(|it| (it, state.known.files)));
+    let ends =
+        sources.into_iter().map(|source| (source, share)).chain(targets.map(|target| (target, state.known.files)));
     ends.filter_map(|(end, files)| prices.listings(&end, files, count)).collect()
 }
 
 /// The requests of a month without changes, with a poll every `pause` seconds and a pass every `pass_pause` seconds.
 pub(super) fn idle_month(state: &State<'_>, pause: u64, pass_pause: u64) -> IdleMonth {
     let count = MONTH_SECONDS / pause + MONTH_SECONDS / pass_pause;
-    let queues = state.inputs.dataset.into_iter().flat_map(route::mount_endpoints).filter(|it| it.has_queue());
+    let queues =
+        state.inputs.dataset.into_iter().flat_map(route::mount_endpoints).filter(|endpoint| endpoint.has_queue());
     IdleMonth {
         listings: count,
         requests: listings(state, count),

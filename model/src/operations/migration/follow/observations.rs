@@ -31,7 +31,11 @@ impl<'a> Observations<'a> {
         let Some(dataset) = inputs.dataset else { return Self::default() };
         let watchers = Watchers { dataset, known, storages: inputs.storages, clusters: inputs.clusters };
         let report = |cluster: &str, work: &WatchWork| {
-            inputs.watches.iter().find(|it| it.cluster == cluster && it.id.ends_with(&work.request)).map(|it| it.report)
+            inputs
+                .watches
+                .iter()
+                .find(|watch| watch.cluster == cluster && watch.id.ends_with(&work.request))
+                .map(|watch| watch.report)
         };
         let polls = watchers.polls(inputs.operation, &state.status);
         let hashes: Option<String> =
@@ -41,9 +45,10 @@ impl<'a> Observations<'a> {
         let away = agents
             .map(|name| inputs.clusters.get(name).and_then(|cluster| cluster.status.as_ref()))
             .filter(|status| status.is_none_or(|status| status.state != ClusterState::Ready));
-        let silent_since = away.map(|status| status.and_then(|it| it.last_seen).unwrap_or_default()).min();
-        let is_current =
-            |it: &Mirror<'_>| known.is_current(it.home) && Hold::of(it.home).is_none() && !it.storage.spec.draining;
+        let silent_since = away.map(|status| status.and_then(|status| status.last_seen).unwrap_or_default()).min();
+        let is_current = |mirror: &Mirror<'_>| {
+            known.is_current(mirror.home) && Hold::of(mirror.home).is_none() && !mirror.storage.spec.draining
+        };
         let folders = watchers.folders();
         Self {
             has_folders: folders.is_some(),

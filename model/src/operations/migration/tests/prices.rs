@@ -167,7 +167,7 @@ fn a_dry_run_takes_a_sample_only_if_the_way_has_a_price() {
 fn a_named_relay_reads_the_source_or_the_sync_says_why_it_cannot() {
     let through = |name: &str, owner: &str| {
         let mut world = clouds("aws");
-        world.clusters.values_mut().for_each(|it| it.status.as_mut().unwrap().address = "agent:7462".into());
+        world.clusters.values_mut().for_each(|cluster| cluster.status.as_mut().unwrap().address = "agent:7462".into());
         world.storage("st", json!({ "uri": "gs://bucket/x", "cluster": owner, "cloud": "gcp" }));
         world.operation.spec.mode = MigrateMode::Sync;
         world.operation.spec.through = name.into();

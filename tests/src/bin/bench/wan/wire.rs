@@ -18,22 +18,22 @@ const IN_THE_CLOUD: Shape = Shape::new(1, 10_000);
 /// Rows of a table of trips, with random times, places and fares.
 fn csv(size: usize) -> Vec<u8> {
     let random = tree::bytes(1, size / 8);
-    let row = |(number, it): (usize, &[u8])| {
+    let row = |(number, random): (usize, &[u8])| {
         let time = format!(
             "2026-03-{:02} {:02}:{:02}:{:02}",
             1 + number / 50_000 % 28,
             number / 2100 % 24,
-            it[0] % 60,
-            it[1] % 60
+            random[0] % 60,
+            random[1] % 60
         );
-        let payment = ["card", "card", "card", "cash"][usize::from(it[2] % 4)];
+        let payment = ["card", "card", "card", "cash"][usize::from(random[2] % 4)];
         format!(
             "{number},{time},{},{},{}.{},{}.50,{payment}\n",
-            it[3],
-            it[4],
-            it[5] % 16,
-            it[6] % 10,
-            3 + it[5] % 16 * 2
+            random[3],
+            random[4],
+            random[5] % 16,
+            random[6] % 10,
+            3 + random[5] % 16 * 2
         )
     };
     random.chunks_exact(7).enumerate().flat_map(|numbered| row(numbered).into_bytes()).collect()

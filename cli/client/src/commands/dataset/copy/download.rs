@@ -268,7 +268,9 @@ impl<'a> Download<'a> {
                         eprintln!("lost: {}", output::plain(&format!("{error:#}")));
                         Ok((item, Outcome::Lost))
                     }
-                    done => done.with_context(|| format!("writing {}", item.target.display())).map(|it| (item, it)),
+                    done => done
+                        .with_context(|| format!("writing {}", item.target.display()))
+                        .map(|outcome| (item, outcome)),
                 }
             });
             for (item, outcome) in copies.buffer_unordered(PARALLEL_FILES).try_collect::<Vec<_>>().await? {

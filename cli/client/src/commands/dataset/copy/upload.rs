@@ -83,7 +83,10 @@ impl Upload<'_> {
             let found = fs::metadata(&local).with_context(unreadable)?;
             if found.is_dir() {
                 let identity = (found.dev(), found.ino());
-                ensure!(levels.iter().all(|it| it.identity != identity), "{local:?} is a link to a directory above it");
+                ensure!(
+                    levels.iter().all(|level| level.identity != identity),
+                    "{local:?} is a link to a directory above it"
+                );
                 let entries = fs::read_dir(&local).with_context(unreadable)?;
                 levels.push(Level { identity, entries, target: target.clone() });
             } else {

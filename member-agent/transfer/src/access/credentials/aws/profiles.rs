@@ -84,7 +84,10 @@ impl Profiles {
 
     /// The configured URL of a service ("Service-specific endpoints", AWS SDKs and Tools Reference Guide).
     pub(super) fn endpoint(&self, host: &Host, service: &str) -> Result<Option<String>, Failure> {
-        if self.overridden(host, "ignore_configured_endpoint_urls").is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+        if self
+            .overridden(host, "ignore_configured_endpoint_urls")
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        {
             return Ok(None);
         }
         let own = format!("AWS_ENDPOINT_URL_{}", service.to_ascii_uppercase());

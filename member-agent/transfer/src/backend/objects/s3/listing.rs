@@ -108,7 +108,8 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
         }
     }
     // Keys are decoded last, because `EncodingType` may come after them in the document.
-    for Object { key, .. } in listing.objects.iter_mut().filter(|it| is_encoded && it.key.contains(['+', '%'])) {
+    for Object { key, .. } in listing.objects.iter_mut().filter(|object| is_encoded && object.key.contains(['+', '%']))
+    {
         // AWS and MinIO write a space as `+`.
         if let Ok(decoded) = percent_decode_str(&key.replace('+', " ")).decode_utf8() {
             *key = decoded.into_owned();
@@ -261,7 +262,8 @@ mod tests {
     fn keys_stay_exact_and_no_part_of_a_document_is_a_listing() {
         let xml = "<L><Prefix>p</Prefix><Contents><Key> a+%2B&amp; </Key><Owner><ID>1</ID></Owner></Contents>\
             <CommonPrefixes><Prefix><![CDATA[b&/]]></Prefix></CommonPrefixes><EncodingType>url</EncodingType></L>";
-        let keys: Vec<_> = parse(xml, "L").unwrap().objects.into_iter().map(|it| (it.key, it.is_directory)).collect();
+        let keys: Vec<_> =
+            parse(xml, "L").unwrap().objects.into_iter().map(|object| (object.key, object.is_directory)).collect();
         assert_eq!(keys, [(" a +& ".to_owned(), false), ("b&/".to_owned(), true)]);
         assert!((0..xml.len()).all(|end| parse(&xml[..end], "L").is_none()) && parse(xml, "Other").is_none());
     }

@@ -43,7 +43,7 @@ fn restoring_counts_against_the_cost_limit_only_when_it_is_asked_for() {
         }));
         assert_eq!(message.contains("would stop"), tier.is_some(), "{message}");
         let status = run.world.operation.status.unwrap();
-        assert_eq!(status.refusal.as_ref().map(|it| it.reason.as_str()), tier.and(Some("OverBudget")));
+        assert_eq!(status.refusal.as_ref().map(|refusal| refusal.reason.as_str()), tier.and(Some("OverBudget")));
         let plan = status.plan.unwrap();
         assert_eq!((plan.cost, plan.archived.unwrap().files), (cost, 7));
         assert!(

@@ -47,7 +47,7 @@ impl Fleet {
         let now = self.run.now.as_second().unsigned_abs();
         let mut before = std::mem::take(&mut self.polls);
         for (cluster, work) in
-            operation.status.as_ref().and_then(|it| watchers.polls(operation, it)).unwrap_or_default()
+            operation.status.as_ref().and_then(|status| watchers.polls(operation, status)).unwrap_or_default()
         {
             let WatchTask::Poll { pace, quiet_seconds } = work.task else { panic!("{work:?}") };
             let key = (cluster, work.request);
@@ -65,7 +65,7 @@ impl Fleet {
 
     fn step(&mut self, report: Option<&MigrateReport>) {
         let polls = self.polls.iter().map(|((cluster, id), (.., report))| (cluster.as_str(), id.as_str(), report));
-        let reports = polls.chain(self.folders.iter().map(|it| ("a", "folders-dataset-uid", it)));
+        let reports = polls.chain(self.folders.iter().map(|report| ("a", "folders-dataset-uid", report)));
         let watches: Vec<_> = reports.map(|(cluster, id, report)| ReportedWatch { cluster, id, report }).collect();
         let Run { world, assigned, now } = &mut self.run;
         let work = assigned.as_ref().map(|(cluster, work)| (cluster.as_str(), work));
@@ -199,7 +199,7 @@ fn polls_are_planned_for_a_month_and_charged_with_the_next_pass() {
     run.step(None);
     assert_eq!(run.step(Some(passed("", Changes::default()))).0, OperationPhase::Complete);
     let month = run.world.operation.status.unwrap().plan.unwrap().idle_month.unwrap();
-    assert_eq!(month.requests.iter().map(|it| it.writes).collect::<Vec<_>>(), [30 * 24 * 7 * PAGES; 2]);
+    assert_eq!(month.requests.iter().map(|requests| requests.writes).collect::<Vec<_>>(), [30 * 24 * 7 * PAGES; 2]);
 
     let charge_after = |seconds| {
         let mut fleet = Fleet::new("s3://bucket/set", Some(10));
