@@ -1,13 +1,13 @@
 //! ③ The copies of a dataset in Storages: their states, their owners, and the versions that they keep.
 //!
-//! The API calls a copy a *home*.
+//! The status of a Dataset and the SQL catalog list the copies as `homes`.
 
 pub mod claims;
+pub(crate) mod copy_state;
 pub mod cutover;
 pub mod description;
-pub(crate) mod home_state;
-pub mod homes;
 pub mod kept;
 pub(crate) mod last_copy;
 pub mod overlaps;
+pub mod records;
 pub mod versions;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::dialect;
 use crate::kinds::embedded::{NodeSelector, Toleration};
 use crate::kinds::source::EncryptOption;
-use crate::kinds::{Dataset, Home, Mount, SecretKeySelector, Storage};
+use crate::kinds::{Dataset, DatasetCopy, Mount, SecretKeySelector, Storage};
 use crate::manifest::{RelativePath, Root, short_hash};
 use crate::meta::ObjectMeta;
 use crate::place::{self, Place};
@@ -300,11 +300,11 @@ pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
 }
 
 /// The endpoint of a copy, if the copy lies in this Storage.
-pub(crate) fn home_endpoint(home: &Home, storage: &Storage) -> Option<Endpoint> {
-    if !home.is_in(storage) {
+pub(crate) fn copy_endpoint(copy: &DatasetCopy, storage: &Storage) -> Option<Endpoint> {
+    if !copy.is_in(storage) {
         return None;
     }
-    let uri = Uri::parse(&home.uri).ok()?;
+    let uri = Uri::parse(&copy.uri).ok()?;
     Some(Endpoint { is_home: !uri.is_object_store(), ..storage_endpoint(storage, uri) })
 }
 

@@ -467,10 +467,10 @@ fn states_of_copies_change_only_by_named_transitions() {
     let files = ["model/src", "hub"].into_iter().flat_map(|folder| rust_files(&repo_root().join(folder)));
     let sets_state = |file: &PathBuf| {
         let text = std::fs::read_to_string(file).unwrap();
-        text.split("#[cfg(test)]").next().unwrap().contains(" = HomeState::")
+        text.split("#[cfg(test)]").next().unwrap().contains(" = CopyState::")
     };
     let found: Vec<_> = files.filter(|file| !file.to_string_lossy().contains("/tests")).filter(sets_state).collect();
-    assert_eq!(found, [repo_root().join("model/src/copies/home_state.rs")]);
+    assert_eq!(found, [repo_root().join("model/src/copies/copy_state.rs")]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fluvial_kinds::kinds::{
-    CacheLocation, ClusterChoice, DataMigrate, Dataset, DatasetChoice, DatasetStatus, Home, MigrateMode, Mount,
+    CacheLocation, ClusterChoice, DataMigrate, Dataset, DatasetChoice, DatasetCopy, DatasetStatus, MigrateMode, Mount,
     PlacementSpec, StorageSpec,
 };
 use futures::future::LocalBoxFuture;
@@ -165,7 +165,7 @@ async fn move_to_cloud(client: &Client) -> Result<String> {
 }
 
 /// The dataset's copy in the cloud Storage. Fails unless that copy has the dataset's current version.
-async fn home(client: &Client) -> Result<Home> {
+async fn home(client: &Client) -> Result<DatasetCopy> {
     let dataset = objects::get::<Dataset>(client, NAMESPACE, DATASET).await?.context("the dataset is gone")?;
     let DatasetStatus { root, homes, .. } = dataset.status.unwrap_or_default();
     let home =

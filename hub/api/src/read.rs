@@ -43,11 +43,11 @@ async fn add_outages(state: &ApiState, kind: &Kind, objects: &mut [Value]) {
     // If the catalog cannot be read, show the stored status unchanged.
     let outages = state.catalog.pending_outages().await.unwrap_or_default();
     let homes = objects.iter_mut().filter_map(|object| object.pointer_mut("/status/homes")?.as_array_mut());
-    for home in homes.flatten().filter(|home| home["absence"].is_null()) {
+    for copy in homes.flatten().filter(|copy| copy["absence"].is_null()) {
         if let Some(PendingOutage { message, since, .. }) =
-            outages.iter().find(|outage| home["storage"] == outage.storage)
+            outages.iter().find(|outage| copy["storage"] == outage.storage)
         {
-            home["absence"] = json!({ "reason": Reason::Unreachable, "message": message, "since": since });
+            copy["absence"] = json!({ "reason": Reason::Unreachable, "message": message, "since": since });
         }
     }
 }

@@ -3,7 +3,7 @@
 use fluvial_base::audit::Entry;
 use fluvial_base::store::{Op, Txn, TxnOutcome};
 use fluvial_kinds::display::human_bytes;
-use fluvial_kinds::kinds::{Dataset, Home};
+use fluvial_kinds::kinds::{Dataset, DatasetCopy};
 use fluvial_kinds::orphan::{self, Orphan};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_raft::{Consistency, StoreError};
@@ -24,8 +24,8 @@ pub fn describe_copies(info: &KindInfo, object: &Value) -> Vec<String> {
         return Vec::new();
     }
     let homes = object.pointer("/status/homes");
-    let homes = homes.and_then(|homes| Vec::<Home>::deserialize(homes).ok()).unwrap_or_default();
-    let line = |Home { uri, storage, cluster, bytes, .. }| {
+    let homes = homes.and_then(|homes| Vec::<DatasetCopy>::deserialize(homes).ok()).unwrap_or_default();
+    let line = |DatasetCopy { uri, storage, cluster, bytes, .. }| {
         let name = stored::meta(object, "name");
         let size = human_bytes(bytes);
         format!("a copy of dataset {name} stays at {uri} ({size}, Storage {storage}, cluster {cluster})")

@@ -9,7 +9,7 @@ use fluvial_model::copies::overlaps::Registry;
 use fluvial_model::datasets::dataset_controller::{self, Inputs, JobInput, Plan};
 use fluvial_model::engines;
 use fluvial_model::kinds::{
-    CacheLocation, DataProcess, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Home, Operation as _,
+    CacheLocation, DataProcess, Dataset, DatasetCopy, DatasetMount, DatasetMountStatus, DatasetStatus, Operation as _,
     OperationPhase, Placement,
 };
 use fluvial_model::meta::{Condition, OwnerReference};
@@ -129,7 +129,7 @@ async fn plan(
 ) -> Result<Outcome, ObjectError> {
     let mut next = decide(context, informer, &informer.registry, name, &dataset);
     let leaving = dataset.status.iter().chain([&next.status]).flat_map(dataset_controller::leaving);
-    let places: Vec<_> = leaving.filter_map(Home::place).collect();
+    let places: Vec<_> = leaving.filter_map(DatasetCopy::place).collect();
     if !places.is_empty() {
         next = decide(context, informer, &registry::around(context, informer, places).await?, name, &dataset);
     }

@@ -174,6 +174,6 @@ impl Preview {
 /// Removes the pending cleanup of earlier versions from a dataset's copies. A real pass would wait for the cleanup and
 /// then do the same work, so the preview skips it.
 fn without_maintenance(mut dataset: Dataset) -> Dataset {
-    dataset.status.iter_mut().flat_map(|status| &mut status.homes).for_each(|home| home.keeping.maintenance = None);
+    dataset.status.iter_mut().flat_map(|status| &mut status.homes).for_each(|copy| copy.keeping.maintenance = None);
     dataset
 }

@@ -70,8 +70,8 @@ async fn conflicts(state: &ViewsState, storage: &Storage) -> Result<BTreeSet<Str
     for Row { namespace, dataset } in rows {
         let stored = state.objects.get::<Dataset>(&namespace, &dataset, Consistency::Stale).await?;
         let homes = stored.and_then(|stored| stored.object.status).map(|status| status.homes).unwrap_or_default();
-        let homes = homes.into_iter().filter(|home| home.is_in(storage) && home.claim.conflict.is_some());
-        found.extend(homes.map(|home| home.uri));
+        let homes = homes.into_iter().filter(|copy| copy.is_in(storage) && copy.claim.conflict.is_some());
+        found.extend(homes.map(|copy| copy.uri));
     }
     Ok(found)
 }

@@ -194,9 +194,9 @@ impl Adopter<'_> {
                 None => self.admit(&mut dataset).await?,
             };
             if self.dry_run || matches!(self.objects.txn(txn).await?, TxnOutcome::Committed { .. }) {
-                let home = dataset.status.as_ref().and_then(|status| status.homes.last()).map(kinds::Home::id);
+                let copy = dataset.status.as_ref().and_then(|status| status.homes.last()).map(kinds::DatasetCopy::id);
                 let places = overlaps::of_dataset(&dataset, &self.storages).into_iter();
-                self.occupants.extend(places.filter(|occupant| Some(&occupant.copy) == home.as_ref()));
+                self.occupants.extend(places.filter(|occupant| Some(&occupant.copy) == copy.as_ref()));
                 return Ok(adoption);
             }
         }

@@ -5,7 +5,7 @@ use axum::extract::{Path, RawQuery, State};
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::access::ActionTarget;
-use fluvial_model::copies::homes::{self, Filter, Refusal, RemovalOptions};
+use fluvial_model::copies::records::{self, Filter, Refusal, RemovalOptions};
 use fluvial_model::grants::Need;
 use fluvial_model::kinds::{Cluster, ClusterState, DATA_GROUP, Dataset};
 use fluvial_model::resource::Resource as _;
@@ -38,15 +38,15 @@ pub(super) async fn remove(
     let Stored { object: mut dataset, revision } = found.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
     let is_set = |name| options.text(name).map(|value| value == "true");
     let how = RemovalOptions { check_only: is_set("check") == Some(true), allow_loss: is_set("allowLoss") };
-    let chosen = homes::remove(&mut dataset, filter, how, state.issuer.clock.now())
+    let chosen = records::remove(&mut dataset, filter, how, state.issuer.clock.now())
         .map_err(|refusal| refused(refusal.to_string()))?;
-    for home in &chosen {
+    for copy in &chosen {
         // Require a connected cluster. Otherwise the files would be deleted unexpectedly, whenever it reconnects.
-        let cluster = state.objects.get::<Cluster>("", &home.cluster, Consistency::Stale).await?;
+        let cluster = state.objects.get::<Cluster>("", &copy.cluster, Consistency::Stale).await?;
         if !matches!(cluster.map(|stored| stored.object.state()), Some(ClusterState::Ready | ClusterState::Suspect)) {
             return Err(refused(format!(
                 "{} cannot be removed while cluster {} is not connected: bring it back, or keep the copies",
-                home.uri, home.cluster
+                copy.uri, copy.cluster
             )));
         }
     }
@@ -59,7 +59,7 @@ pub(super) async fn remove(
             return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
         }
     }
-    let uris: Vec<String> = chosen.into_iter().map(|home| home.uri).collect();
+    let uris: Vec<String> = chosen.into_iter().map(|copy| copy.uri).collect();
     Ok((StatusCode::ACCEPTED, axum::Json(json!({ "removing": uris }))).into_response())
 }
 
@@ -92,11 +92,11 @@ pub(super) async fn transfer(
     let mut to = to.ok_or_else(|| ApiError::NotFound(subject(recipient)))?;
     if !is_administrator(&extensions) {
         let homes = from.object.status.iter().flat_map(|status| &status.homes);
-        let needs: Vec<Need> = homes.map(|home| Need::Storage(home.storage.clone())).collect();
+        let needs: Vec<Need> = homes.map(|copy| Need::Storage(copy.storage.clone())).collect();
         let checked = fluvial_hub_core::grants::load(&state.objects).await?.check(&namespace, &needs);
         checked.map_err(|message| ApiError::Forbidden { subject: Some(subject(&name)), message })?;
     }
-    homes::transfer(&mut from.object, &mut to.object).map_err(|refusal| match refusal {
+    records::transfer(&mut from.object, &mut to.object).map_err(|refusal| match refusal {
         // The client should retry, because a dataset's status still names a migration for a moment after the migration
         // has ended.
         Refusal::InUse(_) => ApiError::Unavailable { message: refusal.to_string(), retry_after_seconds: 1 },
@@ -115,6 +115,6 @@ pub(super) async fn transfer(
             return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
         }
     }
-    let uris: Vec<String> = to.object.status.unwrap_or_default().homes.into_iter().map(|home| home.uri).collect();
+    let uris: Vec<String> = to.object.status.unwrap_or_default().homes.into_iter().map(|copy| copy.uri).collect();
     Ok(axum::Json(json!({ "transferred": uris })).into_response())
 }

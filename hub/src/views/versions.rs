@@ -90,8 +90,8 @@ pub(super) async fn list(
     let chosen = all.filter(|version| asked.as_ref().is_none_or(|asked| asked.number == version.number));
     let items: Vec<VersionInfo> = chosen.map(|version| describe(&dataset, version)).collect();
     let mut kept_bytes = BTreeMap::<&str, u64>::new();
-    for home in dataset.status.iter().flat_map(|status| &status.homes).filter(|home| home.kept_bytes > 0) {
-        *kept_bytes.entry(&home.storage).or_default() += home.kept_bytes;
+    for copy in dataset.status.iter().flat_map(|status| &status.homes).filter(|copy| copy.kept_bytes > 0) {
+        *kept_bytes.entry(&copy.storage).or_default() += copy.kept_bytes;
     }
     let mut answer = json!({ "items": items, "keptBytes": kept_bytes });
     if let Some((status, reference)) = dataset.status.as_ref().zip(query.version.as_deref())

@@ -66,7 +66,7 @@ pub use self::datamigrate::{
 };
 pub use self::dataprocess::{DataProcess, DataProcessSpec, DataProcessStatus, Processor};
 pub use self::datarestore::{DataRestore, DataRestoreSpec, DataRestoreStatus, MemberDirectory};
-pub use self::dataset::{BoundRuntime, Dataset, DatasetPhase, DatasetSpec, DatasetStatus, Home, HomeState};
+pub use self::dataset::{BoundRuntime, CopyState, Dataset, DatasetCopy, DatasetPhase, DatasetSpec, DatasetStatus};
 pub use self::datasetmount::{DatasetMount, DatasetMountPhase, DatasetMountSpec, DatasetMountStatus};
 pub use self::fluid_runtimes::{
     AlluxioRuntime, EFCRuntime, GooseFSRuntime, JindoRuntime, JuiceFSRuntime, ThinRuntime, ThinRuntimeProfile,

@@ -63,7 +63,7 @@ pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, elsewhere: &[&str]) -> 
         let copies = status
             .homes
             .iter()
-            .filter_map(|home| Some((Uri::parse(&home.uri).ok()?, Some(&*home.cluster), String::new(), true)));
+            .filter_map(|copy| Some((Uri::parse(&copy.uri).ok()?, Some(&*copy.cluster), String::new(), true)));
         for (top, cluster, directory, is_copy) in sources.chain(copies).filter(|(top, ..)| top.contains(place)) {
             if top.is_folder() && cluster.is_some_and(|cluster| elsewhere.contains(&cluster)) {
                 continue;

@@ -10,7 +10,7 @@ use fluvial_base::reason::Reason;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::kinds::{Dataset, Home};
+use crate::kinds::{Dataset, DatasetCopy};
 
 /// The key prefix of the records. `STORAGE/PLACE` follows it, where the place is a [`place_id`].
 pub const PREFIX: &str = "/orphans/";
@@ -21,9 +21,9 @@ pub fn prefix_of(storage: &str) -> String {
 }
 
 /// Identifies where a copy lies, whichever Storage names that place.
-pub fn place_id(home: &Home) -> String {
+pub fn place_id(copy: &DatasetCopy) -> String {
     let place =
-        home.place().map_or_else(|| home.id(), |place| format!("{} {} {}", place.server, place.bucket, place.path));
+        copy.place().map_or_else(|| copy.id(), |place| format!("{} {} {}", place.server, place.bucket, place.path));
     Digest::of(place.as_bytes()).to_string()
 }
 
@@ -51,23 +51,23 @@ impl Orphan {
     /// The copies that take space after the dataset is deleted, by their keys. A copy whose claim shows another owner
     /// is not the dataset's any more.
     pub fn left_by(dataset: &Dataset) -> BTreeMap<String, Self> {
-        let record = |home: &Home| {
+        let record = |copy: &DatasetCopy| {
             let orphan = Self {
                 namespace: dataset.metadata.namespace.clone(),
                 dataset: dataset.metadata.name.clone(),
                 is_namespace_deleted: false,
-                storage: home.storage.clone(),
-                storage_uid: home.storage_uid.clone(),
-                cluster: home.cluster.clone(),
-                uri: home.uri.clone(),
-                files: home.files,
-                bytes: home.bytes,
-                stored_bytes: home.bytes.saturating_add(home.kept_bytes),
-                verified_time: home.verified_time,
-                seen_time: home.seen_time,
+                storage: copy.storage.clone(),
+                storage_uid: copy.storage_uid.clone(),
+                cluster: copy.cluster.clone(),
+                uri: copy.uri.clone(),
+                files: copy.files,
+                bytes: copy.bytes,
+                stored_bytes: copy.bytes.saturating_add(copy.kept_bytes),
+                verified_time: copy.verified_time,
+                seen_time: copy.seen_time,
             };
-            let stays = home.state_name() != Reason::Missing.as_str() && home.claim.conflict.is_none();
-            (stays && orphan.stored_bytes > 0).then(|| (prefix_of(&home.storage) + &place_id(home), orphan))
+            let stays = copy.state_name() != Reason::Missing.as_str() && copy.claim.conflict.is_none();
+            (stays && orphan.stored_bytes > 0).then(|| (prefix_of(&copy.storage) + &place_id(copy), orphan))
         };
         dataset.status.iter().flat_map(|status| &status.homes).filter_map(record).collect()
     }

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 
 use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::scanned;
-use crate::kinds::{Dataset, DatasetStatus, Home, HomeState};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
 use crate::uri::Uri;
 
 /// The maximum number of tags that a risk message names.
@@ -56,8 +56,8 @@ impl DatasetStatus {
 
     /// The path of a lost file of a version, if every copy that has the version is known to have lost one.
     pub fn lost_file_of(&self, version: &Version) -> Option<&String> {
-        let holders = self.homes.iter().filter(|home| home.has_files_of(version));
-        let paths = holders.map(|home| version.roots().find_map(|root| home.keeping.damaged.get(root)));
+        let holders = self.homes.iter().filter(|copy| copy.has_files_of(version));
+        let paths = holders.map(|copy| version.roots().find_map(|root| copy.keeping.damaged.get(root)));
         paths.collect::<Option<Vec<_>>>()?.pop()
     }
 
@@ -75,11 +75,11 @@ impl DatasetStatus {
     }
 
     /// Whether a copy's own files are the current version, and the copy can be read.
-    pub fn has_current(&self, home: &Home) -> bool {
+    pub fn has_current(&self, copy: &DatasetCopy) -> bool {
         let is_current = self
             .current_version()
-            .map_or(self.root.as_ref() == Some(&home.root), |version| version.has_root(&home.root));
-        is_current && home.state == HomeState::Ready && home.outage.is_none()
+            .map_or(self.root.as_ref() == Some(&copy.root), |version| version.has_root(&copy.root));
+        is_current && copy.state == CopyState::Ready && copy.outage.is_none()
     }
 }
 
@@ -90,39 +90,40 @@ impl Dataset {
     }
 
     /// Whether a copy may lack the content types, metadata and tags of the source's objects.
-    pub fn lacks_attributes_in(&self, home: &Home) -> bool {
-        let is_in_bucket = Uri::parse(&home.uri).is_ok_and(|uri| uri.is_object_store());
-        self.has_object_attributes() && (home.keeping.lacks_attributes || !is_in_bucket)
+    pub fn lacks_attributes_in(&self, copy: &DatasetCopy) -> bool {
+        let is_in_bucket = Uri::parse(&copy.uri).is_ok_and(|uri| uri.is_object_store());
+        self.has_object_attributes() && (copy.keeping.lacks_attributes || !is_in_bucket)
     }
 
     /// The dataset's copies, without any that is its source or is being removed. Copies at the same place are listed
     /// once.
-    pub fn distinct_copies(&self) -> Vec<&Home> {
-        let mut homes: Vec<&Home> = self.status.iter().flat_map(|status| &status.homes).collect();
-        homes.retain(|home| home.state != HomeState::Removing && !self.has_source_in(home));
-        let places: Vec<_> = homes.iter().map(|home| home.place()).collect();
+    pub fn distinct_copies(&self) -> Vec<&DatasetCopy> {
+        let mut homes: Vec<&DatasetCopy> = self.status.iter().flat_map(|status| &status.homes).collect();
+        homes.retain(|copy| copy.state != CopyState::Removing && !self.has_source_in(copy));
+        let places: Vec<_> = homes.iter().map(|copy| copy.place()).collect();
         let is_first = |at: usize| places[at].is_none() || !places[..at].contains(&places[at]);
-        homes.into_iter().enumerate().filter(|(at, _)| is_first(*at)).map(|(_, home)| home).collect()
+        homes.into_iter().enumerate().filter(|(at, _)| is_first(*at)).map(|(_, copy)| copy).collect()
     }
 
     /// The copies that could replace a lost source, each with its version, best first. Later versions come first. Among
     /// equal versions, healthy copies come first, then those with the objects' attributes, and then those that keep the
     /// most versions. A copy whose pass was interrupted is included, because it may still have all files or get them from
     /// another copy.
-    pub fn successors(&self) -> Vec<(&Home, &Version)> {
+    pub fn successors(&self) -> Vec<(&DatasetCopy, &Version)> {
         let Some(status) = &self.status else { return Vec::new() };
-        let is_usable = |home: &&Home| home.outage.is_none() && (home.claim.conflict.is_none() || home.claim.caught_up);
+        let is_usable =
+            |copy: &&DatasetCopy| copy.outage.is_none() && (copy.claim.conflict.is_none() || copy.claim.caught_up);
         // The files that a failed pass leaves behind are not a version, but the copy may have kept the previous
         // version.
-        let latest = |home: &Home| {
-            let kept = status.versions.iter().filter(|version| home.has_files_of(version));
-            status.version_of(&home.root).or_else(|| kept.max_by_key(|version| status.recency(version)))
+        let latest = |copy: &DatasetCopy| {
+            let kept = status.versions.iter().filter(|version| copy.has_files_of(version));
+            status.version_of(&copy.root).or_else(|| kept.max_by_key(|version| status.recency(version)))
         };
         let usable = self.distinct_copies().into_iter().filter(is_usable);
-        let mut found: Vec<_> = usable.filter_map(|home| Some((home, latest(home)?))).collect();
-        found.sort_by_key(|(home, version)| {
-            let is_sound = home.state == HomeState::Ready && home.keeping.pass.is_none();
-            std::cmp::Reverse((status.recency(version), is_sound, !self.lacks_attributes_in(home), home.kept.len()))
+        let mut found: Vec<_> = usable.filter_map(|copy| Some((copy, latest(copy)?))).collect();
+        found.sort_by_key(|(copy, version)| {
+            let is_sound = copy.state == CopyState::Ready && copy.keeping.pass.is_none();
+            std::cmp::Reverse((status.recency(version), is_sound, !self.lacks_attributes_in(copy), copy.kept.len()))
         });
         found
     }
@@ -137,8 +138,8 @@ impl Dataset {
         let homes = self.distinct_copies();
         let is_source_sound = !self.sources().is_empty() && status.source_problem().is_none();
         let at_source = status.version_at_sources().map_or(status.version, |version| version.number);
-        let has_current = |home: &&&Home| {
-            status.has_current(home) || status.current_version().is_some_and(|version| home.supplies(version))
+        let has_current = |copy: &&&DatasetCopy| {
+            status.has_current(copy) || status.current_version().is_some_and(|version| copy.supplies(version))
         };
         let copies = count(homes.iter().filter(has_current));
         let places = copies + u32::from(is_source_sound && at_source == status.version);
@@ -146,12 +147,13 @@ impl Dataset {
 
         // A copy that has become the source still keeps the earlier versions whose files were set aside in it.
         let in_source = |version: &Version| {
-            let keeps = |home: &Home| home.root != version.root && home.supplies(version) && self.has_source_in(home);
+            let keeps =
+                |copy: &DatasetCopy| copy.root != version.root && copy.supplies(version) && self.has_source_in(copy);
             (is_source_sound && at_source == version.number) || status.homes.iter().any(keeps)
         };
         let is_at_risk = |version: &&Version| {
-            let keepers = count(homes.iter().filter(|home| home.supplies(version)));
-            let had = count(homes.iter().filter(|home| home.root == version.root || home.kept.contains(&version.root)));
+            let keepers = count(homes.iter().filter(|copy| copy.supplies(version)));
+            let had = count(homes.iter().filter(|copy| copy.root == version.root || copy.kept.contains(&version.root)));
             let places = keepers + u32::from(in_source(version));
             places == 0
                 || (keepers < had && places == 1 && wanted.is_none())
@@ -162,7 +164,7 @@ impl Dataset {
 
         let source_loss = status.source_problem().map(|why| format!("its source cannot be read ({why})"));
         let losses =
-            || source_loss.iter().cloned().chain(homes.iter().filter_map(|home| loss(home))).collect::<Vec<_>>();
+            || source_loss.iter().cloned().chain(homes.iter().filter_map(|copy| loss(copy))).collect::<Vec<_>>();
         let mut reasons = match wanted {
             Some(_) => source_loss.iter().cloned().chain(unmet_rule(status)).collect(),
             None if places <= 1 => losses(),
@@ -198,10 +200,10 @@ fn unmet_rule(status: &DatasetStatus) -> Option<String> {
     rules.find_map(|state| Some(format!("rule {} is not met: {}", state.rule, state.problem.as_ref()?)))
 }
 
-fn loss(home: &Home) -> Option<String> {
-    let state = home.state_name();
-    (home.outage.is_some() || home.state == HomeState::Damaged)
-        .then(|| format!("the copy in {} is {}", home.storage, state.to_lowercase()))
+fn loss(copy: &DatasetCopy) -> Option<String> {
+    let state = copy.state_name();
+    (copy.outage.is_some() || copy.state == CopyState::Damaged)
+        .then(|| format!("the copy in {} is {}", copy.storage, state.to_lowercase()))
 }
 
 #[cfg(test)]

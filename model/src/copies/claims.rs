@@ -9,10 +9,10 @@ use fluvial_kinds::locations::is_registered;
 use jiff::Timestamp;
 
 use crate::claim::{Claim, TaggedVersion, Token, advise_verification};
-use crate::copies::home_state;
+use crate::copies::copy_state;
 use crate::copies::overlaps::Registry;
 use crate::endpoint::{Endpoint, mount_endpoints};
-use crate::kinds::{Dataset, DatasetStatus, Home, Storage};
+use crate::kinds::{Dataset, DatasetCopy, DatasetStatus, Storage};
 use crate::manifest::short_hash;
 use crate::uri::Uri;
 
@@ -20,15 +20,15 @@ use crate::uri::Uri;
 const OUTDATED: &str = "outdated";
 
 /// The claim that a copy should have in its Storage, without the counter.
-pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, home: &Home, registry: &Registry) -> Claim {
-    let held = status.versions.iter().filter(|version| version.root == home.root || home.kept.contains(&version.root));
+pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCopy, registry: &Registry) -> Claim {
+    let held = status.versions.iter().filter(|version| version.root == copy.root || copy.kept.contains(&version.root));
     let tags = held.flat_map(|version| {
         version.tags.iter().map(|tag| TaggedVersion { tag: tag.clone(), root: version.root.clone() })
     });
     let tags: Vec<_> = tags.collect();
-    let has_rule = !home.rule.is_empty() || status.protection.is_some();
+    let has_rule = !copy.rule.is_empty() || status.protection.is_some();
     let is_plain =
-        is_registered(&dataset.metadata) && home.mirror && tags.is_empty() && !has_rule && status.cutover.is_none();
+        is_registered(&dataset.metadata) && copy.mirror && tags.is_empty() && !has_rule && status.cutover.is_none();
     Claim {
         fleet: registry.fleet.clone(),
         predecessor: registry.deleted_namespaces.get(&dataset.metadata.namespace).cloned().unwrap_or_default(),
@@ -36,11 +36,11 @@ pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, home: &Home, reg
         dataset: dataset.metadata.name.clone(),
         // A copy that is not a mirror is identified by its path, which is unique, because another operation may
         // continue it.
-        copy: if home.mirror { home.operation.clone() } else { short_hash(&home.uri, 16) },
-        is_source: dataset.has_source_in(home),
+        copy: if copy.mirror { copy.operation.clone() } else { short_hash(&copy.uri, 16) },
+        is_source: dataset.has_source_in(copy),
         tags,
         source: if is_plain { source_hash(dataset) } else { String::new() },
-        changed_at: home.claim.changed_at,
+        changed_at: copy.claim.changed_at,
         ..Claim::default()
     }
 }
@@ -71,20 +71,20 @@ pub(crate) fn hash(claim: &Claim) -> String {
 }
 
 /// Whether the claim in the Storage still lacks the copy's current role or tags.
-pub(crate) fn is_behind(dataset: &Dataset, status: &DatasetStatus, home: &Home) -> bool {
-    home.claim.recorded != hash(&wanted(dataset, status, home, &Registry::default()))
+pub(crate) fn is_behind(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCopy) -> bool {
+    copy.claim.recorded != hash(&wanted(dataset, status, copy, &Registry::default()))
 }
 
 /// The Storage's URI and the claim token for an assignment. `writer` identifies the work that was given the present
 /// counter and may write the claim. Without a `writer`, the work only checks the claim.
-pub(crate) fn token(home: &Home, storage: &Storage, claim: Claim, writer: Option<&str>) -> Option<(Uri, Token)> {
+pub(crate) fn token(copy: &DatasetCopy, storage: &Storage, claim: Claim, writer: Option<&str>) -> Option<(Uri, Token)> {
     let base = Uri::parse(&storage.spec.uri).ok()?;
-    let path = Uri::parse(&home.uri).ok()?.path().strip_prefix(base.path())?.trim_matches('/').to_owned();
-    let counter = home.claim.counter;
+    let path = Uri::parse(&copy.uri).ok()?.path().strip_prefix(base.path())?.trim_matches('/').to_owned();
+    let counter = copy.claim.counter;
     let token = Token {
         claim: Claim { path, counter, writer: writer.unwrap_or_default().to_owned(), ..claim },
         known: counter.saturating_sub(writer.is_some().into()),
-        take_over: home.claim.taken_over && writer.is_some(),
+        take_over: copy.claim.taken_over && writer.is_some(),
         always: false,
         location: None,
     };
@@ -92,45 +92,45 @@ pub(crate) fn token(home: &Home, storage: &Storage, claim: Claim, writer: Option
 }
 
 /// Raises the counter for a pass that may write `claim`.
-pub(crate) fn count_pass(home: &mut Home, claim: &Claim) {
+pub(crate) fn count_pass(copy: &mut DatasetCopy, claim: &Claim) {
     // The pass may not store the claim: it writes none if it changes no file. So the claim is marked as outdated if its
     // role or tags have changed, or if the copy is from a release without claims.
-    if home.claim.recorded != hash(claim) || (home.claim.counter == 0 && !home.root.is_empty()) {
-        outdate(home);
+    if copy.claim.recorded != hash(claim) || (copy.claim.counter == 0 && !copy.root.is_empty()) {
+        outdate(copy);
     }
-    home.claim.counter += 1;
-    home.claim.writing = None;
+    copy.claim.counter += 1;
+    copy.claim.writing = None;
 }
 
 /// Marks the stored claim as outdated, so that it is written again.
-pub(crate) fn outdate(home: &mut Home) {
-    OUTDATED.clone_into(&mut home.claim.recorded);
+pub(crate) fn outdate(copy: &mut DatasetCopy) {
+    OUTDATED.clone_into(&mut copy.claim.recorded);
 }
 
 /// Makes the dataset the owner of a copy, at a user's request. The counter jumps to the current time in milliseconds,
 /// which is past any value that a lost or foreign hub has reached.
-pub(crate) fn take_over(home: &mut Home, now: Timestamp) {
-    if home.claim.unconfirmed && home.files > 0 {
-        home_state::distrusted(home);
+pub(crate) fn take_over(copy: &mut DatasetCopy, now: Timestamp) {
+    if copy.claim.unconfirmed && copy.files > 0 {
+        copy_state::distrusted(copy);
     }
-    let claim = &mut home.claim;
+    let claim = &mut copy.claim;
     claim.counter = claim.counter.max(now.as_millisecond().unsigned_abs());
     claim.taken_over = true;
     claim.unconfirmed = false;
     claim.conflict = None;
     claim.writing = None;
     claim.caught_up = false;
-    outdate(home);
+    outdate(copy);
 }
 
 /// Records that an agent has found the copy to belong to someone else, or its claim to be ahead of the hub.
-pub(crate) fn lose(home: &mut Home, message: &str, has_known_files: bool) {
-    let message = if home.mirror { message.to_owned() } else { advise_verification(message) };
-    home.claim.conflict = Some(message);
-    home.claim.unconfirmed = false;
-    home.claim.writing = None;
+pub(crate) fn lose(copy: &mut DatasetCopy, message: &str, has_known_files: bool) {
+    let message = if copy.mirror { message.to_owned() } else { advise_verification(message) };
+    copy.claim.conflict = Some(message);
+    copy.claim.unconfirmed = false;
+    copy.claim.writing = None;
     if !has_known_files {
-        home_state::distrusted(home);
+        copy_state::distrusted(copy);
     }
 }
 
@@ -143,11 +143,11 @@ pub(crate) enum Hold {
 }
 
 impl Hold {
-    pub(crate) fn of(home: &Home) -> Option<Self> {
-        if let Some(conflict) = &home.claim.conflict {
+    pub(crate) fn of(copy: &DatasetCopy) -> Option<Self> {
+        if let Some(conflict) = &copy.claim.conflict {
             Some(Self::Conflict(conflict.clone()))
-        } else if home.claim.unconfirmed {
-            Some(Self::Unconfirmed(format!("the restored hub has not compared the claim of {} yet", home.uri)))
+        } else if copy.claim.unconfirmed {
+            Some(Self::Unconfirmed(format!("the restored hub has not compared the claim of {} yet", copy.uri)))
         } else {
             None
         }

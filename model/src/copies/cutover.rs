@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 pub use fluvial_base::own_names::CATALOG_DIRECTORY;
 use jiff::SignedDuration;
 
-use crate::copies::{home_state, kept};
+use crate::copies::{copy_state, kept};
 use crate::endpoint::RESERVED_PATTERNS;
 use crate::kinds::dataset::Cutover;
-use crate::kinds::{DatasetStatus, Home, Mount, Storage};
+use crate::kinds::{DatasetCopy, DatasetStatus, Mount, Storage};
 use crate::source_filter::literal_path;
 use crate::uri::contains;
 
@@ -25,8 +25,8 @@ const CREATION_TIME_PRECISION: SignedDuration = SignedDuration::from_secs(1);
 pub(crate) const QUIET_SECONDS: u64 = 3;
 
 /// Whether this copy is the mirror that the cutover has made the dataset's source.
-pub(crate) fn is_mirror(cutover: &Cutover, home: &Home) -> bool {
-    home.storage == cutover.storage && home.uri == cutover.source.mount_point
+pub(crate) fn is_mirror(cutover: &Cutover, copy: &DatasetCopy) -> bool {
+    copy.storage == cutover.storage && copy.uri == cutover.source.mount_point
 }
 
 /// The names of Fluvial's own directories inside a mirror at `uri`. Only a mirror that takes up its whole Storage
@@ -39,20 +39,20 @@ pub(crate) fn reserved_in(storage: &Storage, uri: &str) -> &'static [&'static st
 /// dataset's.
 pub(crate) fn end(status: &mut DatasetStatus) {
     let Some(ended) = status.cutover.take() else { return };
-    for home in status.homes.iter_mut().filter(|home| is_mirror(&ended, home)) {
-        home.keeping.excluded_as_source = Some(ended.excluded_paths().collect());
+    for copy in status.homes.iter_mut().filter(|copy| is_mirror(&ended, copy)) {
+        copy.keeping.excluded_as_source = Some(ended.excluded_paths().collect());
     }
     status.source_cluster = ended.previous_cluster;
 }
 
 /// Records that the mirror of the cutover in force is given up as a lost or damaged source.
-pub(crate) fn give_up_source(homes: &mut [Home], cutover: &Cutover) {
-    let is_there = |home: &Home| !home.outage.as_ref().is_some_and(|outage| outage.is_missing());
-    for home in homes.iter_mut().filter(|home| is_mirror(cutover, home)) {
-        home_state::may_have_changed(home);
-        home.keeping.excluded_as_source = Some(cutover.excluded_paths().collect());
-        home.keeping.is_former_source = is_there(home);
-        home.rule.clear();
+pub(crate) fn give_up_source(homes: &mut [DatasetCopy], cutover: &Cutover) {
+    let is_there = |copy: &DatasetCopy| !copy.outage.as_ref().is_some_and(|outage| outage.is_missing());
+    for copy in homes.iter_mut().filter(|copy| is_mirror(cutover, copy)) {
+        copy_state::may_have_changed(copy);
+        copy.keeping.excluded_as_source = Some(cutover.excluded_paths().collect());
+        copy.keeping.is_former_source = is_there(copy);
+        copy.rule.clear();
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn give_up_source(homes: &mut [Home], cutover: &Cutover) {
 pub(crate) fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage>) {
     let Some(cutover) = &mut status.cutover else { return };
     let Some(storage) = storages.get(&cutover.storage) else { return };
-    let is_recorded = status.homes.iter().any(|home| is_mirror(cutover, home));
+    let is_recorded = status.homes.iter().any(|copy| is_mirror(cutover, copy));
     let is_same_storage = |created| cutover.time.duration_since(created) > CREATION_TIME_PRECISION;
     if !is_recorded && storage.metadata.creation_timestamp.is_some_and(is_same_storage) {
         // The Storage still exists but the mirror's record is gone, which only a transfer to another dataset causes.
@@ -69,7 +69,7 @@ pub(crate) fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, 
         status.scan.request();
         return;
     }
-    if status.homes.iter().any(|home| is_mirror(cutover, home) && home.is_in(storage)) {
+    if status.homes.iter().any(|copy| is_mirror(cutover, copy) && copy.is_in(storage)) {
         cutover.source.options.clone_from(&storage.spec.options);
         cutover.source.encrypt_options.clone_from(&storage.spec.encrypt_options);
     }

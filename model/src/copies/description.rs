@@ -16,7 +16,7 @@ use crate::dialect;
 use crate::kinds::dataset::annotations::{EVERY, KEEP_VERSIONS, KEEP_VERSIONS_FOR, LOAD_FIRST, SOURCE_CLUSTERS};
 use crate::kinds::dataset::history::{Rollback, Version};
 use crate::kinds::dataset::{Cutover, MAX_MOUNTS};
-use crate::kinds::{Dataset, DatasetSpec, DatasetStatus, Home, HomeState, Mount};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetSpec, DatasetStatus, Mount};
 use crate::manifest::{RelativePath, Root, Totals, short_hash};
 use crate::names::{NameRule, printable};
 use crate::protocol::report::Inventory;
@@ -76,7 +76,7 @@ pub struct Description {
     pub copy: DescribedCopy,
 }
 
-/// The part of a description that is about the copy. The fields correspond to those of [`Home`].
+/// The part of a description that is about the copy. The fields correspond to those of [`DatasetCopy`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DescribedCopy {
@@ -87,7 +87,7 @@ pub struct DescribedCopy {
     pub operation: String,
     pub mirror: bool,
     pub rule: String,
-    pub state: HomeState,
+    pub state: CopyState,
     pub root: String,
     pub files: u64,
     pub bytes: u64,
@@ -182,7 +182,13 @@ fn check_root(root: &str) -> Result<(), String> {
 impl Description {
     /// The description of the copy at `path` in its Storage. It lists only the versions that are tagged or in the copy,
     /// and the caller adds the rest of the history.
-    pub(crate) fn of(dataset: &Dataset, status: &DatasetStatus, home: &Home, path: &str, now: Timestamp) -> Self {
+    pub(crate) fn of(
+        dataset: &Dataset,
+        status: &DatasetStatus,
+        copy: &DatasetCopy,
+        path: &str,
+        now: Timestamp,
+    ) -> Self {
         let meta = &dataset.metadata;
         let spec = &dataset.spec;
         let active = dataset.cutover();
@@ -194,7 +200,7 @@ impl Description {
         let reader = active.map_or(&status.source_cluster, |cutover| &cutover.previous_cluster);
         let reader = status.source_folders.first().map(|folder| folder.cluster.clone()).or_else(|| reader.clone());
         let is_described = |version: &&Version| {
-            !version.tags.is_empty() || version.root == home.root || home.kept.contains(&version.root)
+            !version.tags.is_empty() || version.root == copy.root || copy.kept.contains(&version.root)
         };
         let has_local_source = spec.readable_mounts().iter().any(|(_, uri)| uri.is_local());
         let is_cut_over_to_folder = active.is_some_and(|cutover| cutover.source.mount_point.starts_with("file://"));
@@ -217,22 +223,22 @@ impl Description {
             rollback: status.rollback.clone(),
             copy: DescribedCopy {
                 path: path.to_owned(),
-                area: kept::area_name(home),
-                operation: home.operation.clone(),
-                mirror: home.mirror,
-                rule: home.rule.clone(),
-                state: home.state,
-                root: home.root.clone(),
-                files: home.files,
-                bytes: home.bytes,
-                verified_time: home.verified_time,
+                area: kept::area_name(copy),
+                operation: copy.operation.clone(),
+                mirror: copy.mirror,
+                rule: copy.rule.clone(),
+                state: copy.state,
+                root: copy.root.clone(),
+                files: copy.files,
+                bytes: copy.bytes,
+                verified_time: copy.verified_time,
                 // The copy's own root is left out: every pass adds a tagged version to `kept` when it starts, even if
                 // it then changes nothing.
-                kept: home.kept.iter().filter(|root| !home.is_ready_with(root)).cloned().collect(),
-                damaged: home.keeping.damaged.clone(),
-                is_source: active.is_some_and(|cutover| cutover::is_mirror(cutover, home)),
-                excluded_as_source: home.keeping.excluded_as_source.clone(),
-                counter: home.claim.counter,
+                kept: copy.kept.iter().filter(|root| !copy.is_ready_with(root)).cloned().collect(),
+                damaged: copy.keeping.damaged.clone(),
+                is_source: active.is_some_and(|cutover| cutover::is_mirror(cutover, copy)),
+                excluded_as_source: copy.keeping.excluded_as_source.clone(),
+                counter: copy.claim.counter,
             },
         };
         description.remove_privileges();
@@ -362,7 +368,7 @@ impl Description {
         require(area.len() == 16 && area.bytes().all(|byte| byte.is_ascii_hexdigit()), || {
             format!("\"{}\" is not the name of a directory of kept files", printable(area))
         })?;
-        require(*state != HomeState::Removing, || "the copy was being removed".to_owned())?;
+        require(*state != CopyState::Removing, || "the copy was being removed".to_owned())?;
         require(!is_source || (*mirror && self.cutover.is_some()), || "it is a source without a cutover".to_owned())?;
         require(kept.len() <= MAX_VERSIONS, || format!("it keeps more than {MAX_VERSIONS} versions"))?;
         self.roots().iter().try_for_each(|root| check_root(root))

@@ -1,38 +1,38 @@
 //! ③ The earlier versions that a copy keeps. When a pass replaces or removes a file of such a version, it sets the file
 //! aside in a directory called the copy's *area*.
 //!
-//! Invariants: a root is in `Home.kept` only if the copy once had the whole version or an agent has searched for its
+//! Invariants: a root is in `DatasetCopy.kept` only if the copy once had the whole version or an agent has searched for its
 //! files, and every pass since was told to keep it; the area has files only for the roots in `written_for`; a pass and
 //! maintenance never run on one copy at the same time.
 
 pub use crate::claim::DIRECTORY;
-use crate::copies::{home_state, last_copy};
+use crate::copies::{copy_state, last_copy};
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{DatasetStatus, Home, HomeState, Storage};
+use crate::kinds::{CopyState, DatasetCopy, DatasetStatus, Storage};
 use crate::manifest::short_hash;
 use crate::protocol::desired::Endpoint;
 use crate::protocol::report::Inventory;
 use crate::uri::Uri;
 
 /// The directory in which a copy's replaced files are set aside. `None` for a mirror that takes up its whole Storage.
-pub fn area(home: &Home, storage: &Storage) -> Option<Uri> {
-    let area = Uri::parse(&storage.spec.uri).ok()?.join(&format!("{DIRECTORY}/{}", area_name(home))).ok()?;
-    (!Uri::parse(&home.uri).ok()?.contains(&area)).then_some(area)
+pub fn area(copy: &DatasetCopy, storage: &Storage) -> Option<Uri> {
+    let area = Uri::parse(&storage.spec.uri).ok()?.join(&format!("{DIRECTORY}/{}", area_name(copy))).ok()?;
+    (!Uri::parse(&copy.uri).ok()?.contains(&area)).then_some(area)
 }
 
 /// The name of the area's directory. It is derived from the copy's URI, except for an adopted copy, which records the
 /// name because its URI may have been spelt differently before.
-pub(crate) fn area_name(home: &Home) -> String {
-    if home.keeping.area.is_empty() {
-        short_hash(&format!("{} {}", home.uri, home.operation), 16)
+pub(crate) fn area_name(copy: &DatasetCopy) -> String {
+    if copy.keeping.area.is_empty() {
+        short_hash(&format!("{} {}", copy.uri, copy.operation), 16)
     } else {
-        home.keeping.area.clone()
+        copy.keeping.area.clone()
     }
 }
 
 /// Whether `root` is that of a version that this copy must not lose.
-pub(crate) fn is_requested(status: &DatasetStatus, home: &Home, root: &str) -> bool {
-    status.versions.iter().any(|version| version.root == root && last_copy::duty(status, home, version).is_some())
+pub(crate) fn is_requested(status: &DatasetStatus, copy: &DatasetCopy, root: &str) -> bool {
+    status.versions.iter().any(|version| version.root == root && last_copy::duty(status, copy, version).is_some())
 }
 
 /// Whether `root` is that of the current version, or of the version that becomes current when a rollback ends.
@@ -43,19 +43,19 @@ pub(crate) fn is_latest(status: &DatasetStatus, root: &str) -> bool {
 
 /// Whether any copy holds the current version, as its own files or as a kept version.
 pub(crate) fn has_current_copy(status: &DatasetStatus) -> bool {
-    status.root.as_ref().is_some_and(|root| status.homes.iter().any(|home| home.holds(root)))
+    status.root.as_ref().is_some_and(|root| status.homes.iter().any(|copy| copy.holds(root)))
 }
 
 /// Whether a copy must go on keeping a version. A copy that was synced to an older version also keeps the latest one.
-pub(crate) fn is_wanted(status: &DatasetStatus, home: &Home, root: &str) -> bool {
-    is_requested(status, home, root) || (is_latest(status, root) && !home.is_ready_with(root))
+pub(crate) fn is_wanted(status: &DatasetStatus, copy: &DatasetCopy, root: &str) -> bool {
+    is_requested(status, copy, root) || (is_latest(status, root) && !copy.is_ready_with(root))
 }
 
 /// The roots of the needed versions in a copy, which would be lost with the copy unless another copy has them.
-fn at_stake(status: &DatasetStatus, home: &Home) -> Vec<String> {
-    let mut roots = home.kept.clone();
-    add(&mut roots, &home.root);
-    roots.retain(|root| is_requested(status, home, root) || is_latest(status, root));
+fn at_stake(status: &DatasetStatus, copy: &DatasetCopy) -> Vec<String> {
+    let mut roots = copy.kept.clone();
+    add(&mut roots, &copy.root);
+    roots.retain(|root| is_requested(status, copy, root) || is_latest(status, root));
     roots
 }
 
@@ -66,51 +66,51 @@ pub(crate) fn add(roots: &mut Vec<String>, root: &str) {
 }
 
 /// Drops all versions except `roots` from the versions that a copy keeps.
-pub(crate) fn retain(home: &mut Home, roots: &[String]) {
-    home.kept.retain(|root| roots.contains(root));
-    home.keeping.damaged.retain(|root, _| roots.contains(root));
+pub(crate) fn retain(copy: &mut DatasetCopy, roots: &[String]) {
+    copy.kept.retain(|root| roots.contains(root));
+    copy.keeping.damaged.retain(|root, _| roots.contains(root));
 }
 
 /// Records which kept versions an agent has found in a copy. A version that lacks a file is marked as damaged, but
 /// stays for the sake of its other files. Earlier damage is not cleared, because a listing does not read the files.
-pub(crate) fn record(home: &mut Home, inventory: &Inventory) {
-    home.kept_bytes = inventory.bytes;
+pub(crate) fn record(copy: &mut DatasetCopy, inventory: &Inventory) {
+    copy.kept_bytes = inventory.bytes;
     for (root, missing) in &inventory.versions {
-        add(&mut home.kept, root);
-        home.keeping.damaged.extend(missing.clone().map(|path| (root.clone(), path)));
+        add(&mut copy.kept, root);
+        copy.keeping.damaged.extend(missing.clone().map(|path| (root.clone(), path)));
     }
 }
 
 /// Records that the copy which a pass has read as `sources` has lost a file of a version.
 pub(crate) fn note_lost_file_at(status: &mut DatasetStatus, sources: &[Endpoint], root: &str, path: &str) {
-    for home in &mut status.homes {
-        if !sources.iter().any(|source| source.place(&home.cluster) == home.place()) {
+    for copy in &mut status.homes {
+        if !sources.iter().any(|source| source.place(&copy.cluster) == copy.place()) {
             continue;
         }
-        if home.root == root && home.state == HomeState::Ready && home.keeping.pass.is_none() {
-            home_state::distrusted(home);
+        if copy.root == root && copy.state == CopyState::Ready && copy.keeping.pass.is_none() {
+            copy_state::distrusted(copy);
         } else {
-            home.keeping.damaged.insert(root.to_owned(), path.to_owned());
+            copy.keeping.damaged.insert(root.to_owned(), path.to_owned());
         }
     }
 }
 
 /// Replaces the copy `old` by `new`. Returns the roots of the versions that `new` still lacks. `old` is marked for
 /// removal at once only if there are none.
-pub(crate) fn retire(status: &mut DatasetStatus, old: &Home, new: &Home) -> Vec<String> {
+pub(crate) fn retire(status: &mut DatasetStatus, old: &DatasetCopy, new: &DatasetCopy) -> Vec<String> {
     let waiting = to_hand_over(status, old, new);
-    for home in &mut status.homes {
-        if home.id() == old.id() && waiting.is_empty() {
-            home_state::retired(home);
-        } else if home.id() == old.id() || home.keeping.replaced_by == Some(old.id()) {
-            home.keeping.replaced_by = Some(new.id());
+    for copy in &mut status.homes {
+        if copy.id() == old.id() && waiting.is_empty() {
+            copy_state::retired(copy);
+        } else if copy.id() == old.id() || copy.keeping.replaced_by == Some(old.id()) {
+            copy.keeping.replaced_by = Some(new.id());
         }
     }
     waiting
 }
 
 /// The roots of the needed versions that `old` has and `new` lacks.
-pub(crate) fn to_hand_over(status: &DatasetStatus, old: &Home, new: &Home) -> Vec<String> {
+pub(crate) fn to_hand_over(status: &DatasetStatus, old: &DatasetCopy, new: &DatasetCopy) -> Vec<String> {
     at_stake(status, old).into_iter().filter(|root| !new.holds_whole(root)).collect()
 }
 

@@ -5,7 +5,7 @@
 //! does not remove those files. A rule or a drain removes a copy only if [`check_removal`] allows it.
 
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{DatasetStatus, Home, HomeState};
+use crate::kinds::{CopyState, DatasetCopy, DatasetStatus};
 
 /// Why a copy must not lose a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,14 +26,14 @@ pub(crate) struct Loss<'a> {
     pub duty: Duty,
 }
 
-/// Why the copy `home` must keep a version when its own files change. `None` if it need not.
-pub(crate) fn duty(status: &DatasetStatus, home: &Home, version: &Version) -> Option<Duty> {
+/// Why `copy` must keep a version when its own files change. `None` if it need not.
+pub(crate) fn duty(status: &DatasetStatus, copy: &DatasetCopy, version: &Version) -> Option<Duty> {
     let is_rolled_back_to = status.rollback.as_ref().is_some_and(|rollback| rollback.version == version.number);
     if !version.tags.is_empty() {
         Some(Duty::Tagged)
     } else if version.in_use || is_rolled_back_to {
         Some(Duty::InUse)
-    } else if version.restore_point.is_some() && is_responsible(status, home, version) {
+    } else if version.restore_point.is_some() && is_responsible(status, copy, version) {
         Some(Duty::RestorePoint)
     } else {
         None
@@ -42,14 +42,14 @@ pub(crate) fn duty(status: &DatasetStatus, home: &Home, version: &Version) -> Op
 
 /// Whether a copy must keep a restore point. The copies of a rule always must. Any other copy must only if it keeps the
 /// version already, or is the last to have it.
-fn is_responsible(status: &DatasetStatus, home: &Home, version: &Version) -> bool {
-    let mut others = status.homes.iter().filter(|other| other.id() != home.id());
-    serves_rule(status, home) || home.kept.contains(&version.root) || !others.any(|other| other.supplies(version))
+fn is_responsible(status: &DatasetStatus, copy: &DatasetCopy, version: &Version) -> bool {
+    let mut others = status.homes.iter().filter(|other| other.id() != copy.id());
+    serves_rule(status, copy) || copy.kept.contains(&version.root) || !others.any(|other| other.supplies(version))
 }
 
 /// Whether a copy is a mirror in a Storage that a CopyRule has chosen.
-pub(crate) fn serves_rule(status: &DatasetStatus, home: &Home) -> bool {
-    home.mirror && status.protection.as_ref().is_some_and(|protection| protection.has_chosen(&home.storage))
+pub(crate) fn serves_rule(status: &DatasetStatus, copy: &DatasetCopy) -> bool {
+    copy.mirror && status.protection.as_ref().is_some_and(|protection| protection.has_chosen(&copy.storage))
 }
 
 /// Allows the removal of `leaving` only if `staying` can supply every version that `leaving` must keep. This applies
@@ -58,12 +58,16 @@ pub(crate) fn serves_rule(status: &DatasetStatus, home: &Home) -> bool {
 ///
 /// # Errors
 /// The newest version that would be lost.
-pub(crate) fn check_removal<'a>(status: &'a DatasetStatus, leaving: &Home, staying: &Home) -> Result<(), Loss<'a>> {
+pub(crate) fn check_removal<'a>(
+    status: &'a DatasetStatus,
+    leaving: &DatasetCopy,
+    staying: &DatasetCopy,
+) -> Result<(), Loss<'a>> {
     let has_rule = status.protection.as_ref().is_some_and(|protection| protection.wanted().is_some());
     for version in
         status.versions.iter().rev().filter(|version| leaving.has_files_of(version) && !staying.supplies(version))
     {
-        let is_unmoved = !has_rule && leaving.state == HomeState::Damaged && version.has_root(&leaving.root);
+        let is_unmoved = !has_rule && leaving.state == CopyState::Damaged && version.has_root(&leaving.root);
         let duty = match duty(status, leaving, version) {
             Some(duty) => duty,
             None if version.restore_point.is_some() => Duty::RestorePoint,
@@ -104,17 +108,17 @@ mod tests {
 
     /// Version 1 has the given fields, and version 2 is current. A rule has chosen the Storage `staying`.
     fn status(version: &Value, leaving: &Value, staying: &Value, has_rule: bool) -> DatasetStatus {
-        let home = |storage: &str, more: &Value| {
-            let home = json!({
+        let copy = |storage: &str, more: &Value| {
+            let copy = json!({
                 "storage": storage, "cluster": "a", "uri": format!("s3://{storage}/d"), "root": "two", "bytes": 1, "files": 1,
                 "state": "Ready", "verifiedTime": "2026-01-01T00:00:00Z", "mirror": true,
             });
-            merged(home, more)
+            merged(copy, more)
         };
         serde_json::from_value(json!({
             "version": 2,
             "versions": [merged(json!({ "number": 1, "root": "one" }), version), { "number": 2, "root": "two" }],
-            "homes": [home("leaving", leaving), home("staying", staying)],
+            "homes": [copy("leaving", leaving), copy("staying", staying)],
             "protection": has_rule.then(|| json!({ "rules": [{ "rule": "gold", "wanted": 1, "storages": ["staying"] }] })),
         }))
         .unwrap()

@@ -10,10 +10,10 @@ use fluvial_kinds::locations::is_registered;
 use jiff::Timestamp;
 
 use crate::claim::Fleet;
-use crate::endpoint::{Endpoint, home_endpoint, mount_endpoints};
+use crate::endpoint::{Endpoint, copy_endpoint, mount_endpoints};
 use crate::grants::Grants;
 use crate::kinds::dataset::{SOURCE_IS_MIRROR, annotations};
-use crate::kinds::{Cluster, Dataset, DatasetStatus, Home, Storage};
+use crate::kinds::{Cluster, Dataset, DatasetCopy, DatasetStatus, Storage};
 use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::place::{Overlap, Place, StoreKind};
 use crate::protocol::preconditions::{NearbyPlace, Preconditions};
@@ -38,7 +38,7 @@ pub struct Occupant {
     /// The namespace of the dataset; empty for a repository.
     pub namespace: String,
     pub name: String,
-    /// For a copy: [`Home::id`].
+    /// For a copy: [`DatasetCopy::id`].
     pub copy: String,
     pub endpoint: Endpoint,
     /// The cluster that has the folder; empty if the folder may be in any cluster.
@@ -98,16 +98,19 @@ fn gives_way(dataset: &Dataset) -> bool {
 
 /// A dataset's sources and copies.
 pub fn of_dataset(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Occupant> {
-    let copy = |home: &Home| {
+    let copy = |dataset_copy: &DatasetCopy| {
         Some(Occupant {
             role: Role::Copy,
             namespace: dataset.metadata.namespace.clone(),
             name: dataset.metadata.name.clone(),
-            copy: home.id(),
-            endpoint: home_endpoint(home, storages.get(&home.storage)?)?,
-            cluster: home.cluster.clone(),
+            copy: dataset_copy.id(),
+            endpoint: copy_endpoint(dataset_copy, storages.get(&dataset_copy.storage)?)?,
+            cluster: dataset_copy.cluster.clone(),
             found_at: None,
-            gives_way: gives_way(dataset) && home.mirror && home.kept.is_empty() && home.rule.is_empty(),
+            gives_way: gives_way(dataset)
+                && dataset_copy.mirror
+                && dataset_copy.kept.is_empty()
+                && dataset_copy.rule.is_empty(),
         })
     };
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
@@ -161,8 +164,8 @@ impl Occupant {
 /// Whether a copy is a mirror that has completed a pass and is not missing. Any source that overlaps such a mirror was
 /// created later, because the first pass would have been refused otherwise. The mirror is therefore still synced, for
 /// the datasets that read it.
-pub fn is_established_mirror(home: &Home) -> bool {
-    home.mirror && !home.root.is_empty() && !home.outage.as_ref().is_some_and(|outage| outage.is_missing())
+pub fn is_established_mirror(copy: &DatasetCopy) -> bool {
+    copy.mirror && !copy.root.is_empty() && !copy.outage.as_ref().is_some_and(|outage| outage.is_missing())
 }
 
 /// The places of a dataset's sources. Folders are placed in the cluster that has scanned them.
@@ -176,8 +179,8 @@ pub fn source_places(dataset: &Dataset, status: &DatasetStatus) -> Vec<Place> {
 pub fn note_mirrored_source(dataset: &Dataset, status: &mut DatasetStatus, nearby: &[Dataset], now: Timestamp) {
     let meta = &dataset.metadata;
     let places = source_places(dataset, status);
-    let has_source = |home: &Home| {
-        is_established_mirror(home) && home.place().is_some_and(|own| places.iter().any(|place| own.contains(place)))
+    let has_source = |copy: &DatasetCopy| {
+        is_established_mirror(copy) && copy.place().is_some_and(|own| places.iter().any(|place| own.contains(place)))
     };
     let mut others = nearby.iter().filter(|other| other.metadata.uid != meta.uid);
     let owner = others.find(|other| other.status.iter().flat_map(|status| &status.homes).any(has_source));

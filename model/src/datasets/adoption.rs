@@ -18,11 +18,11 @@ use crate::claim::Claim;
 use crate::copies::claims::Hold;
 use crate::copies::description::{Contents, Description, FoundCopy};
 use crate::copies::overlaps::{self, Occupant, Role, Target};
-use crate::copies::{claims, cutover, home_state, kept};
+use crate::copies::{claims, copy_state, cutover, kept};
 use crate::datasets::dataset_controller;
 use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::{ClaimStatus, Cutover, DescriptionStatus};
-use crate::kinds::{Cluster, Dataset, DatasetSpec, DatasetStatus, Home, HomeState, Mount, Storage};
+use crate::kinds::{Cluster, CopyState, Dataset, DatasetCopy, DatasetSpec, DatasetStatus, Mount, Storage};
 use crate::place::SourceFolder;
 use crate::routing::route;
 use crate::uri::Uri;
@@ -110,11 +110,11 @@ enum Relation {
 pub fn adopt(inputs: &Inputs<'_>, found: &FoundCopy) -> (Adoption, Option<Dataset>) {
     let uri = uri_of(inputs.storage, found).map(|uri| uri.to_string());
     let mut homes = inputs.existing.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
-    if let Some(home) = homes.find(|home| home.is_in(inputs.storage) && Some(&home.uri) == uri.as_ref())
-        && (!home.root.is_empty() || found.contents.is_err())
-        && !is_ahead(inputs, home, found)
+    if let Some(copy) = homes.find(|copy| copy.is_in(inputs.storage) && Some(&copy.uri) == uri.as_ref())
+        && (!copy.root.is_empty() || found.contents.is_err())
+        && !is_ahead(inputs, copy, found)
     {
-        let notes = Vec::from_iter(home.claim.conflict.clone());
+        let notes = Vec::from_iter(copy.claim.conflict.clone());
         return (Adoption { outcome: Outcome::Known, notes, ..Adoption::skipped(found, String::new()) }, None);
     }
     match adopt_unknown(inputs, found) {
@@ -125,12 +125,12 @@ pub fn adopt(inputs: &Inputs<'_>, found: &FoundCopy) -> (Adoption, Option<Datase
 
 /// Whether a known copy was written after the snapshot from which this hub was restored, so that its claim is ahead of
 /// the hub's record.
-fn is_ahead(inputs: &Inputs<'_>, home: &Home, found: &FoundCopy) -> bool {
+fn is_ahead(inputs: &Inputs<'_>, dataset_copy: &DatasetCopy, found: &FoundCopy) -> bool {
     let (Ok(contents), Some(claim)) = (&found.contents, &found.claim) else { return false };
     let Description { uids, copy, .. } = &contents.description;
-    Hold::of(home).is_some()
-        && claim.counter > home.claim.counter
-        && copy.operation == home.operation
+    Hold::of(dataset_copy).is_some()
+        && claim.counter > dataset_copy.claim.counter
+        && copy.operation == dataset_copy.operation
         && inputs.existing.is_some_and(|dataset| uids.first() == Some(&dataset.metadata.uid))
 }
 
@@ -140,7 +140,7 @@ fn is_ahead(inputs: &Inputs<'_>, home: &Home, found: &FoundCopy) -> bool {
 pub fn catch_up(inputs: &Inputs<'_>, found: &FoundCopy) -> Option<Dataset> {
     let uri = uri_of(inputs.storage, found)?.to_string();
     let existing = inputs.existing?;
-    let old = existing.status.as_ref()?.homes.iter().find(|home| home.is_in(inputs.storage) && home.uri == uri)?;
+    let old = existing.status.as_ref()?.homes.iter().find(|copy| copy.is_in(inputs.storage) && copy.uri == uri)?;
     let cutover_time = found.contents.as_ref().ok()?.description.cutover.as_ref().map(|cutover| cutover.time);
     let has_other_source =
         found.claim.as_ref()?.is_source || cutover_time != existing.cutover().map(|cutover| cutover.time);
@@ -153,8 +153,8 @@ pub fn catch_up(inputs: &Inputs<'_>, found: &FoundCopy) -> Option<Dataset> {
          `fluvial storage adopt {}`",
         old.storage
     );
-    let home = dataset.status.as_mut()?.homes.last_mut()?;
-    home.claim = ClaimStatus { conflict: Some(conflict), caught_up: true, ..old.claim.clone() };
+    let copy = dataset.status.as_mut()?.homes.last_mut()?;
+    copy.claim = ClaimStatus { conflict: Some(conflict), caught_up: true, ..old.claim.clone() };
     Some(dataset)
 }
 
@@ -174,10 +174,10 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     let mut dataset = inputs.existing.cloned().unwrap_or_else(|| new_dataset(&description));
     let mut status = dataset.status.take().unwrap_or_default();
     // A copy whose Storage was deleted stays in the status until the dataset is reconciled.
-    status.homes.retain(|home| home.storage != inputs.storage.metadata.name || home.is_in(inputs.storage));
+    status.homes.retain(|copy| copy.storage != inputs.storage.metadata.name || copy.is_in(inputs.storage));
     // The hub's outdated record of this very copy is replaced. Only a copy that is new to the hub has its place
     // checked.
-    let known = status.homes.iter().position(|home| home.uri == uri.to_string() && is_ahead(inputs, home, found));
+    let known = status.homes.iter().position(|copy| copy.uri == uri.to_string() && is_ahead(inputs, copy, found));
     let relation = match known.map(|at| status.homes.remove(at)) {
         Some(_) => Relation::Newer(description.time),
         None => relation(&dataset, &status, &description)?,
@@ -186,7 +186,7 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
         check_place(inputs, &status, &description, &uri)?;
     }
 
-    let mut home = new_home(inputs, &description, contents, found.claim.as_ref(), &uri, &mut notes);
+    let mut copy = new_copy_record(inputs, &description, contents, found.claim.as_ref(), &uri, &mut notes);
     if relation == Relation::Replaces {
         reset(&dataset, &mut status, &description);
     }
@@ -198,8 +198,8 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
         &mut notes,
     );
     history::renew_restore_points(&mut status, &description, inputs.now);
-    take_cutover(inputs, &dataset, &mut status, &description, relation, &mut home, &mut notes);
-    status.homes.push(home.clone());
+    take_cutover(inputs, &dataset, &mut status, &description, relation, &mut copy, &mut notes);
+    status.homes.push(copy.clone());
     // If the copy knows more than the hub's last scan, the current version is taken from the merged history, and a new
     // scan is requested to confirm it.
     let is_later_than_scan = known.is_some() && status.scanned_time < Some(description.time);
@@ -217,20 +217,20 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     let new_uids =
         description.uids.iter().filter(|uid| **uid != dataset.metadata.uid && !status.earlier_uids.contains(uid));
     status.earlier_uids.extend(new_uids.cloned().collect::<Vec<_>>());
-    status.forget_untracked(&home.uri);
+    status.forget_untracked(&copy.uri);
     dataset_controller::derive_phase_and_sizes(&mut status, dataset.metadata.generation);
 
     let tags = status
         .versions
         .iter()
-        .filter(|version| home.holds_whole(&version.root))
+        .filter(|version| copy.holds_whole(&version.root))
         .flat_map(|version| version.tags.clone())
         .collect();
-    let version = status.version_of(&home.root).map(|version| version.number);
+    let version = status.version_of(&copy.root).map(|version| version.number);
     dataset.status = Some(status);
     let adoption = Adoption {
         outcome: Outcome::Adopted,
-        state: home.state.as_str().to_owned(),
+        state: copy.state.as_str().to_owned(),
         version,
         tags,
         sources: dataset.sources().iter().map(|mount| mount.mount_point.clone()).collect(),
@@ -252,7 +252,7 @@ fn follow_claim(description: &mut Description, claim: &Claim, uri: &Uri, notes: 
     if description.copy.is_source && !claim.is_source {
         description.cutover = None;
         description.copy.is_source = false;
-        description.copy.state = HomeState::Incomplete;
+        description.copy.state = CopyState::Incomplete;
         notes.push(
             "it has stopped being the source since it was described, so the next sync compares its files".to_owned(),
         );
@@ -296,7 +296,7 @@ fn relation(dataset: &Dataset, status: &DatasetStatus, description: &Description
         return Ok(Relation::Original);
     }
     if status.earlier_uids.iter().any(|uid| description.uids.contains(uid)) {
-        let newest = status.homes.iter().filter_map(|home| home.claim.description.as_ref()?.adopted_from).max();
+        let newest = status.homes.iter().filter_map(|copy| copy.claim.description.as_ref()?.adopted_from).max();
         return Ok(newest.filter(|time| *time < description.time).map_or(Relation::Older, Relation::Newer));
     }
     let obstacle = if !description.has_sources_of(&dataset.spec) {
@@ -319,7 +319,7 @@ fn check_place(
     description: &Description,
     uri: &Uri,
 ) -> Result<(), String> {
-    if let Some(same) = status.homes.iter().find(|home| kept::area_name(home) == description.copy.area) {
+    if let Some(same) = status.homes.iter().find(|copy| kept::area_name(copy) == description.copy.area) {
         return Err(format!("the dataset has this copy already, as {} in Storage {}", same.uri, same.storage));
     }
     let dataset = (description.namespace.as_str(), description.name.as_str());
@@ -338,17 +338,17 @@ fn check_place(
 
 /// The hub's record of an adopted copy. It is based on the description, but trusts the copy less if the claim or the
 /// listing shows changes since the description was written.
-fn new_home(
+fn new_copy_record(
     inputs: &Inputs<'_>,
     description: &Description,
     contents: &Contents,
     claim: Option<&Claim>,
     uri: &Uri,
     notes: &mut Vec<String>,
-) -> Home {
+) -> DatasetCopy {
     let copy = &description.copy;
     let now = inputs.now;
-    let mut home = Home {
+    let mut dataset_copy = DatasetCopy {
         root: copy.root.clone(),
         bytes: copy.bytes,
         files: copy.files,
@@ -358,15 +358,15 @@ fn new_home(
         rule: copy.rule.clone(),
         kept: copy.kept.clone(),
         kept_bytes: contents.inventory.bytes,
-        ..Home::new(inputs.storage, uri, &copy.operation, copy.mirror, now)
+        ..DatasetCopy::new(inputs.storage, uri, &copy.operation, copy.mirror, now)
     };
-    home.keeping.area.clone_from(&copy.area);
-    home.keeping.excluded_as_source.clone_from(&copy.excluded_as_source);
+    dataset_copy.keeping.area.clone_from(&copy.area);
+    dataset_copy.keeping.excluded_as_source.clone_from(&copy.excluded_as_source);
     let lacking = contents.inventory.versions.iter().filter_map(|(root, path)| Some((root.clone(), path.clone()?)));
-    home.keeping.damaged =
+    dataset_copy.keeping.damaged =
         copy.damaged.clone().into_iter().chain(lacking).filter(|damaged| copy.kept.contains(&damaged.0)).collect();
     for version in description.versions.iter().filter(|version| copy.kept.contains(&version.root)) {
-        let path = home.keeping.damaged.get(&version.root);
+        let path = dataset_copy.keeping.damaged.get(&version.root);
         notes.extend(path.map(|path| format!("it lacks files of {}, such as {path:?}", kept::label(version))));
     }
     if claim.is_some_and(|claim| claim.changed_at > copy.counter) {
@@ -375,30 +375,30 @@ fn new_home(
         let is_kept = |version: &Version| {
             version.root == copy.root && (!version.tags.is_empty() || version.restore_point.is_some())
         };
-        if contents.description.versions.iter().any(is_kept) && home.state == HomeState::Ready {
-            kept::add(&mut home.kept, &copy.root);
+        if contents.description.versions.iter().any(is_kept) && dataset_copy.state == CopyState::Ready {
+            kept::add(&mut dataset_copy.kept, &copy.root);
         }
-        home_state::may_have_changed(&mut home);
+        copy_state::may_have_changed(&mut dataset_copy);
         notes.push("a pass has changed it since it was described; the next sync completes it".to_owned());
     } else if let Some(path) = &contents.differing {
         // Programs write to a copy that is the source, so a difference there is not damage.
         if copy.is_source {
-            home_state::may_have_changed(&mut home);
-        } else if home.state == HomeState::Ready {
-            home_state::distrusted(&mut home);
+            copy_state::may_have_changed(&mut dataset_copy);
+        } else if dataset_copy.state == CopyState::Ready {
+            copy_state::distrusted(&mut dataset_copy);
             notes.push(format!("{path:?} is missing or has another size; `fluvial verify --repair` repairs the copy"));
         }
     }
-    home.keeping.written_for.clone_from(&home.kept);
-    if home.kept_bytes > 0 && home.kept.is_empty() {
+    dataset_copy.keeping.written_for.clone_from(&dataset_copy.kept);
+    if dataset_copy.kept_bytes > 0 && dataset_copy.kept.is_empty() {
         // The area holds files that no version needs any more. A root in `written_for` makes the next maintenance
         // remove them.
-        home.keeping.written_for.push(home.root.clone());
+        dataset_copy.keeping.written_for.push(dataset_copy.root.clone());
     }
     let adopted = DescriptionStatus { adopted_from: Some(description.time), ..DescriptionStatus::default() };
-    home.claim.description = Some(Box::new(adopted));
-    claims::take_over(&mut home, now);
-    home
+    dataset_copy.claim.description = Some(Box::new(adopted));
+    claims::take_over(&mut dataset_copy, now);
+    dataset_copy
 }
 
 /// Clears the scanned history of a dataset that was created again, so that the description's history can take its
@@ -434,7 +434,7 @@ fn take_cutover(
     status: &mut DatasetStatus,
     description: &Description,
     relation: Relation,
-    home: &mut Home,
+    copy: &mut DatasetCopy,
     notes: &mut Vec<String>,
 ) {
     let is_same = |known: &Cutover| description.cutover.as_ref().is_some_and(|cutover| cutover.time == known.time);
@@ -458,7 +458,7 @@ fn take_cutover(
                 .homes
                 .iter_mut()
                 .filter(|other| cutover::is_mirror(&ended, other))
-                .for_each(home_state::may_have_changed);
+                .for_each(copy_state::may_have_changed);
             cutover::end(status);
             status.scan.request();
         }
@@ -477,20 +477,20 @@ fn take_cutover(
     let Some(described) = &description.cutover else { return };
     let homes = &status.homes;
     let is_this = |known: &&mut Box<Cutover>| {
-        (is_same(known) || known.source.mount_point == home.uri)
+        (is_same(known) || known.source.mount_point == copy.uri)
             && !homes.iter().any(|other| cutover::is_mirror(known, other))
     };
     if let Some(known) = status.cutover.as_mut().filter(is_this) {
         let storage = inputs.storage;
         known.storage.clone_from(&storage.metadata.name);
-        known.source.mount_point.clone_from(&home.uri);
+        known.source.mount_point.clone_from(&copy.uri);
         known.source.options.clone_from(&storage.spec.options);
         known.source.encrypt_options.clone_from(&storage.spec.encrypt_options);
         status.source_cluster = Some(storage.spec.cluster.clone());
         status.scan.request();
     } else {
-        home_state::may_have_changed(home);
-        home.keeping.excluded_as_source = Some(described.excluded_paths().collect());
+        copy_state::may_have_changed(copy);
+        copy.keeping.excluded_as_source = Some(described.excluded_paths().collect());
         notes.push("it was the dataset's source, and is a copy now, which the next sync overwrites".to_owned());
     }
 }

@@ -13,7 +13,7 @@ pub use self::context::{Inputs, JobInput, Plan, WorkById};
 pub use self::mounts::paused_mount;
 pub use self::removals::leaving;
 pub(crate) use self::removals::removal_problem;
-use crate::copies::{homes, versions};
+use crate::copies::{records, versions};
 use crate::display::fluid_bytes;
 use crate::kinds::{CacheLocation, CacheLocationStatus, DatasetPhase, DatasetStatus};
 use crate::protocol::report::CachePhase;
@@ -88,7 +88,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     scan::plan(inputs, &mut next);
     versions::reported::record_scanned(&mut next.status);
     // Plan the copies: their state, their owners, their removal and their descriptions.
-    homes::reconcile(&mut next.status, inputs.storages, inputs.now);
+    records::reconcile(&mut next.status, inputs.storages, inputs.now);
     availability::reconcile(inputs.dataset, &mut next.status, inputs.storages, inputs.clusters, inputs.now);
     ownership::plan(inputs, &mut next);
     removals::decide(inputs, &mut next);

@@ -58,13 +58,13 @@ impl<'a> Search<'a> {
         if !found.iter().any(is_there) {
             return None;
         }
-        let best = dataset.successors().into_iter().find(|(home, _)| to.is_none_or(|to| to == home.storage));
+        let best = dataset.successors().into_iter().find(|(copy, _)| to.is_none_or(|to| to == copy.storage));
         Some(LostSource {
             namespace: dataset.metadata.namespace.clone(),
             dataset: dataset.metadata.name.clone(),
             last_known: status.version,
-            successor: best.map(|(home, version)| Successor {
-                storage: home.storage.clone(),
+            successor: best.map(|(copy, version)| Successor {
+                storage: copy.storage.clone(),
                 version: version.number,
                 time: version.time,
             }),

@@ -31,7 +31,7 @@ use jiff::{SignedDuration, Timestamp};
 use self::choice::Choice;
 pub use self::context::{Actions, Inputs, Start, Urgency};
 use self::context::{Request, State, Unmet};
-use self::copies::CopyState;
+use self::copies::CopyProgress;
 pub use self::preview::preview;
 pub use self::tasks::{not_admitted, started};
 use crate::copies::versions::restore_points;
@@ -52,7 +52,7 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     let is_draining = |name: &String| inputs.storages.get(name).is_some_and(|storage| storage.spec.draining);
     if inputs.rules.is_empty()
         && status.protection.is_none()
-        && !status.homes.iter().any(|home| is_draining(&home.storage))
+        && !status.homes.iter().any(|dataset_copy| is_draining(&dataset_copy.storage))
     {
         copies::update_without_rule(inputs, status);
         return Actions::default();
@@ -87,7 +87,7 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
 }
 
 /// Computes the status of one rule: its Storages, and why the rule is not met, if it is not.
-fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopyState]) -> RuleState {
+fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopyProgress]) -> RuleState {
     let status = state.status();
     let mut unmet = Vec::from_iter(choice.shortage(request).map(Unmet::stalled));
     if status.root.is_none() {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::kinds::datamigrate::MigratePlan;
-use crate::kinds::{Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetStatus, Home, Storage};
+use crate::kinds::{Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetCopy, DatasetStatus, Storage};
 use crate::protocol::desired::{DatasetKey, Endpoint, WatchTask, WatchWork};
 use crate::protocol::features;
 use crate::protocol::watch::Pace;
@@ -21,7 +21,7 @@ pub(crate) struct Watchers<'a> {
 
 /// A copy that a follower updates.
 pub(crate) struct Mirror<'a> {
-    pub(crate) home: &'a Home,
+    pub(crate) copy: &'a DatasetCopy,
     pub(crate) storage: &'a Storage,
     /// The cluster whose agent writes the copy.
     pub(crate) executor: &'a String,
@@ -64,21 +64,21 @@ impl<'a> Watchers<'a> {
     pub(crate) fn mirrors(&self, follower: &DataMigrate, status: &'a DataMigrateStatus) -> Option<Vec<Mirror<'a>>> {
         let mirror = |name: &str, plan: Option<&'a MigratePlan>| {
             let (storage, plan) = self.storages.get(name).zip(plan)?;
-            let home = self.known.homes.iter().find(|home| home.is_in(storage) && home.uri == plan.to_uri)?;
-            Some(Mirror { home, storage, executor: &plan.executor })
+            let copy = self.known.homes.iter().find(|copy| copy.is_in(storage) && copy.uri == plan.to_uri)?;
+            Some(Mirror { copy, storage, executor: &plan.executor })
         };
         if !follower.fans_out() {
             return Some(vec![mirror(follower.target()?, status.plan.as_ref())?]);
         }
         // A follower with several targets plans again in each round. Its mirrors are found without the plans, so that
         // the polls are not interrupted.
-        let homes = self.known.homes.iter().filter(|home| home.mirror && !self.dataset.has_source_in(home));
+        let homes = self.known.homes.iter().filter(|copy| copy.mirror && !self.dataset.has_source_in(copy));
         let mut mirrors = Vec::new();
         for name in follower.targets() {
             let storage = self.storages.get(name)?;
             let before = mirrors.len();
-            let there = homes.clone().filter(|home| home.is_in(storage));
-            mirrors.extend(there.map(|home| Mirror { home, storage, executor: &home.cluster }));
+            let there = homes.clone().filter(|copy| copy.is_in(storage));
+            mirrors.extend(there.map(|copy| Mirror { copy, storage, executor: &copy.cluster }));
             if mirrors.len() == before && self.dataset.cutover().is_none_or(|cutover| cutover.storage != name) {
                 return None;
             }
@@ -98,11 +98,11 @@ impl<'a> Watchers<'a> {
         let task = WatchTask::Poll { pace, quiet_seconds: polls.quiet_seconds };
         let work = |sources| self.work(format!("poll-{}-{}", follower.metadata.uid, polls.after_pass), task, sources);
         let mut all = BTreeMap::from([(self.reader()?, work(route::mount_endpoints(self.dataset)))]);
-        for Mirror { home, storage, executor } in self.mirrors(follower, status)? {
+        for Mirror { copy, storage, executor } in self.mirrors(follower, status)? {
             if !self.can_watch(executor) {
                 return None;
             }
-            let uri = Uri::parse(&home.uri).ok()?;
+            let uri = Uri::parse(&copy.uri).ok()?;
             let work = all.entry(executor.clone()).or_insert_with(|| work(Vec::new()));
             work.mirrors.push(route::storage_endpoint(storage, uri));
         }

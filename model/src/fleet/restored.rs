@@ -28,10 +28,10 @@ pub fn dataset(dataset: &mut Value, epoch: u64, age: SignedDuration) {
     status["nextVersion"] = last.max(status["nextVersion"].as_u64().unwrap_or_default()).saturating_add(jump).into();
     // A pending removal is dropped, because the results of its checks are as old as the snapshot.
     status.as_object_mut().and_then(|status| status.remove("removal"));
-    for home in status.get_mut("homes").and_then(Value::as_array_mut).into_iter().flatten() {
-        if home["claim"].get("conflict").is_none() {
-            home["claim"]["unconfirmed"] = true.into();
-            home["claim"]["takenOver"] = false.into();
+    for copy in status.get_mut("homes").and_then(Value::as_array_mut).into_iter().flatten() {
+        if copy["claim"].get("conflict").is_none() {
+            copy["claim"]["unconfirmed"] = true.into();
+            copy["claim"]["takenOver"] = false.into();
         }
     }
 }
@@ -70,12 +70,12 @@ mod tests {
         let mut same = never.clone();
         dataset(&mut same, 7, SignedDuration::ZERO);
         assert_eq!(same, never);
-        let home = json!({
+        let copy = json!({
             "storage": "st", "cluster": "a", "uri": "file:///st/d", "root": "r", "bytes": 1, "files": 1, "state": "Ready",
             "verifiedTime": "2026-01-01T00:00:00Z",
         });
         let mut stored = serde_json::to_value(Dataset::new("ns", "d", Default::default())).unwrap();
-        stored["status"] = json!({"root": "r", "versions": [{"number": 4}], "homes": [home]});
+        stored["status"] = json!({"root": "r", "versions": [{"number": 4}], "homes": [copy]});
         dataset(&mut stored, 7, SignedDuration::from_mins(1));
         assert_eq!(stored["metadata"]["annotations"][rescan::REQUESTED], "restored-7");
         stored["status"]["versions"] = json!([]);

@@ -9,7 +9,7 @@ use super::paths::{are_nested, argument};
 use super::source;
 use super::stored::{Stored, mirror_at, mirrors_beside, source_at};
 use crate::copies::overlaps::{self, Target};
-use crate::kinds::{DataMigrate, Dataset, Home, HomeState, Storage};
+use crate::kinds::{CopyState, DataMigrate, Dataset, DatasetCopy, Storage};
 use crate::routing::route;
 
 fn others<'a>(inputs: &Inputs<'a>, dataset: &Dataset) -> Vec<&'a Dataset> {
@@ -59,7 +59,7 @@ pub(super) fn copy_to_continue<'a>(
     inputs: &Inputs<'a>,
     dataset: &Dataset,
     target: &Location,
-) -> Result<Option<(&'a Dataset, &'a Home)>, Refusal> {
+) -> Result<Option<(&'a Dataset, &'a DatasetCopy)>, Refusal> {
     let with_copy = |owner: &'a Dataset| Some((owner, mirror_at(inputs, owner, target)?));
     if let Some(own) = inputs.known.datasets.get(&dataset.metadata.name).and_then(with_copy) {
         return Ok(Some(own));
@@ -72,7 +72,7 @@ pub(super) fn copy_to_continue<'a>(
         Some(if difference.behaviour.is_empty() { difference.access } else { difference.behaviour }.join(", "))
     };
     let found = others(inputs, dataset).into_iter().filter_map(with_copy);
-    let Some((owner, home)) = found.max_by_key(|(owner, home)| (differences(owner).is_some(), home.verified_time))
+    let Some((owner, copy)) = found.max_by_key(|(owner, copy)| (differences(owner).is_some(), copy.verified_time))
     else {
         return Ok(None);
     };
@@ -105,22 +105,22 @@ pub(super) fn copy_to_continue<'a>(
         let explained = explain_switch(inputs, owner, target, differences.is_some());
         return Err(explained.unwrap_or_else(|| format!("{uri} overlaps the copy of {what}; {instead}")).into());
     }
-    if let Some(work) = other_work::on_copy(inputs, owner, home) {
+    if let Some(work) = other_work::on_copy(inputs, owner, copy) {
         return Err(work.refuse(inputs, &format!("keeps {uri} a copy of {what}"), &instead));
     }
     let take_over = if inputs.sync.is_some() { "add --take-over" } else { "first sync to it with --take-over" };
     let is_empty =
-        (home.files == 0 && !home.root.is_empty()) || home.outage.as_ref().is_some_and(|outage| outage.is_missing());
+        (copy.files == 0 && !copy.root.is_empty()) || copy.outage.as_ref().is_some_and(|outage| outage.is_missing());
     // Without --take-over, the command continues only a copy that keeps no versions, and that is either empty or a
     // copy of the same source.
     if inputs.takes_over() {
-        Ok(Some((owner, home)))
-    } else if !home.kept.is_empty() && (source_location(inputs).is_none() || !source::is_exclusive(inputs, owner)) {
+        Ok(Some((owner, copy)))
+    } else if !copy.kept.is_empty() && (source_location(inputs).is_none() || !source::is_exclusive(inputs, owner)) {
         Err(format!("{uri} keeps tagged versions of {what}; to give them up there, {take_over}").into())
-    } else if home.kept.is_empty() && (differences.is_some() || is_empty) {
-        Ok(Some((owner, home)))
+    } else if copy.kept.is_empty() && (differences.is_some() || is_empty) {
+        Ok(Some((owner, copy)))
     } else {
-        let can_share = inputs.sync.is_some() && home.kept.is_empty();
+        let can_share = inputs.sync.is_some() && copy.kept.is_empty();
         let or_add = if can_share { "; to keep those whose names this source lacks, add --no-delete" } else { "" };
         Err(format!("{uri} is the copy of {what}; to replace that source and remove its files, {take_over}{or_add}")
             .into())
@@ -132,10 +132,10 @@ pub(super) fn absorbed_copies<'a>(
     inputs: &Inputs<'a>,
     owner: &Dataset,
     target: &Location,
-) -> Vec<(&'a Dataset, &'a Home)> {
+) -> Vec<(&'a Dataset, &'a DatasetCopy)> {
     let idle_copy = |other: &'a Dataset| {
-        let home = mirror_at(inputs, other, target)?;
-        (home.kept.is_empty() && other_work::on_copy(inputs, other, home).is_none()).then_some((other, home))
+        let copy = mirror_at(inputs, other, target)?;
+        (copy.kept.is_empty() && other_work::on_copy(inputs, other, copy).is_none()).then_some((other, copy))
     };
     others(inputs, owner)
         .into_iter()
@@ -148,7 +148,7 @@ pub(super) fn absorbed_copies<'a>(
 fn writer_near<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location: &Location) -> Option<OtherWork<'a>> {
     let mut copies =
         mirrors_beside(inputs, dataset, location).into_iter().filter(|(_, uri)| are_nested(uri, &location.end.uri));
-    copies.find_map(|(home, _)| other_work::on_copy(inputs, dataset, home)).or_else(|| {
+    copies.find_map(|(copy, _)| other_work::on_copy(inputs, dataset, copy)).or_else(|| {
         // A sync records its copy only when its first pass begins.
         let will_write = |operation: &&DataMigrate| {
             other_work::targets_of(inputs, operation).into_iter().any(|(storage, uri)| {
@@ -255,10 +255,10 @@ pub(super) fn fetched_time(inputs: &Inputs<'_>) -> Option<Timestamp> {
     let source = source_location(inputs)?;
     let fetched = |other: &Dataset, target: &Location| {
         source_at(inputs, other, target).filter(|_| source::selects_all(inputs, other))?;
-        let home = mirror_at(inputs, other, source).filter(|home| home.state == HomeState::Ready)?;
+        let copy = mirror_at(inputs, other, source).filter(|copy| copy.state == CopyState::Ready)?;
         // The source is only as recent as the listing with which that sync began, which was recorded as a scan.
         let listed = other.status.as_ref()?.scanned_time;
-        Some(listed.map_or(home.verified_time, |listed| listed.min(home.verified_time)))
+        Some(listed.map_or(copy.verified_time, |listed| listed.min(copy.verified_time)))
     };
     let latest =
         |target: &Argument| inputs.known.datasets.values().filter_map(|other| fetched(other, target.location()?)).max();

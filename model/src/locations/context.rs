@@ -136,7 +136,7 @@ pub struct Resolved {
 pub struct Handover {
     /// The dataset that has the copy now, which may be the command's own.
     pub from: String,
-    /// The copy's [id](crate::kinds::Home::id).
+    /// The copy's [id](crate::kinds::DatasetCopy::id).
     pub copy: String,
     pub storage: String,
     /// The record is dropped, because the dataset's own copy in the same directory takes over its files.

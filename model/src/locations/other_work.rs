@@ -3,7 +3,7 @@
 use super::context::{Inputs, Refusal};
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::TARGET_OF;
-use crate::kinds::{DataMigrate, DataMigrateSpec, Dataset, Home, Operation as _, Storage, StorageRef};
+use crate::kinds::{DataMigrate, DataMigrateSpec, Dataset, DatasetCopy, Operation as _, Storage, StorageRef};
 use crate::uri::Uri;
 
 #[derive(Debug, Clone, Copy)]
@@ -68,15 +68,15 @@ pub(super) fn targets_of<'a>(inputs: &Inputs<'a>, operation: &DataMigrate) -> Ve
 }
 
 /// The work that keeps a copy up to date, or checks it.
-pub(super) fn on_copy<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, home: &Home) -> Option<OtherWork<'a>> {
+pub(super) fn on_copy<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, copy: &DatasetCopy) -> Option<OtherWork<'a>> {
     let mut rules =
         dataset.status.iter().flat_map(|status| &status.protection).flat_map(|protection| &protection.rules);
     let exists = |name: &str| inputs.known.rules.iter().any(|rule| rule.metadata.name == name);
-    if let Some(rule) = rules.find(|rule| rule.storages.contains(&home.storage) && exists(&rule.rule)) {
+    if let Some(rule) = rules.find(|rule| rule.storages.contains(&copy.storage) && exists(&rule.rule)) {
         return Some(OtherWork::Rule(&rule.rule));
     }
     let is_copy = |(storage, uri): &(&Storage, Option<Uri>)| {
-        home.is_in(storage) && uri.as_ref().is_none_or(|uri| uri.to_string() == home.uri)
+        copy.is_in(storage) && uri.as_ref().is_none_or(|uri| uri.to_string() == copy.uri)
     };
     let operations = operations_of(inputs, dataset);
     operations.into_iter().find(|operation| targets_of(inputs, operation).iter().any(is_copy)).map(OtherWork::Operation)

@@ -10,9 +10,9 @@ use super::other_work::{self, OtherWork};
 use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, mirror_of_file, source_at};
 use super::{conflicts, paths, source, target};
 use crate::backends::FILE_NAME_OPTION;
-use crate::copies::home_state;
+use crate::copies::copy_state;
 use crate::kinds::dataset::reference::split_reference;
-use crate::kinds::{DataMigrate, Dataset, DatasetRef, Home, MigrateMode, Storage, StorageRef};
+use crate::kinds::{DataMigrate, Dataset, DatasetCopy, DatasetRef, MigrateMode, Storage, StorageRef};
 use crate::names::printable;
 use crate::uri::Uri;
 
@@ -29,7 +29,7 @@ pub fn complete_end(end: &mut End, source: Option<&Location>, known: &Known) {
     let mut copies = known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
     if end.side == Side::Target
         && source.is_some_and(is_named_file)
-        && !copies.any(|home| home.uri == end.uri.to_string())
+        && !copies.any(|copy| copy.uri == end.uri.to_string())
         && let Some(parent) = paths::parent(&end.uri)
     {
         end.uri = parent;
@@ -54,7 +54,7 @@ pub fn rename_file(request: &LocationRequest, source: &mut Location, target: &Lo
         // `complete_end` has already taken a target with the file's own name for the directory above.
         && Uri::parse(written).is_ok_and(|uri| uri == target.end.uri)
         && (target.probed.is_file || has_same_type)
-        && !copies.any(|home| home.uri == target.end.uri.to_string());
+        && !copies.any(|copy| copy.uri == target.end.uri.to_string());
     let parent = paths::parent(&target.end.uri).filter(|_| renames)?;
     source.end.options.insert(FILE_NAME_OPTION.to_owned(), name.to_owned());
     Some(parent)
@@ -146,12 +146,12 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
     let continued = conflicts::copy_to_continue(inputs, &dataset, location)?;
     conflicts::check_other_work(inputs, &dataset, location, continued.is_none())?;
     let storage = match continued {
-        Some((owner, home)) => target::for_copy(inputs, owner, home, location, plan)?,
+        Some((owner, dataset_copy)) => target::for_copy(inputs, owner, dataset_copy, location, plan)?,
         None => target::for_new_copy(inputs, location, plan)?,
     };
     let path = Uri::parse(&storage.spec.uri).ok().and_then(|root| paths::path_within(&root, uri)).unwrap_or_default();
-    if let Some((owner, home)) = continued {
-        add_handover(owner, home, &storage, plan);
+    if let Some((owner, dataset_copy)) = continued {
+        add_handover(owner, dataset_copy, &storage, plan);
         let old = &owner.metadata.name;
         let new = &dataset.metadata.name;
         if old != new && !inputs.takes_over() {
@@ -163,7 +163,7 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
             let from = sharer.metadata.name.clone();
             plan.handovers.push(Handover { from, copy: copy.id(), storage: copy.storage.clone(), is_absorbed: true });
         }
-        plan.warn_of_other_work(inputs, other_work::on_copy(inputs, owner, home), uri);
+        plan.warn_of_other_work(inputs, other_work::on_copy(inputs, owner, dataset_copy), uri);
     } else {
         conflicts::check_overlaps(inputs, &dataset, &storage, location)?;
         if let Some(file) = inputs.sources[0].location().filter(|source| source.probed.is_file) {
@@ -187,15 +187,15 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
     Ok(())
 }
 
-fn add_handover(owner: &Dataset, home: &Home, storage: &Storage, plan: &mut Plan) {
+fn add_handover(owner: &Dataset, copy: &DatasetCopy, storage: &Storage, plan: &mut Plan) {
     let dataset = &mut plan.resolved.datasets[0];
     let is_own = owner.metadata.name == dataset.metadata.name;
-    if is_own && home.is_in(storage) {
+    if is_own && copy.is_in(storage) {
         return;
     }
     let handover = Handover {
         from: owner.metadata.name.clone(),
-        copy: home.id(),
+        copy: copy.id(),
         storage: storage.metadata.name.clone(),
         is_absorbed: false,
     };
@@ -208,26 +208,26 @@ fn add_handover(owner: &Dataset, home: &Home, storage: &Storage, plan: &mut Plan
 pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Dataset, storage: &Storage) -> bool {
     let changes_dataset = from.is_some();
     let homes = &mut from.unwrap_or(&mut *to).status.get_or_insert_default().homes;
-    let Some(at) = homes.iter().position(|home| home.id() == handover.copy && home.keeping.pass.is_none()) else {
+    let Some(at) = homes.iter().position(|copy| copy.id() == handover.copy && copy.keeping.pass.is_none()) else {
         return false;
     };
-    let mut home = homes.remove(at);
+    let mut copy = homes.remove(at);
     if handover.is_absorbed {
         return true;
     }
-    home.storage.clone_from(&storage.metadata.name);
-    home.storage_uid.clone_from(&storage.metadata.uid);
-    home.cluster.clone_from(&storage.spec.cluster);
-    home.server = storage.server();
+    copy.storage.clone_from(&storage.metadata.name);
+    copy.storage_uid.clone_from(&storage.metadata.uid);
+    copy.cluster.clone_from(&storage.spec.cluster);
+    copy.server = storage.server();
     if changes_dataset {
         // The root still says which files are the copy's own, but is no version of its new dataset.
-        home_state::may_have_changed(&mut home);
-        home.kept.clear();
-        home.rule.clear();
-        home.claim.description = None;
-        home.claim.writing = None;
+        copy_state::may_have_changed(&mut copy);
+        copy.kept.clear();
+        copy.rule.clear();
+        copy.claim.description = None;
+        copy.claim.writing = None;
     }
-    to.status.get_or_insert_default().homes.push(home);
+    to.status.get_or_insert_default().homes.push(copy);
     true
 }
 
@@ -237,10 +237,11 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
     let mut found = Vec::new();
     for dataset in inputs.known.datasets.values() {
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
-        let synced = source_at(inputs, dataset, location).and_then(|_| homes.map(|home| home.verified_time).max());
+        let synced = source_at(inputs, dataset, location)
+            .and_then(|_| homes.map(|dataset_copy| dataset_copy.verified_time).max());
         found.extend(synced.map(|time| (time, dataset, None)));
         let copy = mirror_at(inputs, dataset, location).or_else(|| mirror_of_file(inputs, dataset, location));
-        found.extend(copy.map(|home| (home.verified_time, dataset, Some(home))));
+        found.extend(copy.map(|dataset_copy| (dataset_copy.verified_time, dataset, Some(dataset_copy))));
     }
     found.sort_by_key(|(time, ..)| *time);
     let uri = &location.end.uri;
@@ -262,18 +263,18 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
         }
     }
     plan.resolved.datasets.push(dataset.clone());
-    match copy.and_then(|home| Some((home, inputs.known.storages.get(&home.storage)?))) {
-        Some((home, storage)) => {
+    match copy.and_then(|dataset_copy| Some((dataset_copy, inputs.known.storages.get(&dataset_copy.storage)?))) {
+        Some((dataset_copy, storage)) => {
             // The command brings its keys, but has no say in how the copy is written.
             let mut location = location.clone();
-            location.end.uri = Uri::parse(&home.uri).unwrap_or(location.end.uri);
+            location.end.uri = Uri::parse(&dataset_copy.uri).unwrap_or(location.end.uri);
             if let Some(stored) = Stored::storage(inputs, storage) {
                 stored.keep_behaviour(&mut location.end);
             }
-            let storage = target::for_copy(inputs, dataset, home, &location, &mut plan)?;
-            add_handover(dataset, home, &storage, &mut plan);
+            let storage = target::for_copy(inputs, dataset, dataset_copy, &location, &mut plan)?;
+            add_handover(dataset, dataset_copy, &storage, &mut plan);
             // The Storage may hold other copies of the dataset, which the command must neither check nor repair.
-            let below = home.uri.strip_prefix(storage.spec.uri.trim_end_matches('/')).unwrap_or_default();
+            let below = dataset_copy.uri.strip_prefix(storage.spec.uri.trim_end_matches('/')).unwrap_or_default();
             let path = Some(below.trim_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/");
             plan.resolved.storages.push((storage, path.to_owned()));
         }

@@ -5,7 +5,7 @@ use super::access::{End, Side};
 use super::context::{Argument, Inputs, Location, is_changeable};
 use super::source;
 use super::stored::{Stored, mirror_at};
-use crate::kinds::{Dataset, HomeState, MigrateMode};
+use crate::kinds::{CopyState, Dataset, MigrateMode};
 
 /// Whether it is worthwhile to find out the settings of these ends for [`is_repeat`].
 pub fn may_be_repeat(inputs: &Inputs<'_>, ends: &[End]) -> bool {
@@ -16,7 +16,7 @@ pub fn may_be_repeat(inputs: &Inputs<'_>, ends: &[End]) -> bool {
         spec.mode == MigrateMode::Sync && !goes_on && !spec.take_over && !spec.delete_foreign
     });
     let homes = || inputs.known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
-    let is_known = |end: &End| end.side == Side::Source || homes().any(|home| home.uri == end.uri.to_string());
+    let is_known = |end: &End| end.side == Side::Source || homes().any(|copy| copy.uri == end.uri.to_string());
     is_plain_sync
         && !inputs.request.dry_run
         && inputs.request.rule.is_none()
@@ -48,9 +48,9 @@ fn unchanged_dataset<'a>(inputs: &Inputs<'a>) -> Option<&'a Dataset> {
 }
 
 fn has_unchanged_copy(inputs: &Inputs<'_>, dataset: &Dataset, target: &Location) -> bool {
-    let copy =
-        mirror_at(inputs, dataset, target).filter(|home| home.state == HomeState::Ready && home.outage.is_none());
-    let storage = copy.and_then(|home| inputs.known.storages.get(&home.storage));
+    let copy = mirror_at(inputs, dataset, target)
+        .filter(|dataset_copy| dataset_copy.state == CopyState::Ready && dataset_copy.outage.is_none());
+    let storage = copy.and_then(|dataset_copy| inputs.known.storages.get(&dataset_copy.storage));
     let stored = storage.and_then(|storage| Stored::storage(inputs, storage));
     stored.is_some_and(|stored| stored.difference(&target.end).is_empty())
 }

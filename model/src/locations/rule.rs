@@ -43,7 +43,7 @@ pub fn complete(mut change: RuleChange, request: &LocationRequest, resolved: &Re
 
 fn has_copy(resolved: &Resolved, storage: &Storage, uri: &str) -> bool {
     let mut homes = resolved.datasets.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
-    homes.any(|home| home.storage == storage.metadata.name && home.uri.trim_end_matches('/') == uri)
+    homes.any(|copy| copy.storage == storage.metadata.name && copy.uri.trim_end_matches('/') == uri)
 }
 
 /// A location as a user types it.

@@ -111,7 +111,7 @@ pub(super) fn difference(
 fn copies_at_targets(inputs: &Inputs<'_>, dataset: &Dataset) -> usize {
     let located = inputs.target_locations().filter(|target| mirror_at(inputs, dataset, target).is_some());
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
-    located.count() + homes.filter(|home| home.mirror && inputs.request.targets.contains(&home.storage)).count()
+    located.count() + homes.filter(|copy| copy.mirror && inputs.request.targets.contains(&copy.storage)).count()
 }
 
 /// Whether nothing but the command's own copies depends on a dataset.

@@ -10,7 +10,7 @@ use super::context::{Inputs, Location};
 use crate::backends::FILE_NAME_OPTION;
 use crate::kinds::dataset::annotations;
 use crate::kinds::source::EncryptOptionSource;
-use crate::kinds::{Dataset, EncryptOption, Home, HomeState, SecretKeySelector, Storage};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, EncryptOption, SecretKeySelector, Storage};
 use crate::meta::ObjectMeta;
 use crate::tenancy::folders;
 use crate::uri::Uri;
@@ -70,32 +70,37 @@ pub(super) fn mirrors_beside<'a>(
     inputs: &Inputs<'_>,
     dataset: &'a Dataset,
     location: &Location,
-) -> Vec<(&'a Home, Uri)> {
-    let is_beside = |home: &&Home| {
-        let storage = inputs.known.storages.get(&home.storage).and_then(|storage| Stored::storage(inputs, storage));
+) -> Vec<(&'a DatasetCopy, Uri)> {
+    let is_beside = |copy: &&DatasetCopy| {
+        let storage = inputs.known.storages.get(&copy.storage).and_then(|storage| Stored::storage(inputs, storage));
         storage.is_some_and(|storage| storage.may_be_on_server_of(inputs, location))
     };
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
-    let mirrors = homes.filter(|home| home.mirror && home.state != HomeState::Removing).filter(is_beside);
-    mirrors.filter_map(|home| Some((home, Uri::parse(&home.uri).ok()?))).collect()
+    let mirrors = homes.filter(|copy| copy.mirror && copy.state != CopyState::Removing).filter(is_beside);
+    mirrors.filter_map(|copy| Some((copy, Uri::parse(&copy.uri).ok()?))).collect()
 }
 
 /// A dataset's synced copy at exactly this location.
-pub(super) fn mirror_at<'a>(inputs: &Inputs<'_>, dataset: &'a Dataset, location: &Location) -> Option<&'a Home> {
+pub(super) fn mirror_at<'a>(inputs: &Inputs<'_>, dataset: &'a Dataset, location: &Location) -> Option<&'a DatasetCopy> {
     mirrors_beside(inputs, dataset, location)
         .into_iter()
         .find(|(_, uri)| *uri == location.end.uri)
-        .map(|(home, _)| home)
+        .map(|(copy, _)| copy)
 }
 
 /// The copy of a dataset of one file, if `location` is that file's place in the copy.
-pub(super) fn mirror_of_file<'a>(inputs: &Inputs<'_>, dataset: &'a Dataset, location: &Location) -> Option<&'a Home> {
+pub(super) fn mirror_of_file<'a>(
+    inputs: &Inputs<'_>,
+    dataset: &'a Dataset,
+    location: &Location,
+) -> Option<&'a DatasetCopy> {
     let [source] = dataset.sources() else { return None };
     let own_name = source.mount_point.rsplit('/').next()?;
     let name = source.options.get(FILE_NAME_OPTION).map_or(own_name, String::as_str);
-    let is_place =
-        |(home, uri): &(&Home, Uri)| home.files == 1 && uri.join(name).is_ok_and(|file| file == location.end.uri);
-    mirrors_beside(inputs, dataset, location).into_iter().find(is_place).map(|(home, _)| home)
+    let is_place = |(copy, uri): &(&DatasetCopy, Uri)| {
+        copy.files == 1 && uri.join(name).is_ok_and(|file| file == location.end.uri)
+    };
+    mirrors_beside(inputs, dataset, location).into_iter().find(is_place).map(|(copy, _)| copy)
 }
 
 /// A dataset's only source, if that is this location.

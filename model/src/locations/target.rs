@@ -12,7 +12,7 @@ use super::notes::require_usable;
 use super::stored::{Stored, references};
 use super::{other_work, paths};
 use crate::kinds::core::SYSTEM_NAMESPACE;
-use crate::kinds::{Dataset, Home, Storage, StorageSpec};
+use crate::kinds::{Dataset, DatasetCopy, Storage, StorageSpec};
 use crate::uri::Uri;
 
 /// The Storage that would be registered at `root` for a location.
@@ -98,16 +98,16 @@ pub(super) fn for_new_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut 
     }
 }
 
-/// The Storage for a target that is the copy `home` of `owner`. Another Storage than the copy's has the same root, so
+/// The Storage for a target that is a copy of `owner`. Another Storage than the copy's has the same root, so
 /// that the copy's claim and kept versions stay where they are.
 pub(super) fn for_copy<'a>(
     inputs: &Inputs<'a>,
     owner: &'a Dataset,
-    home: &Home,
+    copy: &DatasetCopy,
     location: &Location,
     plan: &mut Plan,
 ) -> Result<Storage, Refusal> {
-    let storage = inputs.known.storages.get(&home.storage);
+    let storage = inputs.known.storages.get(&copy.storage);
     let Some((storage, stored)) = storage.and_then(|storage| Some((storage, Stored::storage(inputs, storage)?))) else {
         return for_new_copy(inputs, location, plan);
     };
@@ -116,11 +116,11 @@ pub(super) fn for_copy<'a>(
     }
     let end = &location.end;
     let difference = stored.difference(end);
-    let work = other_work::on_copy(inputs, owner, home);
+    let work = other_work::on_copy(inputs, owner, copy);
     let is_exclusive = !other_work::uses(inputs, storage, 1);
     // A user gives a follower or a rule new keys by repeating the command. The Storage's other copies get these keys
     // too, so the keys must reach those copies and must not expire sooner.
-    let reaches_all = location.probed.may_use_parent || inputs.known.copies.get(&home.storage).is_none_or(|n| *n <= 1);
+    let reaches_all = location.probed.may_use_parent || inputs.known.copies.get(&copy.storage).is_none_or(|n| *n <= 1);
     let renews = (work.is_some_and(other_work::OtherWork::is_standing)
         || (stored.has_agents_profile(inputs, end) && stored.is_on_server_of(inputs, location))
         || !difference.access.iter().any(|name| is_identity_option(name)))
@@ -134,7 +134,7 @@ pub(super) fn for_copy<'a>(
             difference.behaviour.join(", ")
         ));
     }
-    if is_free(plan, &home.storage) && (difference.is_empty() || is_exclusive || renews) {
+    if is_free(plan, &copy.storage) && (difference.is_empty() || is_exclusive || renews) {
         plan.use_identity(inputs, location)?;
         return Ok(change(inputs, storage, &stored, location, plan));
     }
@@ -147,7 +147,7 @@ pub(super) fn for_copy<'a>(
             format!("settings than this command ({})", difference.behaviour.join(", "))
         };
         let does = format!("writes to {} with other {differing}", end.uri);
-        let named = inputs.command(&format!("sync {} --to {} --wait", owner.metadata.name, home.storage));
+        let named = inputs.command(&format!("sync {} --to {} --wait", owner.metadata.name, copy.storage));
         return Err(work.refuse(inputs, &does, &format!("to sync with its settings, run {named}")));
     }
     at_root(inputs, &stored.uri, location, plan)

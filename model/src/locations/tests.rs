@@ -8,7 +8,7 @@ use super::*;
 use crate::kinds::datamigrate::Follow;
 use crate::kinds::dataset::Cutover;
 use crate::kinds::dataset::history::Rollback;
-use crate::kinds::{DataMigrate, DataMigrateSpec, Dataset, Home, HomeState, MigrateMode, Mount};
+use crate::kinds::{CopyState, DataMigrate, DataMigrateSpec, Dataset, DatasetCopy, MigrateMode, Mount};
 use crate::meta::ObjectMeta;
 use crate::uri::Uri;
 
@@ -84,17 +84,17 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
     }
     for handover in &planned.handovers {
         let status = known.datasets.get_mut(&handover.from).unwrap().status.as_mut().unwrap();
-        status.homes.retain(|home| home.id() != handover.copy);
+        status.homes.retain(|copy| copy.id() != handover.copy);
     }
     if has("by-hand") {
         dataset.metadata.labels.clear();
         storage.metadata.labels.clear();
     }
-    let home = Home::new(&storage, &uri, "", true, Timestamp::UNIX_EPOCH);
+    let copy = DatasetCopy::new(&storage, &uri, "", true, Timestamp::UNIX_EPOCH);
     let kept = has("tagged").then(|| "root".to_owned()).into_iter().collect();
     let homes = &mut dataset.status.get_or_insert_default().homes;
-    homes.retain(|other| other.id() != home.id());
-    homes.push(Home { root: "root".into(), files: 1, state: HomeState::Ready, kept, ..home });
+    homes.retain(|other| other.id() != copy.id());
+    homes.push(DatasetCopy { root: "root".into(), files: 1, state: CopyState::Ready, kept, ..copy });
     let cutover = has("cut-over").then(|| Box::new(cutover_to(&dataset, &storage.metadata.name, &uri)));
     let status = dataset.status.get_or_insert_default();
     status.cutover = cutover;
@@ -106,8 +106,8 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
     known.storages.insert(storage.metadata.name.clone(), storage);
     known.operations.extend((has("follow") || has("schedule")).then_some(sync));
     known.copies.clear();
-    for home in known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes) {
-        *known.copies.entry(home.storage.clone()).or_default() += 1;
+    for copy in known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes) {
+        *known.copies.entry(copy.storage.clone()).or_default() += 1;
     }
     Ok(outcome)
 }

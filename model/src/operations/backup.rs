@@ -337,9 +337,9 @@ fn reads_place_with_outage(dataset: &Dataset, work: &BackupWork, storages: &BTre
     if work.root.is_none() {
         return known.source_outage.is_some();
     }
-    let unavailable = known.homes.iter().filter(|home| home.outage.is_some());
+    let unavailable = known.homes.iter().filter(|copy| copy.outage.is_some());
     let mut endpoints =
-        unavailable.filter_map(|home| route::home_source(home, storages)).flat_map(|source| source.endpoints);
+        unavailable.filter_map(|copy| route::copy_source(copy, storages)).flat_map(|source| source.endpoints);
     endpoints.any(|lost| work.sources.iter().any(|read| read.uri == lost.uri && read.server() == lost.server()))
 }
 

@@ -1,12 +1,12 @@
 //! ③ The controller of DataMigrates: migrations, syncs, verifications and cutovers.
 //!
-//! An operation is a series of passes, each done by one agent. The operation's mode chooses the next pass ([`home`],
+//! An operation is a series of passes, each done by one agent. The operation's mode chooses the next pass ([`new_copy`],
 //! [`mirror`], [`check`], [`cutover`]). [`start`] routes and prices the pass, [`running`] tracks it, and the mode
 //! handles its result.
 //!
-//! Invariants: a home is Ready only after an agent has reported all its files copied and verified; homes are retired only
+//! Invariants: a copy is Ready only after an agent has reported all its files copied and verified; copies are retired only
 //! for a copy that was verified in the same operation; the dataset's status and the operation's change in one transaction;
-//! a final phase never changes; an operation cannot be deleted while output remains that no home accounts for.
+//! a final phase never changes; an operation cannot be deleted while output remains that no copy accounts for.
 
 pub use fluvial_base::transfer::DEFAULT_STREAMS;
 
@@ -32,12 +32,12 @@ pub mod external;
 pub mod fan_out;
 pub mod follow;
 mod going_back;
-mod home;
 mod import;
 mod location;
 mod location_sync;
 mod lost_files;
 mod mirror;
+mod new_copy;
 mod old_sources;
 pub mod order;
 mod outage;
@@ -168,7 +168,7 @@ fn begin_copy(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if operation.target_claim().is_some() {
         volume::begin(state, dataset)
     } else if operation.spec.mode.makes_new_copy() {
-        home::begin(state, dataset)
+        new_copy::begin(state, dataset)
     } else if operation.metadata.annotations.contains_key(KEEP_ONLY) && !operation.spec.common.dry_run {
         import::begin(state, dataset)
     } else {
@@ -218,7 +218,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
             follow::end_pass(state, OperationPhase::Failed, reason, &why)
         }
         _ if work.is_dry_run() => start::estimated(state, &report),
-        Task::Create | Task::Continue => home::ended(state, cluster, &work, &report),
+        Task::Create | Task::Continue => new_copy::ended(state, cluster, &work, &report),
         Task::Mirror { .. } if work.target.uri.is_claim() => volume::ended(state, cluster, &work, &report),
         Task::Mirror { .. } if lost_files::has_any(&report) => lost_files::ended(state, &work, &report),
         Task::Mirror { .. } => match mirror::ended(state, &work, &report) {
@@ -250,7 +250,7 @@ fn fail_over(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) 
     if matches!(work.task(), Task::Mirror { .. }) {
         running::interrupt_mirror(state, work, report.kept);
     } else if report.kept {
-        home::keep_incomplete(state, work, report);
+        new_copy::keep_incomplete(state, work, report);
     }
     Next::Continue
 }

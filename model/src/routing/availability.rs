@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::endpoint::mount_endpoints;
-use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Outage, Storage};
+use crate::kinds::{Cluster, ClusterState, CopyState, Dataset, DatasetCopy, DatasetStatus, Outage, Storage};
 use crate::protocol::features;
 use crate::reason::Reason;
 use crate::routing::{route, sites};
@@ -77,30 +77,30 @@ pub fn is_cut_off(storages: &BTreeMap<String, Storage>) -> bool {
 /// Records whether a health check that started at `began` has found files of the copy at `uri`. Returns whether the
 /// dataset's status changed.
 pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, is_there: bool, began: Timestamp) -> bool {
-    let is_it = |home: &Home| home.storage == storage && home.uri == uri;
+    let is_it = |copy: &DatasetCopy| copy.storage == storage && copy.uri == uri;
     // A copy that is the source may have been emptied on purpose.
     let is_emptied = |status: &DatasetStatus| {
-        status.files == 0 && status.homes.iter().any(|home| is_it(home) && dataset.has_source_in(home))
+        status.files == 0 && status.homes.iter().any(|copy| is_it(copy) && dataset.has_source_in(copy))
     };
     let is_there = is_there || dataset.status.as_ref().is_some_and(is_emptied);
-    let Some(home) = dataset.status.iter_mut().flat_map(|status| &mut status.homes).find(|home| is_it(home)) else {
+    let Some(copy) = dataset.status.iter_mut().flat_map(|status| &mut status.homes).find(|copy| is_it(copy)) else {
         return false;
     };
     // The result is ignored for a copy that is not expected to have files, and if a pass is running or has verified the
     // copy since the check began.
-    if home.state != HomeState::Ready || home.files == 0 || home.keeping.pass.is_some() || home.verified_time >= began {
+    if copy.state != CopyState::Ready || copy.files == 0 || copy.keeping.pass.is_some() || copy.verified_time >= began {
         return false;
     }
-    let was_missing = home.outage.as_ref().is_some_and(|outage| outage.is_missing());
+    let was_missing = copy.outage.as_ref().is_some_and(|outage| outage.is_missing());
     if !is_there && !was_missing {
         let message = format!("Storage {storage} answers, and has no file of it");
-        home.outage = Some(Box::new(Outage { reason: Reason::Missing, message, since: began }));
+        copy.outage = Some(Box::new(Outage { reason: Reason::Missing, message, since: began }));
         return true;
     }
-    let is_news = is_there && (was_missing || is_stale(home.seen_time.unwrap_or(home.verified_time), began));
+    let is_news = is_there && (was_missing || is_stale(copy.seen_time.unwrap_or(copy.verified_time), began));
     if is_news {
-        home.outage.take_if(|outage| outage.is_missing());
-        home.seen_time = Some(began);
+        copy.outage.take_if(|outage| outage.is_missing());
+        copy.seen_time = Some(began);
     }
     is_news
 }
@@ -118,10 +118,10 @@ pub(crate) fn reconcile(
     clusters: &BTreeMap<String, Cluster>,
     now: Timestamp,
 ) {
-    for home in status.homes.iter_mut().filter(|home| !home.outage.as_ref().is_some_and(|outage| outage.is_missing())) {
-        let outage = storages.get(&home.storage).and_then(Storage::outage);
-        home.claim.has_returned |= home.outage.is_some() && outage.is_none() && home.claim.changed_at > 0;
-        home.outage = outage.map(|outage| Box::new(Outage::unreachable(&outage.message, outage.since)));
+    for copy in status.homes.iter_mut().filter(|copy| !copy.outage.as_ref().is_some_and(|outage| outage.is_missing())) {
+        let outage = storages.get(&copy.storage).and_then(Storage::outage);
+        copy.claim.has_returned |= copy.outage.is_some() && outage.is_none() && copy.claim.changed_at > 0;
+        copy.outage = outage.map(|outage| Box::new(Outage::unreachable(&outage.message, outage.since)));
     }
     let since = status.source_outage.as_ref().map_or(now, |outage| outage.since);
     let why = source_outage(dataset, status, storages, clusters);
@@ -160,12 +160,12 @@ fn source_outage(
     let cluster = clusters.get(name);
     let is_away = !cluster.is_some_and(route::is_available);
     let has_outage = || storages.values().any(|storage| storage.outage().is_some());
-    let has_home_in_outage = status.homes.iter().any(|home| home.outage.is_some());
-    if !(is_away || has_home_in_outage || has_outage()) || status.engines.iter().any(|engine| engine.source) {
+    let has_copy_in_outage = status.homes.iter().any(|copy| copy.outage.is_some());
+    if !(is_away || has_copy_in_outage || has_outage()) || status.engines.iter().any(|engine| engine.source) {
         return None;
     }
-    let around = status.homes.iter().find(|home| home.outage.is_some() && dataset.has_source_in(home));
-    if let Some(outage) = around.and_then(|home| home.outage.as_ref()) {
+    let around = status.homes.iter().find(|copy| copy.outage.is_some() && dataset.has_source_in(copy));
+    if let Some(outage) = around.and_then(|copy| copy.outage.as_ref()) {
         return Some(outage.message.clone());
     }
     let endpoints = mount_endpoints(dataset);

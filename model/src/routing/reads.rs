@@ -164,7 +164,7 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Ro
     let root = root.to_string();
     let version = status.version_of(&root);
     let is_current = status.root.as_ref() == Some(&root);
-    let is_syncing = status.homes.iter().any(|home| home.keeping.pass.is_some());
+    let is_syncing = status.homes.iter().any(|copy| copy.keeping.pass.is_some());
     let outlasts_passes = !is_current || is_syncing || status.kept_versions().any(|kept| kept.root == root);
     let mut sources = route::copies(status, storages, &root, outlasts_passes);
     if (is_current && status.rollback.is_none())

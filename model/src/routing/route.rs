@@ -15,11 +15,11 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::copies::kept;
-use crate::endpoint::{home_endpoint, is_service_name};
+use crate::endpoint::{copy_endpoint, is_service_name};
 pub use crate::endpoint::{mount_endpoints, storage_endpoint};
 use crate::kinds::datamigrate::Ends;
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
+use crate::kinds::{Cluster, ClusterState, CopyState, Dataset, DatasetCopy, DatasetStatus, Storage};
 use crate::protocol::desired::{Endpoint, KeptVersion, Relay};
 use crate::registration;
 use crate::routing::relays::{self, Path};
@@ -95,16 +95,16 @@ pub fn lacks_identity(sources: &[Source], cluster: &Cluster) -> Option<String> {
 }
 
 /// A copy as a source, whatever its state and version.
-pub fn home_source(home: &Home, storages: &BTreeMap<String, Storage>) -> Option<Source> {
-    let storage = storages.get(&home.storage)?;
+pub fn copy_source(copy: &DatasetCopy, storages: &BTreeMap<String, Storage>) -> Option<Source> {
+    let storage = storages.get(&copy.storage)?;
     Some(Source {
-        endpoints: vec![home_endpoint(home, storage)?],
-        cluster: Some(home.cluster.clone()),
-        root: Some(home.root.clone()),
+        endpoints: vec![copy_endpoint(copy, storage)?],
+        cluster: Some(copy.cluster.clone()),
+        root: Some(copy.root.clone()),
         maybe_shared: false,
-        is_mirror: home.mirror,
-        has_outage: home.outage.is_some() || storage.outage().is_some(),
-        what: format!("copy in {}", home.storage),
+        is_mirror: copy.mirror,
+        has_outage: copy.outage.is_some() || storage.outage().is_some(),
+        what: format!("copy in {}", copy.storage),
     })
 }
 
@@ -150,16 +150,16 @@ pub(crate) fn copies(
     root: &str,
     outlasts_passes: bool,
 ) -> Vec<Source> {
-    let mut homes: Vec<&Home> = status.homes.iter().filter(|home| home.holds(root)).collect();
-    homes.sort_by_key(|home| {
+    let mut homes: Vec<&DatasetCopy> = status.homes.iter().filter(|copy| copy.holds(root)).collect();
+    homes.sort_by_key(|copy| {
         let has_outage =
-            home.outage.is_some() || storages.get(&home.storage).is_some_and(|storage| storage.outage().is_some());
-        (has_outage, !home.holds_whole(root), home.keeping.replaced_by.is_some(), home.mirror)
+            copy.outage.is_some() || storages.get(&copy.storage).is_some_and(|storage| storage.outage().is_some());
+        (has_outage, !copy.holds_whole(root), copy.keeping.replaced_by.is_some(), copy.mirror)
     });
-    let source = |home: &Home| {
-        let plain = || if home.is_ready_with(root) { home_source(home, storages) } else { None };
-        let kept = || version_source(home, storages, root);
-        if home.mirror && outlasts_passes { kept().or_else(plain) } else { plain().or_else(kept) }
+    let source = |copy: &DatasetCopy| {
+        let plain = || if copy.is_ready_with(root) { copy_source(copy, storages) } else { None };
+        let kept = || version_source(copy, storages, root);
+        if copy.mirror && outlasts_passes { kept().or_else(plain) } else { plain().or_else(kept) }
     };
     homes.into_iter().filter_map(source).collect()
 }
@@ -171,24 +171,24 @@ pub(crate) fn damaged_copies(
     storages: &BTreeMap<String, Storage>,
     version: &Version,
 ) -> Vec<Source> {
-    let is_damaged = |home: &&Home| home.state == HomeState::Damaged && home.outage.is_none();
-    let homes = status.homes.iter().filter(is_damaged).filter(|home| {
-        home.has_files_of(version)
-            && (version.digested || home.root == version.root || home.kept.contains(&version.root))
+    let is_damaged = |copy: &&DatasetCopy| copy.state == CopyState::Damaged && copy.outage.is_none();
+    let homes = status.homes.iter().filter(is_damaged).filter(|copy| {
+        copy.has_files_of(version)
+            && (version.digested || copy.root == version.root || copy.kept.contains(&version.root))
     });
-    homes.filter_map(|home| version_source(home, storages, &version.root)).collect()
+    homes.filter_map(|copy| version_source(copy, storages, &version.root)).collect()
 }
 
 /// A source that reads one version from a copy together with the copy's area, whatever the copy's state.
-pub(crate) fn version_source(home: &Home, storages: &BTreeMap<String, Storage>, root: &str) -> Option<Source> {
-    let area = kept::area(home, storages.get(&home.storage)?)?;
+pub(crate) fn version_source(copy: &DatasetCopy, storages: &BTreeMap<String, Storage>, root: &str) -> Option<Source> {
+    let area = kept::area(copy, storages.get(&copy.storage)?)?;
     let version = KeptVersion {
         root: root.parse().ok()?,
         area,
-        is_present: home.is_ready_with(root),
-        is_damaged: home.state == HomeState::Damaged,
+        is_present: copy.is_ready_with(root),
+        is_damaged: copy.state == CopyState::Damaged,
     };
-    let mut source = Source { root: Some(root.to_owned()), ..home_source(home, storages)? };
+    let mut source = Source { root: Some(root.to_owned()), ..copy_source(copy, storages)? };
     source.endpoints.first_mut()?.version = Some(Box::new(version));
     Some(source)
 }
@@ -243,7 +243,7 @@ pub fn refreshed_sources(
 ) -> Option<Vec<Endpoint>> {
     let is_same =
         |(old, new): (&Endpoint, &Endpoint)| old.uri == new.uri && old.path == new.path && old.filter == new.filter;
-    let homes = dataset.status.iter().flat_map(|status| &status.homes).filter_map(|home| home_source(home, storages));
+    let homes = dataset.status.iter().flat_map(|status| &status.homes).filter_map(|copy| copy_source(copy, storages));
     let mut candidates: Vec<_> = homes.chain(own_sources(dataset, storages)).map(|source| source.endpoints).collect();
     candidates.retain(|endpoints| endpoints.len() == known.len() && known.iter().zip(endpoints).all(is_same));
     // Several candidates can match, because the same URI may exist on two servers and a mirror may also be the source.

@@ -57,8 +57,8 @@ pub(crate) fn copies_nearby(dataset: &Dataset, cluster: &str, clusters: &BTreeMa
     }
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
     let nearby =
-        homes.filter(|home| home.uri.starts_with("file://") && share_machine(&home.cluster, cluster, clusters));
-    nearby.map(|home| home.uri.clone()).collect()
+        homes.filter(|copy| copy.uri.starts_with("file://") && share_machine(&copy.cluster, cluster, clusters));
+    nearby.map(|copy| copy.uri.clone()).collect()
 }
 
 /// The recorded folders among the sources that are read.

@@ -83,10 +83,10 @@ impl ImpactAnalysis {
         if is_users || choice.is_some_and(|choice| choice["names"][0].is_null()) {
             self.bound.insert(namespace.to_owned());
         }
-        for home in status["homes"].as_array().into_iter().flatten() {
-            let Some(storage) = self.storage(text(&home["storage"])) else { continue };
+        for dataset_copy in status["homes"].as_array().into_iter().flatten() {
+            let Some(storage) = self.storage(text(&dataset_copy["storage"])) else { continue };
             let base = Uri::parse(&storage.spec.uri).map(|uri| uri.to_string()).unwrap_or_default();
-            needs.push(match text(&home["uri"]).strip_prefix(&base) {
+            needs.push(match text(&dataset_copy["uri"]).strip_prefix(&base) {
                 Some(path) if is_users => Need::copy((namespace, name), &storage.metadata.name, path),
                 _ => Need::Storage(storage.metadata.name.clone()),
             });

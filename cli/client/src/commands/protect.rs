@@ -11,7 +11,7 @@ use clap::Args;
 use fluvial_kinds::display::amount;
 use fluvial_kinds::kinds::copyrule::{DatasetPlan, RETRY_REQUESTED, RulePlan};
 use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, DatasetChoice, Home, Storage, StorageChoice};
+use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, DatasetChoice, DatasetCopy, Storage, StorageChoice};
 use fluvial_kinds::meta::{Condition, ConditionStatus, ObjectMeta};
 use fluvial_kinds::readiness::READY;
 use fluvial_kinds::resource::Resource as _;
@@ -360,12 +360,12 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
             let rules = status.protection.iter().flat_map(|protection| &protection.rules);
             let storages: Vec<_> =
                 rules.filter(|state| state.rule == rule.metadata.name).flat_map(|state| &state.storages).collect();
-            let copies = status.homes.iter().filter(|home| storages.contains(&&home.storage));
+            let copies = status.homes.iter().filter(|copy| storages.contains(&&copy.storage));
             // A sync may find that the scanned files equal an earlier version, which then becomes current again. So the
             // current version counts even if its number is lower.
-            let has_listed = |home: &&Home| {
-                status.has_current(home)
-                    || status.version_of(&home.root).is_some_and(|version| version.number >= listed)
+            let has_listed = |copy: &&DatasetCopy| {
+                status.has_current(copy)
+                    || status.version_of(&copy.root).is_some_and(|version| version.number >= listed)
             };
             let current = copies.filter(has_listed);
             Ok(if current.count() >= rule.spec.copies as usize { Check::Done(()) } else { Check::QUIET })

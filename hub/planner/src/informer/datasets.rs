@@ -23,7 +23,7 @@ const OUTAGE_REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(60);
 
 /// The size of one of a dataset's copies, and its Storage.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Home {
+struct KnownCopy {
     storage: Arc<str>,
     bytes: u64,
 }
@@ -37,7 +37,7 @@ struct DatasetEntry {
     has_source_problem: bool,
     /// The cluster that scans the dataset's sources.
     cluster: Option<Arc<str>>,
-    homes: Box<[Home]>,
+    homes: Box<[KnownCopy]>,
     places: Entries,
 }
 
@@ -124,8 +124,8 @@ impl Datasets {
     }
 
     /// The datasets that have a copy in a Storage.
-    pub(super) fn with_home_in(&self, storage: &str) -> Vec<DatasetName> {
-        let found = self.known.iter().filter(|(_, known)| known.homes.iter().any(|home| *home.storage == *storage));
+    pub(super) fn with_copy_in(&self, storage: &str) -> Vec<DatasetName> {
+        let found = self.known.iter().filter(|(_, known)| known.homes.iter().any(|copy| *copy.storage == *storage));
         found.map(|(name, _)| name.clone()).collect()
     }
 
@@ -147,8 +147,8 @@ impl Datasets {
     pub(super) fn put(&mut self, name: DatasetName, dataset: &Dataset) -> DatasetChanges {
         let mut changes = DatasetChanges { labels: true, ..DatasetChanges::default() };
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
-        let homes: Box<[Home]> = homes
-            .map(|home| Home { storage: self.storage(&home.storage), bytes: home.bytes + home.kept_bytes })
+        let homes: Box<[KnownCopy]> = homes
+            .map(|copy| KnownCopy { storage: self.storage(&copy.storage), bytes: copy.bytes + copy.kept_bytes })
             .collect();
         let expiry = dataset.status.as_ref().and_then(|status| retention::due(&dataset.metadata, status));
         let description = dataset.status.as_ref().and_then(descriptions::due);
@@ -244,8 +244,8 @@ impl Datasets {
     }
 
     /// Replaces a dataset's `old` copies with its `new` copies in the usage totals. Returns the affected Storages.
-    fn account(&mut self, name: &DatasetName, old: &[Home], new: &[Home]) -> Vec<Arc<str>> {
-        let [before, after] = [old, new].map(|homes| homes.iter().map(|home| home.bytes).fold(0, u64::saturating_add));
+    fn account(&mut self, name: &DatasetName, old: &[KnownCopy], new: &[KnownCopy]) -> Vec<Arc<str>> {
+        let [before, after] = [old, new].map(|homes| homes.iter().map(|copy| copy.bytes).fold(0, u64::saturating_add));
         if before != after {
             let known = self.stored.remove_entry(name.namespace());
             let (namespace, stored) = known.unwrap_or_else(|| (name.namespace().to_owned(), 0));
@@ -254,17 +254,17 @@ impl Datasets {
                 self.stored.insert(namespace, stored);
             }
         }
-        for home in old {
-            let StorageUsage { homes, bytes } = self.usage.entry(home.storage.clone()).or_default();
+        for copy in old {
+            let StorageUsage { homes, bytes } = self.usage.entry(copy.storage.clone()).or_default();
             *homes = homes.saturating_sub(1);
-            *bytes = bytes.saturating_sub(home.bytes);
+            *bytes = bytes.saturating_sub(copy.bytes);
         }
-        for home in new {
-            let StorageUsage { homes, bytes } = self.usage.entry(home.storage.clone()).or_default();
+        for copy in new {
+            let StorageUsage { homes, bytes } = self.usage.entry(copy.storage.clone()).or_default();
             *homes += 1;
-            *bytes = bytes.saturating_add(home.bytes);
+            *bytes = bytes.saturating_add(copy.bytes);
         }
-        old.iter().chain(new).map(|home| home.storage.clone()).collect()
+        old.iter().chain(new).map(|copy| copy.storage.clone()).collect()
     }
 
     fn join(&mut self, name: &DatasetName, labels: &Labels) -> Arc<Labels> {
@@ -293,7 +293,7 @@ impl Datasets {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::{DatasetSpec, DatasetStatus, Home as StoredHome, HomeState};
+    use fluvial_model::kinds::{CopyState, DatasetCopy, DatasetSpec, DatasetStatus};
     use fluvial_model::selector::LabelSelector;
 
     use super::*;
@@ -303,7 +303,7 @@ mod tests {
     fn dataset(name: &str, label: &str, homes: &[(&str, u64)]) -> (DatasetName, Dataset) {
         let mut dataset = Dataset::new("ns", name, DatasetSpec::default());
         dataset.metadata.labels.insert("of".into(), label.into());
-        let home = |(storage, bytes): &(&str, u64)| StoredHome {
+        let copy = |(storage, bytes): &(&str, u64)| DatasetCopy {
             storage: (*storage).into(),
             storage_uid: String::new(),
             cluster: String::new(),
@@ -311,7 +311,7 @@ mod tests {
             root: String::new(),
             bytes: *bytes,
             files: 1,
-            state: HomeState::Ready,
+            state: CopyState::Ready,
             verified_time: NOW,
             seen_time: None,
             outage: None,
@@ -325,7 +325,7 @@ mod tests {
             claim: Default::default(),
             account: None,
         };
-        let homes = homes.iter().map(home).collect();
+        let homes = homes.iter().map(copy).collect();
         dataset.status = Some(DatasetStatus { root: Some("r".into()), homes, ..DatasetStatus::default() });
         (DatasetName::new("ns", name), dataset)
     }

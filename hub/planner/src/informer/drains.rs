@@ -47,7 +47,7 @@ fn stalled_copies(dataset: &Dataset) -> Option<Vec<Blocked>> {
         status
             .homes
             .iter()
-            .filter_map(|home| blocked.iter().find(|blocked| blocked.storage == home.storage))
+            .filter_map(|copy| blocked.iter().find(|blocked| blocked.storage == copy.storage))
             .cloned()
             .collect(),
     )

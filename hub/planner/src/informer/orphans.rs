@@ -51,7 +51,7 @@ impl Orphans {
             return storages;
         }
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
-        for place in homes.filter(|home| !home.root.is_empty() && home.claim.conflict.is_none()).map(place_id) {
+        for place in homes.filter(|copy| !copy.root.is_empty() && copy.claim.conflict.is_none()).map(place_id) {
             for (storage, entries) in &mut self.0 {
                 if let Some(entry) = entries.get_mut(&place) {
                     entry.is_taken = true;

@@ -47,7 +47,7 @@ impl Places {
             Some((source.endpoint.place(&source.cluster)?, Role::Source, source.endpoint.uri, source.found_at))
         });
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
-        let copies = homes.filter_map(|home| Some((home.place()?, Role::Copy, Uri::parse(&home.uri).ok()?, None)));
+        let copies = homes.filter_map(|copy| Some((copy.place()?, Role::Copy, Uri::parse(&copy.uri).ok()?, None)));
         let entries = sources.chain(copies).map(|(place, role, uri, found_at)| {
             let key: Key = format!("{}{}/", scope(&place), place.path).into();
             let directory = (place.kind != StoreKind::Bucket).then(|| Box::new(Directory { uri, found_at }));

@@ -50,7 +50,7 @@ impl InformerCache {
         } else if old.outage() != new.outage() {
             // The datasets with a copy in the Storage go first. Other datasets are affected only if their sources are
             // on the Storage's server, or their rules wait for a Storage.
-            let with_copies = self.datasets.with_home_in(&new.metadata.name);
+            let with_copies = self.datasets.with_copy_in(&new.metadata.name);
             self.work_queue.datasets_before(with_copies, self.datasets.names().cloned().collect());
             self.enqueue_placements_and_operations();
         } else if has_more_room || is_stalled(old) != is_stalled(new) {

@@ -85,9 +85,9 @@ pub(super) fn update(
     }
     let uri = work.target.uri.to_string();
     let mut homes = known.into_iter().flat_map(|known| &known.homes);
-    let home = homes.find(|home| home.uri == uri && home.storage == storage);
+    let dataset_copy = homes.find(|dataset_copy| dataset_copy.uri == uri && dataset_copy.storage == storage);
     let request = Request {
-        before: home.map_or(0, |home| home.bytes),
+        before: dataset_copy.map_or(0, |dataset_copy| dataset_copy.bytes),
         after: listed.or(known.map(|known| known.total_bytes)).unwrap_or(0),
         is_listed: listed.is_some(),
         keeps_versions: work.keep().is_some(),

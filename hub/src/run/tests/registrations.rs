@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use fluvial_model::kinds::datamigrate::{DataEnd, DataMigrateSpec, DatasetRef, StorageRef};
 use fluvial_model::kinds::{
-    Cluster, ClusterSpec, DataLoad, DataLoadSpec, DataMigrate, Dataset, DatasetSpec, DatasetStatus, Home, HomeState,
-    Mount, OperationStatus, Storage, StorageSpec,
+    Cluster, ClusterSpec, CopyState, DataLoad, DataLoadSpec, DataMigrate, Dataset, DatasetCopy, DatasetSpec,
+    DatasetStatus, Mount, OperationStatus, Storage, StorageSpec,
 };
 use fluvial_model::registration::operation::OperationRegistration;
 use fluvial_model::registration::{CLUSTER_LABEL, DatasetRegistration, SHARED_WITH};
@@ -158,7 +158,7 @@ async fn dataset_with_homes_survives_deregistration() {
     let mut agent = Agent::new(&hub, "alpha");
     agent.offer("set", "one").await.unwrap();
     let mut migrated = dataset(&hub, "set").await.unwrap();
-    let home = Home {
+    let copy = DatasetCopy {
         storage: "cloud".into(),
         storage_uid: String::new(),
         cluster: "beta".into(),
@@ -166,7 +166,7 @@ async fn dataset_with_homes_survives_deregistration() {
         root: "r".into(),
         bytes: 1,
         files: 1,
-        state: HomeState::Ready,
+        state: CopyState::Ready,
         verified_time: jiff::Timestamp::UNIX_EPOCH,
         seen_time: None,
         outage: None,
@@ -180,7 +180,7 @@ async fn dataset_with_homes_survives_deregistration() {
         account: None,
         server: String::new(),
     };
-    migrated.status = Some(DatasetStatus { homes: vec![home], ..DatasetStatus::default() });
+    migrated.status = Some(DatasetStatus { homes: vec![copy], ..DatasetStatus::default() });
     hub.put(&migrated.key(), serde_json::to_vec(&migrated).unwrap()).await;
     assert_eq!(agent.keep(&[]).await, 1);
     let left = dataset(&hub, "set").await.unwrap();

@@ -8,7 +8,7 @@ use fluvial_base::table::{Row, Rows};
 
 use super::declare::{computed_table, table};
 use crate::kinds::dataset::CopyAccount;
-use crate::kinds::{Dataset, DatasetStatus, Home, HomeState};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
 use crate::meta::ObjectMeta;
 use crate::uri::redacted;
 
@@ -17,15 +17,15 @@ table! {
     "The entries at both ends of each copy in a Storage, by class, as its last pass found them.",
     rows: [Rows::DATASET],
     indexes: [[namespace, dataset]],
-    fn account_row(meta: &ObjectMeta, home: &Home, account: &CopyAccount) {
+    fn account_row(meta: &ObjectMeta, copy: &DatasetCopy, account: &CopyAccount) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         dataset: Text "The dataset's name." = &meta.name;
-        storage: Text "The Storage that the copy is in." = &home.storage;
-        uri: Text "Its location." = redacted(&home.uri);
+        storage: Text "The Storage that the copy is in." = &copy.storage;
+        uri: Text "Its location." = redacted(&copy.uri);
         counted_at: Time "When the pass ended." = account.time;
         is_equal: Integer "1 if the pass found no difference between the two ends, no later pass has stopped at changes, and the \
             copy is still `Ready`."
-            = home.state == HomeState::Ready && !account.is_outdated && account.counts.is_equal();
+            = copy.state == CopyState::Ready && !account.is_outdated && account.counts.is_equal();
         at_source: Integer "The source's entries: `equal`, `copied`, `left_out` and `failed`." = account.counts.source;
         at_target: Integer "The target's entries: `equal`, `copied`, `outdated`, `excluded`, `foreign_entries` and \
             `retained`." = account.counts.target;
@@ -80,6 +80,6 @@ computed_table! {
 }
 
 pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> {
-    let row = |home: &Home| Some(account_row(&dataset.metadata, home, home.account.as_deref()?));
+    let row = |copy: &DatasetCopy| Some(account_row(&dataset.metadata, copy, copy.account.as_deref()?));
     status.homes.iter().filter_map(row).collect()
 }

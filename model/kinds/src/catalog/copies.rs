@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use super::declare::{non_empty, table};
 use crate::kinds::dataset::OutsidePlace;
 use crate::kinds::{
-    BackupRepository, CopyRule, CopyRuleStatus, DATA_GROUP, Dataset, DatasetStatus, FLUVIAL_GROUP, Home, HomeState,
-    Outage, SnapshotInfo,
+    BackupRepository, CopyRule, CopyRuleStatus, CopyState, DATA_GROUP, Dataset, DatasetCopy, DatasetStatus,
+    FLUVIAL_GROUP, Outage, SnapshotInfo,
 };
 use crate::meta::{Condition, ObjectMeta};
 use crate::orphan::Orphan;
@@ -87,21 +87,21 @@ table! {
     HOMES = "homes", "The copies that migrations, syncs and restores made in Storages.",
     rows: [Rows::DATASET],
     indexes: [[namespace, dataset], [storage, namespace, dataset, uri], [storage, state], [cluster]],
-    fn home_row(meta: &ObjectMeta, home: &Home) {
+    fn home_row(meta: &ObjectMeta, copy: &DatasetCopy) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         dataset: Text "The dataset's name." = &meta.name;
-        storage: Text "The Storage that the copy is in." = &home.storage;
-        cluster: Text "The cluster whose agent reaches the copy." = &home.cluster;
-        uri: Text "Its location." = redacted(&home.uri);
-        root: Text "The root of the manifest that was verified in the copy." = &home.root;
-        bytes: Integer "Its size." = home.bytes;
-        state: Text "The copy's state, as in the table `copies`." = home.state_name();
-        verified_at: Time "When it was last verified." = home.verified_time;
+        storage: Text "The Storage that the copy is in." = &copy.storage;
+        cluster: Text "The cluster whose agent reaches the copy." = &copy.cluster;
+        uri: Text "Its location." = redacted(&copy.uri);
+        root: Text "The root of the manifest that was verified in the copy." = &copy.root;
+        bytes: Integer "Its size." = copy.bytes;
+        state: Text "The copy's state, as in the table `copies`." = copy.state_name();
+        verified_at: Time "When it was last verified." = copy.verified_time;
         kind: Text "`mirror` if it is updated in place, otherwise `copy`."
-            = if home.mirror { "mirror" } else { "copy" };
-        seen_at: Time "When the copy was last known to exist." = home.seen_time.max(Some(home.verified_time));
+            = if copy.mirror { "mirror" } else { "copy" };
+        seen_at: Time "When the copy was last known to exist." = copy.seen_time.max(Some(copy.verified_time));
         kept_bytes: Integer "The space for restore points and tagged versions, in addition to `bytes`."
-            = home.kept_bytes;
+            = copy.kept_bytes;
     }
 }
 
@@ -165,7 +165,7 @@ fn holding<'a>(meta: &'a ObjectMeta, status: &DatasetStatus, root: &'a str) -> S
 }
 
 fn source_state(status: &DatasetStatus) -> &str {
-    let scanned = if status.is_scanned() { HomeState::Ready.as_str() } else { "Unreadable" };
+    let scanned = if status.is_scanned() { CopyState::Ready.as_str() } else { "Unreadable" };
     status.source_outage.as_ref().map_or(scanned, |outage| outage.reason.as_str())
 }
 
@@ -177,10 +177,10 @@ fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
     let listed = status.version_at_sources().filter(|version| !version.has_root(root));
     let copy = holding(&dataset.metadata, status, listed.map_or(root, |version| &version.root));
     // If the source is itself one of the copies, it gets no separate row, so that it is not counted twice.
-    let is_same = |home: &Home| {
-        home.state == HomeState::Ready
-            && status.version_of(&home.root).map(|version| version.number) == copy.version
-            && dataset.has_source_in(home)
+    let is_same = |dataset_copy: &DatasetCopy| {
+        dataset_copy.state == CopyState::Ready
+            && status.version_of(&dataset_copy.root).map(|version| version.number) == copy.version
+            && dataset.has_source_in(dataset_copy)
     };
     if status.homes.iter().any(is_same) {
         return None;
@@ -206,36 +206,36 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
             .map(|place| outside_row(&dataset.metadata.namespace, &dataset.metadata.name, place, None)),
     );
     let distinct = dataset.distinct_copies();
-    for home in &status.homes {
-        rows.push(home_row(&dataset.metadata, home));
-        let is_source = dataset.has_source_in(home);
-        if !is_source && home.state != HomeState::Removing && !distinct.contains(&home) {
+    for copy in &status.homes {
+        rows.push(home_row(&dataset.metadata, copy));
+        let is_source = dataset.has_source_in(copy);
+        if !is_source && copy.state != CopyState::Removing && !distinct.contains(&copy) {
             continue;
         }
-        let is_unreadable = is_source && home.state_name() == "Ready" && status.source_problem().is_some();
+        let is_unreadable = is_source && copy.state_name() == "Ready" && status.source_problem().is_some();
         let in_home = |kind, root, stored_bytes| StoredCopy {
             kind,
-            state: if is_unreadable { source_state(status) } else { home.state_name() },
-            seen: home.seen_time.max(Some(home.verified_time)),
-            outage: home.outage.as_deref(),
-            rule: &home.rule,
-            storage: &home.storage,
-            cluster: &home.cluster,
-            uri: &home.uri,
+            state: if is_unreadable { source_state(status) } else { copy.state_name() },
+            seen: copy.seen_time.max(Some(copy.verified_time)),
+            outage: copy.outage.as_deref(),
+            rule: &copy.rule,
+            storage: &copy.storage,
+            cluster: &copy.cluster,
+            uri: &copy.uri,
             stored_bytes: Some(stored_bytes),
             ..holding(&dataset.metadata, status, root)
         };
-        let kind = if home.mirror { "mirror" } else { "home" };
-        let own = in_home(kind, home.root.as_str(), home.bytes.saturating_add(home.kept_bytes));
-        let files = Some(home.files);
-        let bytes = Some(home.bytes);
-        let time = Some(home.verified_time);
+        let kind = if copy.mirror { "mirror" } else { "home" };
+        let own = in_home(kind, copy.root.as_str(), copy.bytes.saturating_add(copy.kept_bytes));
+        let files = Some(copy.files);
+        let bytes = Some(copy.bytes);
+        let time = Some(copy.verified_time);
         rows.push(copy_row(&StoredCopy { files, bytes, time, ..own }));
-        for root in home.kept.iter().filter(|root| **root != home.root) {
-            let state = match home.state {
-                _ if home.outage.is_some() || home.state == HomeState::Removing => home.state_name(),
-                _ if home.holds_whole(root) => HomeState::Ready.as_str(),
-                _ => HomeState::Damaged.as_str(),
+        for root in copy.kept.iter().filter(|root| **root != copy.root) {
+            let state = match copy.state {
+                _ if copy.outage.is_some() || copy.state == CopyState::Removing => copy.state_name(),
+                _ if copy.holds_whole(root) => CopyState::Ready.as_str(),
+                _ => CopyState::Damaged.as_str(),
             };
             rows.push(copy_row(&StoredCopy { state, ..in_home("kept", root.as_str(), 0) }));
         }
@@ -272,7 +272,7 @@ pub(super) fn of_repository(repository: &BackupRepository) -> Vec<Row> {
             namespace,
             dataset,
             kind: "snapshot",
-            state: HomeState::Ready.as_str(),
+            state: CopyState::Ready.as_str(),
             repository: &repository.metadata.name,
             snapshot: &snapshot.id,
             root: &snapshot.root,

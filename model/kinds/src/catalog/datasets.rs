@@ -38,7 +38,7 @@ table! {
         risk: Text "Why the dataset is at risk." = redundancy.risk.as_ref();
         tags_at_risk: Text "Its tags with too few copies, as a JSON array." = json(&redundancy.tags_at_risk);
         checked_at: Time "When a copy was last read in full and found intact."
-            = status.homes.iter().filter_map(|home| home.keeping.verified_time).max();
+            = status.homes.iter().filter_map(|copy| copy.keeping.verified_time).max();
         backed_up_at: Time "When its latest snapshot in `copies` was made." = None::<jiff::Timestamp>,
             or "SELECT max(c.verified_at) FROM copies c WHERE c.namespace = t.namespace AND c.dataset = t.name \
                 AND c.kind = 'snapshot'";

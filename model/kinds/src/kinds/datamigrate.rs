@@ -1,4 +1,4 @@
-//! ① DataMigrate: copies a dataset into a Storage, as an additional home (`copy`) or a replacement (`move`). It can
+//! ① DataMigrate: copies a dataset into a Storage, as an additional copy (`copy`) or a replacement (`move`). It can
 //! also export to an external location, which the hub does not track, or import from one into a dataset's source.
 //! Further modes keep a mirror up to date, verify copies, and make a mirror the dataset's source.
 

@@ -1,4 +1,4 @@
-//! ① DataRestore: a snapshot becomes a home of a dataset, or a directory of a member's machine.
+//! ① DataRestore: a snapshot becomes a copy of a dataset, or a directory of a member's machine.
 
 use fluvial_base::manifest::RelativePath;
 use schemars::JsonSchema;

@@ -3,10 +3,10 @@
 pub mod annotations;
 pub mod changes;
 mod contents_state;
+mod copies;
 mod cutover;
 mod description;
 pub mod history;
-mod home;
 mod mount_validation;
 mod outside;
 mod protection;
@@ -26,13 +26,13 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 pub use self::contents_state::ContentsState;
+pub use self::copies::{
+    ClaimStatus, ClaimWrite, CopyAccount, CopyState, DatasetCopy, KeepStatus, Maintenance, MaintenanceFailure, Removal,
+    SOURCE_IS_MIRROR, WriteHold,
+};
 pub use self::cutover::{Cutover, LeftOutEntries, OldSources, Patterns};
 pub use self::description::{DescriptionEntry, DescriptionFailure, DescriptionStatus, DescriptionWrite};
 use self::history::{Rollback, Version, VersionId};
-pub use self::home::{
-    ClaimStatus, ClaimWrite, CopyAccount, Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal,
-    SOURCE_IS_MIRROR, WriteHold,
-};
 use self::mount_validation::validate_mount;
 pub use self::outside::OutsidePlace;
 pub use self::protection::{Blocked, CopyTask, Peak, Protection, RuleState};
@@ -294,7 +294,7 @@ pub struct DatasetStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub top_mode: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub homes: Vec<Home>,
+    pub homes: Vec<DatasetCopy>,
     /// The latest copies that were dropped from the catalog without removing their files, newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub untracked: Vec<UntrackedCopy>,
@@ -374,7 +374,7 @@ impl DatasetStatus {
     /// What a reference selects if it is read as a time. `None` if it is no time.
     pub fn select_by_time(&self, reference: &str, now: Timestamp) -> Option<Result<Selection<'_>, UnknownVersion>> {
         let is_stored = |version: &Version| {
-            version.number == self.version || self.homes.iter().any(|home| home.has_files_of(version))
+            version.number == self.version || self.homes.iter().any(|copy| copy.has_files_of(version))
         };
         Some(reference::by_time(&self.versions, (self.version, now), reference::time(reference, now)?, is_stored))
     }
@@ -437,14 +437,14 @@ impl DatasetStatus {
 
     /// Whether `root` belongs to the current version, an earlier version, the last scan or a copy.
     pub fn has_root(&self, root: &str) -> bool {
-        let homes = self.homes.iter().map(|home| &home.root);
+        let homes = self.homes.iter().map(|copy| &copy.root);
         self.root.iter().chain(&self.scanned_root).chain(homes).any(|own| own == root)
             || self.version_of(root).is_some()
     }
 
-    /// Whether a home is Ready and holds the current version.
-    pub fn is_current(&self, home: &Home) -> bool {
-        home.state == HomeState::Ready && self.root.as_ref() == Some(&home.root)
+    /// Whether a copy is Ready and holds the current version.
+    pub fn is_current(&self, copy: &DatasetCopy) -> bool {
+        copy.state == CopyState::Ready && self.root.as_ref() == Some(&copy.root)
     }
 
     /// Whether the last scan of the sources succeeded.
@@ -490,19 +490,21 @@ impl Dataset {
     }
 
     /// Whether one of the dataset's sources is known to lie inside this copy. Such a copy is never written or removed.
-    pub fn has_source_in(&self, home: &Home) -> bool {
+    pub fn has_source_in(&self, dataset_copy: &DatasetCopy) -> bool {
         if let Some(cutover) = self.cutover() {
-            return cutover.storage == home.storage && crate::uri::contains(&home.uri, &cutover.source.mount_point);
+            return cutover.storage == dataset_copy.storage
+                && crate::uri::contains(&dataset_copy.uri, &cutover.source.mount_point);
         }
         if self
             .status
             .iter()
             .flat_map(|status| &status.source_folders)
-            .any(|folder| !folder.in_copy.is_empty() && folder.in_copy == home.uri)
+            .any(|folder| !folder.in_copy.is_empty() && folder.in_copy == dataset_copy.uri)
         {
             return true;
         }
-        let cluster = self.status.as_ref().and_then(|status| status.source_cluster.as_ref()).unwrap_or(&home.cluster);
+        let cluster =
+            self.status.as_ref().and_then(|status| status.source_cluster.as_ref()).unwrap_or(&dataset_copy.cluster);
         let place = |(mount, uri): &(Mount, Uri)| {
             let text = uri.to_string();
             let options = &mount.options;
@@ -510,7 +512,7 @@ impl Dataset {
             Place::new(&text, &if uri.is_folder() { cluster.clone() } else { server(&text, options, secret) })
         };
         let sources = self.spec.readable_mounts();
-        let Some(copy) = home.place() else { return false };
+        let Some(copy) = dataset_copy.place() else { return false };
         // The server of a copy from an earlier release is unknown until its dataset has been reconciled.
         let is_inside =
             |source: Place| copy.contains(&source) || (copy.server.is_empty() && copy.contains_path(&source));

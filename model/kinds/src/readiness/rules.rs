@@ -193,7 +193,7 @@ fn dataset(server: Server, object: &Value) -> Finding {
     let message = text(&scan["message"]);
     // The stored `observedGeneration` is that of the last scan that succeeded.
     let is_current = has_version && number(&status["observedGeneration"]) == generation;
-    let has_copy = || items(&status["homes"]).any(|home| home["state"] == "Ready" && home["root"] == status["root"]);
+    let has_copy = || items(&status["homes"]).any(|copy| copy["state"] == "Ready" && copy["root"] == status["root"]);
     let down = items(&status["engines"]).next().filter(|engine| engine["readyWorkers"] == 0);
     let readiness = match (reason, down) {
         (scanned::SOURCE_UNREADABLE, _) if !(is_current && has_copy()) => {

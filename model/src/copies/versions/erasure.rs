@@ -13,7 +13,7 @@ use thiserror::Error;
 use crate::copies::claims::Hold;
 use crate::copies::kept;
 use crate::kinds::dataset::history::{ErasedVersion, Erasure, Gap, Version, listing_hash};
-use crate::kinds::{DatasetStatus, Home, HomeState};
+use crate::kinds::{CopyState, DatasetCopy, DatasetStatus};
 use crate::manifest::{Built, RelativePath, Root};
 
 /// The most entries that one request erases from a version.
@@ -38,7 +38,7 @@ pub enum Refusal {
 /// The roots that must be searched for the path.
 pub fn roots(status: &DatasetStatus) -> Vec<Root> {
     let versions = status.versions.iter().filter(|version| !version.lacks_manifest).map(|version| &version.root);
-    let mut roots: Vec<&String> = versions.chain(status.homes.iter().map(|home| &home.root)).collect();
+    let mut roots: Vec<&String> = versions.chain(status.homes.iter().map(|copy| &copy.root)).collect();
     roots.sort();
     roots.dedup();
     roots.into_iter().filter_map(|root| root.parse().ok()).collect()
@@ -55,8 +55,8 @@ pub fn erase(
     rewritten: &BTreeMap<String, Built>,
 ) -> Result<Erasure, Refusal> {
     check(status, rewritten)?;
-    let keepers = status.homes.iter().filter(|home| home.kept.iter().any(|root| rewritten.contains_key(root)));
-    let mut erasure = Erasure { storages: keepers.map(|home| home.storage.clone()).collect(), ..Erasure::default() };
+    let keepers = status.homes.iter().filter(|copy| copy.kept.iter().any(|root| rewritten.contains_key(root)));
+    let mut erasure = Erasure { storages: keepers.map(|copy| copy.storage.clone()).collect(), ..Erasure::default() };
     status.next_version = status.next_version.max(status.versions.last().map_or(0, |last| last.number + 1));
     // If two versions become equal, the later one must stay. So the versions are rewritten from newest to oldest.
     for at in (0..status.versions.len()).rev() {
@@ -64,7 +64,7 @@ pub fn erase(
         let old = status.versions.remove(at);
         let root = root.to_string();
         let current = status.version;
-        status.homes.iter_mut().for_each(|home| replace_root(home, path, &old.root, &root));
+        status.homes.iter_mut().for_each(|copy| replace_root(copy, path, &old.root, &root));
         let same = status.versions.iter_mut().find(|other| other.has_root(&root));
         let merged_into = same.as_ref().map(|same| same.number);
         erasure.versions.insert(0, ErasedVersion { number: old.number, tags: old.tags.clone(), merged_into });
@@ -81,12 +81,12 @@ pub fn erase(
         let version = Version { root, listing, files, directories, bytes, ..old };
         status.versions.insert(at, version);
     }
-    status.homes.iter_mut().for_each(|home| home.keeping.needs_cleanup = true);
+    status.homes.iter_mut().for_each(|copy| copy.keeping.needs_cleanup = true);
     // The manifests in each copy's stored description still name the erased path, so it is written from scratch.
     status
         .homes
         .iter_mut()
-        .flat_map(|home| &mut home.claim.description)
+        .flat_map(|copy| &mut copy.claim.description)
         .for_each(|description| description.written = None);
     Ok(erasure)
 }
@@ -100,13 +100,13 @@ fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<
     } else if status.version_at_sources().filter(has_path).is_some() {
         return Err(Refusal::AtSource);
     }
-    for home in status.homes.iter().filter(|home| home.state != HomeState::Removing) {
-        let is_described = home.claim.description.as_ref().is_some_and(|description| description.writing.is_some());
-        if home.keeping.pass.is_some() || home.keeping.maintenance.is_some() || is_described {
-            return Err(Refusal::Busy(home.storage.clone()));
-        } else if rewritten.contains_key(&home.root) {
-            return Err(Refusal::InCopy(home.storage.clone()));
-        } else if let Some(hold) = Hold::of(home) {
+    for copy in status.homes.iter().filter(|copy| copy.state != CopyState::Removing) {
+        let is_described = copy.claim.description.as_ref().is_some_and(|description| description.writing.is_some());
+        if copy.keeping.pass.is_some() || copy.keeping.maintenance.is_some() || is_described {
+            return Err(Refusal::Busy(copy.storage.clone()));
+        } else if rewritten.contains_key(&copy.root) {
+            return Err(Refusal::InCopy(copy.storage.clone()));
+        } else if let Some(hold) = Hold::of(copy) {
             return Err(Refusal::NotOwner(hold.into_message()));
         }
     }
@@ -114,18 +114,18 @@ fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<
 }
 
 /// Makes a copy keep the manifest `new` in place of `old`.
-fn replace_root(home: &mut Home, path: &RelativePath, old: &String, new: &str) {
-    home.keeping.lacking.remove(old);
+fn replace_root(copy: &mut DatasetCopy, path: &RelativePath, old: &String, new: &str) {
+    copy.keeping.lacking.remove(old);
     // If the erased file is the one that is known to be lost, the next pass or verification finds any others.
-    if let Some(lost) = home.keeping.damaged.remove(old)
+    if let Some(lost) = copy.keeping.damaged.remove(old)
         && !RelativePath::parse(&lost).is_ok_and(|lost| lost.strip_prefix(path).is_some())
     {
-        home.keeping.damaged.insert(new.to_owned(), lost);
+        copy.keeping.damaged.insert(new.to_owned(), lost);
     }
-    if home.kept.contains(old) {
-        home.kept.retain(|root| root != old);
-        kept::add(&mut home.kept, new);
-        kept::add(&mut home.keeping.written_for, new);
+    if copy.kept.contains(old) {
+        copy.kept.retain(|root| root != old);
+        kept::add(&mut copy.kept, new);
+        kept::add(&mut copy.keeping.written_for, new);
     }
 }
 
@@ -162,7 +162,7 @@ mod tests {
     /// Versions 1 and 2 have the path, and version 2 is version 3 without it.
     fn before() -> (DatasetStatus, BTreeMap<String, Built>) {
         let time = |second: i64| Timestamp::from_second(second).unwrap();
-        let home = json!({
+        let copy = json!({
             "storage": "st", "cluster": "a", "uri": "s3://st/d", "root": root("3"), "bytes": 1, "files": 1, "state": "Ready",
             "verifiedTime": time(30), "kept": [root("1"), root("2")],
         });
@@ -171,7 +171,7 @@ mod tests {
             { "number": 2, "root": root("2"), "time": time(20), "replacedTime": time(30), "tags": ["v2"] },
             { "number": 3, "root": root("3"), "time": time(30) },
         ]);
-        let status = serde_json::from_value(json!({ "version": 3, "versions": versions, "homes": [home] })).unwrap();
+        let status = serde_json::from_value(json!({ "version": 3, "versions": versions, "homes": [copy] })).unwrap();
         let entry = |(old, new)| (root(old).to_string(), Built { root: root(new), totals: Totals::default() });
         (status, [("1", "1 erased"), ("2", "3")].map(entry).into())
     }

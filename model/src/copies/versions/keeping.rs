@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::record::is_held;
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Dataset, DatasetStatus, Home, HomeState};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
 
 /// How many times a copy is searched for the files of a tagged version. One search is not enough, because the first
 /// pass after the tag may have listed the sources too early.
@@ -28,7 +28,7 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     let mut storages = BTreeSet::new();
     let mut pending = None;
     let mut obstacle = None;
-    for answer in status.homes.iter().filter_map(|home| keeping_in(dataset, home, version)) {
+    for answer in status.homes.iter().filter_map(|copy| keeping_in(dataset, copy, version)) {
         match answer {
             Keeping::Kept(names) => storages.extend(names),
             Keeping::Pending(_) => pending = Some(answer),
@@ -39,11 +39,11 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
         return Keeping::Kept(storages.into_iter().collect());
     }
     let is_at_sources = status.version_at_sources().is_some_and(|other| other.number == version.number);
-    let mut homes = status.homes.iter().filter(|home| home.state == HomeState::Ready && !dataset.has_source_in(home));
+    let mut homes = status.homes.iter().filter(|copy| copy.state == CopyState::Ready && !dataset.has_source_in(copy));
     if !version.tags.is_empty()
-        && let Some(home) = homes.find(|home| may_have_files_of(status, home, version))
+        && let Some(copy) = homes.find(|copy| may_have_files_of(status, copy, version))
     {
-        return Keeping::Pending(format!("the copy in {} is being searched for its files", home.storage));
+        return Keeping::Pending(format!("the copy in {} is being searched for its files", copy.storage));
     }
     let rules = status.protection.iter().flat_map(|protection| &protection.rules);
     let working_rule =
@@ -72,44 +72,44 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
 
 /// Whether a copy should be searched for the files of `version`. That is so if the copy has a later version that may
 /// only have added files, and has not been compared with `version` yet.
-pub(crate) fn may_have_files_of(status: &DatasetStatus, home: &Home, version: &Version) -> bool {
+pub(crate) fn may_have_files_of(status: &DatasetStatus, copy: &DatasetCopy, version: &Version) -> bool {
     let has_grown =
         |own: &Version| own.number > version.number && own.files >= version.files && own.bytes >= version.bytes;
-    let compared = home.keeping.lacking.get(&version.root).map_or(&[][..], Vec::as_slice);
-    status.version_of(&home.root).is_some_and(has_grown)
-        && !home.has_files_of(version)
+    let compared = copy.keeping.lacking.get(&version.root).map_or(&[][..], Vec::as_slice);
+    status.version_of(&copy.root).is_some_and(has_grown)
+        && !copy.has_files_of(version)
         && !version.lacks_manifest
         && (version.digested || !is_held(status, version))
-        && !home.keeping.fills_storage
-        && home.outage.is_none()
-        && home.claim.conflict.is_none()
+        && !copy.keeping.fills_storage
+        && copy.outage.is_none()
+        && copy.claim.conflict.is_none()
         && compared.len() < COMPARISONS
-        && !compared.contains(&home.root)
+        && !compared.contains(&copy.root)
 }
 
 /// Like [`keeping`], for one copy. `None` if the copy has nothing of the version.
-pub(crate) fn keeping_in(dataset: &Dataset, home: &Home, version: &Version) -> Option<Keeping> {
+pub(crate) fn keeping_in(dataset: &Dataset, copy: &DatasetCopy, version: &Version) -> Option<Keeping> {
     let root = &version.root;
-    let storage = &home.storage;
-    if home.state == HomeState::Removing || !(home.root == *root || home.kept.contains(root)) {
+    let storage = &copy.storage;
+    if copy.state == CopyState::Removing || !(copy.root == *root || copy.kept.contains(root)) {
         return None;
     }
     let elsewhere = || format!("run `fluvial migrate {} --to STORAGE` before it changes", argument(dataset, version));
-    Some(Keeping::NotKept(if let Some(path) = home.keeping.damaged.get(root) {
+    Some(Keeping::NotKept(if let Some(path) = copy.keeping.damaged.get(root) {
         format!(
             "the copy in {storage} lacks files of it, such as {path:?}: only another copy or a backup can bring them back"
         )
-    } else if home.state == HomeState::Damaged && home.claim.conflict.is_some() {
+    } else if copy.state == CopyState::Damaged && copy.claim.conflict.is_some() {
         format!("the copy in {storage} has changed without this hub: see what it has with `fluvial verify --take-over`")
-    } else if home.state == HomeState::Damaged {
+    } else if copy.state == CopyState::Damaged {
         format!("the copy in {storage} is damaged: repair it with `fluvial verify --repair`")
-    } else if dataset.has_source_in(home) {
+    } else if dataset.has_source_in(copy) {
         format!("the copy in {storage} is the dataset's source, whose writers set nothing aside: {}", elsewhere())
-    } else if home.keeping.fills_storage {
+    } else if copy.keeping.fills_storage {
         format!("the copy takes up all of Storage {storage}, which leaves no place for earlier files: {}", elsewhere())
-    } else if home.kept.contains(root) || (home.state == HomeState::Ready && home.keeping.pass.is_none()) {
+    } else if copy.kept.contains(root) || (copy.state == CopyState::Ready && copy.keeping.pass.is_none()) {
         return Some(Keeping::Kept(vec![storage.clone()]));
-    } else if let Some(operation) = &home.keeping.pass {
+    } else if let Some(operation) = &copy.keeping.pass {
         return Some(Keeping::Pending(format!(
             "{operation} is updating the copy in {storage}; the end of its pass shows whether it had replaced any file yet"
         )));

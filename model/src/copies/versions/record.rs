@@ -194,5 +194,5 @@ pub(crate) fn switch_to(status: &mut DatasetStatus, number: u64, now: Timestamp)
 
 /// Whether any copy holds or keeps a version under the version's main root.
 pub(super) fn is_held(status: &DatasetStatus, version: &Version) -> bool {
-    status.homes.iter().any(|home| home.root == version.root || home.kept.contains(&version.root))
+    status.homes.iter().any(|copy| copy.root == version.root || copy.kept.contains(&version.root))
 }

@@ -46,7 +46,7 @@ pub enum Refusal {
 pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
     let status = dataset.status.as_ref();
     let is_readable = |status: &DatasetStatus| {
-        status.homes.iter().any(|home| home.holds_whole(&version.root))
+        status.homes.iter().any(|copy| copy.holds_whole(&version.root))
             || (status.is_scanned() && status.version_at_sources() == Some(version))
     };
     let mut info = VersionInfo {
@@ -82,9 +82,9 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
         && let Some(status) = status
     {
         let keepers =
-            status.homes.iter().filter(|home| home.holds_whole(&version.root) && home.claim.conflict.is_none());
-        let behind = keepers.filter(|home| claims::is_behind(dataset, status, home));
-        info.unclaimed_in = behind.map(|home| home.storage.clone()).collect();
+            status.homes.iter().filter(|copy| copy.holds_whole(&version.root) && copy.claim.conflict.is_none());
+        let behind = keepers.filter(|copy| claims::is_behind(dataset, status, copy));
+        info.unclaimed_in = behind.map(|copy| copy.storage.clone()).collect();
     }
     info
 }

@@ -34,7 +34,7 @@ pub(crate) fn record(status: &mut DatasetStatus, policy: Option<Policy>, now: Ti
         if is_accepted && version.restore_point.is_none_or(|point| point.superseded_time.is_some()) {
             version.restore_point = Some(RestorePoint { protected_time: now, ..RestorePoint::default() });
         }
-        if version.restore_point.is_some() && !homes.iter().any(|home| home.has_files_of(version)) {
+        if version.restore_point.is_some() && !homes.iter().any(|copy| copy.has_files_of(version)) {
             version.restore_point = None;
         }
         let Some(point) = &mut version.restore_point else { continue };
@@ -167,11 +167,11 @@ mod tests {
 
     impl Protected {
         fn new(keep_seconds: i64) -> Self {
-            let home = json!({
+            let copy = json!({
                 "storage": "st", "cluster": "a", "uri": "s3://st/d", "root": "", "bytes": 1, "files": 1, "state": "Ready",
                 "verifiedTime": "1970-01-01T00:00:00Z",
             });
-            let status = serde_json::from_value(json!({ "homes": [home] })).unwrap();
+            let status = serde_json::from_value(json!({ "homes": [copy] })).unwrap();
             Self { status, keep_seconds: keep_seconds.try_into().unwrap(), now: Timestamp::UNIX_EPOCH }
         }
 

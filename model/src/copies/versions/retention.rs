@@ -16,10 +16,10 @@ const DEFAULT_AGE: SignedDuration = SignedDuration::from_hours(90 * 24);
 /// The versions that may be removed from the history. The last version always stays, because the next number is derived
 /// from it.
 fn removable(status: &DatasetStatus) -> impl Iterator<Item = &Version> {
-    let in_homes = status.homes.iter().filter_map(|home| status.version_of(&home.root));
+    let in_copies = status.homes.iter().filter_map(|copy| status.version_of(&copy.root));
     let latest = [status.current_version(), status.version_at_sources(), status.versions.last()].into_iter().flatten();
     let kept = status.kept_versions().chain(status.restore_points());
-    let mut needed: BTreeSet<u64> = kept.chain(in_homes).chain(latest).map(|version| version.number).collect();
+    let mut needed: BTreeSet<u64> = kept.chain(in_copies).chain(latest).map(|version| version.number).collect();
     if status.versions.iter().any(|version| !version.made_by.is_empty()) {
         // The record of a job is in the version that it made.
         let heirs = status.versions.iter().filter(|version| needed.contains(&version.number));

@@ -5,7 +5,7 @@
 //! fewer digests, or if an area has files under the old root.
 
 use super::record::{Found, is_held};
-use crate::kinds::{DatasetStatus, Home};
+use crate::kinds::{DatasetCopy, DatasetStatus};
 use crate::protocol::report;
 
 /// Facts about the pass that has produced a manifest.
@@ -39,9 +39,9 @@ pub(crate) fn share_root(status: &mut DatasetStatus, found: &Found<'_>, pass: Pa
     }
     let number = version.number;
     let old = version.root.clone();
-    let depends_on_old = |home: &Home| {
-        let is_busy = home.keeping.pass.as_deref().is_some_and(|other| other != pass.operation);
-        home.kept.contains(&old) || home.keeping.written_for.contains(&old) || (home.root == old && is_busy)
+    let depends_on_old = |copy: &DatasetCopy| {
+        let is_busy = copy.keeping.pass.as_deref().is_some_and(|other| other != pass.operation);
+        copy.kept.contains(&old) || copy.keeping.written_for.contains(&old) || (copy.root == old && is_busy)
     };
     let is_better = !version.digested && (manifest.digested || !is_held);
     let names_another = status.versions.iter().any(|other| other.number != number && other.has_root(&manifest.root));
@@ -54,8 +54,8 @@ pub(crate) fn share_root(status: &mut DatasetStatus, found: &Found<'_>, pass: Pa
         version.digested = manifest.digested;
         version.lacks_manifest = false;
     }
-    for home in status.homes.iter_mut().filter(|home| home.root == old) {
-        home.root.clone_from(&manifest.root);
+    for copy in status.homes.iter_mut().filter(|copy| copy.root == old) {
+        copy.root.clone_from(&manifest.root);
     }
     if status.root.as_ref() == Some(&old) {
         status.root = Some(manifest.root.clone());

@@ -130,7 +130,7 @@ pub(super) fn renew_restore_points(status: &mut DatasetStatus, description: &Des
 pub(super) fn choose_current(status: &mut DatasetStatus) {
     let rolled_back = status.rollback.as_ref().map(|rollback| rollback.version);
     let rank = |version: &&Version| {
-        let is_readable = status.homes.iter().any(|home| home.holds(&version.root));
+        let is_readable = status.homes.iter().any(|copy| copy.holds(&version.root));
         (
             is_readable,
             Some(version.number) == rolled_back,

@@ -21,7 +21,7 @@ fn storage(name: &str) -> Storage {
 }
 
 /// A dataset with the versions 1 (tagged `v1`) to `last`, and its mirror in a Storage, which has the first and the last.
-fn lost(name: &str, last: u64) -> (Dataset, Home) {
+fn lost(name: &str, last: u64) -> (Dataset, DatasetCopy) {
     let secret = json!([{ "name": "secret_access_key", "valueFrom": { "secretKeyRef": { "name": "hunter2" } } }]);
     let options = json!({ "region": "north", "credentials": "agent", "endpoint": "https://ann:hunter2@host" });
     let mounts = json!([
@@ -40,15 +40,15 @@ fn lost(name: &str, last: u64) -> (Dataset, Home) {
         ..Version::default()
     };
     dataset.status = Some(DatasetStatus { versions: (1..=last).map(version).collect(), ..DatasetStatus::default() });
-    let new = Home::new(&storage(name), &Uri::parse(&format!("s3://{name}/d")).unwrap(), name, true, NOW);
-    (dataset, Home { root: root(last), state: HomeState::Ready, kept: vec![root(1)], ..new })
+    let new = DatasetCopy::new(&storage(name), &Uri::parse(&format!("s3://{name}/d")).unwrap(), name, true, NOW);
+    (dataset, DatasetCopy { root: root(last), state: CopyState::Ready, kept: vec![root(1)], ..new })
 }
 
-fn described((dataset, home): &(Dataset, Home)) -> FoundCopy {
+fn described((dataset, copy): &(Dataset, DatasetCopy)) -> FoundCopy {
     let status = dataset.status.as_ref().unwrap();
     let time = Timestamp::UNIX_EPOCH + SignedDuration::from_secs(status.versions.len().try_into().unwrap());
     let description =
-        Description { versions: status.versions.clone(), ..Description::of(dataset, status, home, "d", time) };
+        Description { versions: status.versions.clone(), ..Description::of(dataset, status, copy, "d", time) };
     let contents = Contents { description, warning: None, differing: None, inventory: Inventory::default() };
     FoundCopy { path: "d".into(), claim: None, contents: Ok(Box::new(contents)) }
 }
@@ -116,7 +116,7 @@ fn storages_merge_in_either_order_and_only_once() {
         let history: Vec<_> = status.versions.iter().map(|version| (version.number, version.lacks_manifest)).collect();
         assert_eq!(history, [(1, false), (2, false), (3, true), (4, false)]);
         assert_eq!((status.version, status.next_version, status.resolve("v1").unwrap().number), (4, 1004, 1));
-        assert!(status.homes.iter().all(|home| home.holds(&root(1)) && home.claim.taken_over));
+        assert!(status.homes.iter().all(|copy| copy.holds(&root(1)) && copy.claim.taken_over));
         let (again, changed) = run(first.0, Some(&dataset), &first.1);
         assert_eq!((again.outcome, changed), (Outcome::Known, None));
     }
@@ -145,10 +145,10 @@ fn dataset_of_the_same_name_takes_the_history_only_if_it_has_nothing_to_lose() {
 #[test]
 fn claim_and_listing_decide_the_state() {
     let found = described(&lost("one", 1));
-    let home = |found: &FoundCopy| adopted("one", None, found).status.unwrap().homes.remove(0);
+    let copy = |found: &FoundCopy| adopted("one", None, found).status.unwrap().homes.remove(0);
     let mut shorter = found.clone();
     contents(&mut shorter).differing = Some("file".into());
-    assert_eq!((home(&found).state, home(&shorter).state), (HomeState::Ready, HomeState::Damaged));
+    assert_eq!((copy(&found).state, copy(&shorter).state), (CopyState::Ready, CopyState::Damaged));
 
     let tags =
         [("late", 1), ("unknown", 7)].map(|(tag, seed)| TaggedVersion { tag: tag.into(), root: root(seed) }).into();
@@ -164,11 +164,11 @@ fn claim_and_listing_decide_the_state() {
 #[test]
 fn dataset_that_was_cut_over_never_reads_its_old_sources() {
     let cut_over = |name| {
-        let (mut dataset, home) = lost(name, 2);
+        let (mut dataset, copy) = lost(name, 2);
         let source = json!({ "mountPoint": "s3://two/d", "path": "/", "exclude": ["/theirs"] });
         let cutover = json!({ "storage": "two", "source": source, "replaces": dataset.spec.locations(), "time": NOW });
         dataset.status.as_mut().unwrap().cutover = serde_json::from_value(cutover).unwrap();
-        described(&(dataset, home))
+        described(&(dataset, copy))
     };
     let first = adopted("one", None, &cut_over("one"));
     assert_eq!((&*first.sources()[0].mount_point, &*first.cutover().unwrap().storage), ("s3://two/d", ""));

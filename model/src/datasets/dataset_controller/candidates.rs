@@ -5,16 +5,16 @@
 
 use crate::copies::{kept, versions};
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Dataset, DatasetStatus, Home, HomeState};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
 use crate::protocol::report::{self, Inventory};
 
 /// The roots of the versions to compare with a copy now.
-pub(super) fn due(dataset: &Dataset, status: &DatasetStatus, home: &Home) -> Vec<String> {
-    if home.state != HomeState::Ready || dataset.has_source_in(home) {
+pub(super) fn due(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCopy) -> Vec<String> {
+    if copy.state != CopyState::Ready || dataset.has_source_in(copy) {
         return Vec::new();
     }
     let tagged = status.versions.iter().filter(|version| !version.tags.is_empty());
-    let candidates = tagged.filter(|version| versions::may_have_files_of(status, home, version));
+    let candidates = tagged.filter(|version| versions::may_have_files_of(status, copy, version));
     candidates.map(|version| version.root.clone()).collect()
 }
 
@@ -22,7 +22,7 @@ pub(super) fn due(dataset: &Dataset, status: &DatasetStatus, home: &Home) -> Vec
 /// manifest that has digests.
 pub(super) fn record(
     versions: &mut [Version],
-    home: &mut Home,
+    copy: &mut DatasetCopy,
     candidates: &[String],
     covered: &[(String, report::Version)],
 ) {
@@ -32,7 +32,7 @@ pub(super) fn record(
         // only.
         let is_free = |root: &str| versions.iter().all(|version| version.root == *candidate || !version.has_root(root));
         let Some(manifest) = manifest.filter(|manifest| is_free(&manifest.root)) else {
-            home.keeping.lacking.entry(candidate.clone()).or_default().push(home.root.clone());
+            copy.keeping.lacking.entry(candidate.clone()).or_default().push(copy.root.clone());
             continue;
         };
         for version in versions.iter_mut().filter(|version| version.root == *candidate && version.root != manifest.root)
@@ -41,9 +41,9 @@ pub(super) fn record(
             version.aliases.push(std::mem::replace(&mut version.root, manifest.root.clone()));
             version.digested = true;
         }
-        kept::record(home, &Inventory { bytes: home.kept_bytes, versions: vec![(manifest.root.clone(), None)] });
+        kept::record(copy, &Inventory { bytes: copy.kept_bytes, versions: vec![(manifest.root.clone(), None)] });
     }
-    home.keeping
+    copy.keeping
         .lacking
         .retain(|root, _| versions.iter().any(|version| version.root == *root && !version.tags.is_empty()));
 }

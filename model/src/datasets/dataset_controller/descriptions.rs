@@ -14,7 +14,7 @@ use crate::copies::claims::{self, Hold};
 use crate::copies::description::Description;
 use crate::copies::kept;
 use crate::kinds::dataset::{DescriptionEntry, DescriptionFailure, DescriptionStatus, DescriptionWrite};
-use crate::kinds::{DatasetStatus, Home, HomeState, Storage};
+use crate::kinds::{CopyState, DatasetCopy, DatasetStatus, Storage};
 use crate::manifest::short_hash;
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{ClaimWork, DescribeWork, Work};
@@ -34,7 +34,7 @@ const FIRST_RETRY: SignedDuration = SignedDuration::from_secs(15);
 const MAX_RETRY: SignedDuration = SignedDuration::from_hours(6);
 
 fn all(status: &DatasetStatus) -> impl Iterator<Item = &DescriptionStatus> {
-    status.homes.iter().filter_map(|home| home.claim.description.as_deref())
+    status.homes.iter().filter_map(|copy| copy.claim.description.as_deref())
 }
 
 /// The cluster and assignment id of each description that is being written. These assignments must be kept, although
@@ -53,12 +53,12 @@ pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut problems = Vec::new();
     for at in 0..next.status.homes.len() {
-        let home = &next.status.homes[at];
-        let mut known = home.claim.description.as_deref().cloned().unwrap_or_default();
-        let storage = inputs.storages.get(&home.storage).filter(|storage| may_describe(home, storage));
+        let copy = &next.status.homes[at];
+        let mut known = copy.claim.description.as_deref().cloned().unwrap_or_default();
+        let storage = inputs.storages.get(&copy.storage).filter(|storage| may_describe(copy, storage));
         if let Some(storage) = storage {
-            follow(inputs, home, storage, &mut known);
-            next.assignments.extend(begin(inputs, &next.status, home, storage, &mut known));
+            follow(inputs, copy, storage, &mut known);
+            next.assignments.extend(begin(inputs, &next.status, copy, storage, &mut known));
         } else {
             known.written = None;
             known.writing = None;
@@ -68,7 +68,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             known
                 .failure
                 .as_ref()
-                .map(|failure| format!("{} cannot be adopted as it is now: {}", home.uri, failure.message)),
+                .map(|failure| format!("{} cannot be adopted as it is now: {}", copy.uri, failure.message)),
         );
         next.status.homes[at].claim.description = (known != DescriptionStatus::default()).then(|| Box::new(known));
     }
@@ -81,31 +81,31 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
 }
 
 /// Whether a description may be written for a copy. A mirror that takes up its whole Storage leaves no place for one.
-fn may_describe(home: &Home, storage: &Storage) -> bool {
-    !home.root.is_empty()
-        && home.state != HomeState::Removing
-        && Hold::of(home).is_none()
-        && !home.claim.taken_over
-        && kept::area(home, storage).is_some()
+fn may_describe(copy: &DatasetCopy, storage: &Storage) -> bool {
+    !copy.root.is_empty()
+        && copy.state != CopyState::Removing
+        && Hold::of(copy).is_none()
+        && !copy.claim.taken_over
+        && kept::area(copy, storage).is_some()
 }
 
 /// A hash of what all entries of a series have in common. A verification changes the hash and so begins a new series,
 /// which replaces a description that was lost or damaged in the Storage.
-fn basis(inputs: &Inputs<'_>, home: &Home) -> String {
+fn basis(inputs: &Inputs<'_>, copy: &DatasetCopy) -> String {
     let fleet = &inputs.registry.fleet;
     let uid = &inputs.dataset.metadata.uid;
-    let privacy = if may_be_public(inputs, home) { " public" } else { "" };
-    short_hash(&format!("{} {} {uid} {:?}{privacy}", fleet.id, fleet.epoch, home.keeping.verified_time), 16)
+    let privacy = if may_be_public(inputs, copy) { " public" } else { "" };
+    short_hash(&format!("{} {} {uid} {:?}{privacy}", fleet.id, fleet.epoch, copy.keeping.verified_time), 16)
 }
 
 /// Whether either end was registered for a location. Nobody has then chosen the Storage as a place for private records.
-fn may_be_public(inputs: &Inputs<'_>, home: &Home) -> bool {
+fn may_be_public(inputs: &Inputs<'_>, copy: &DatasetCopy) -> bool {
     is_registered(&inputs.dataset.metadata)
-        || inputs.storages.get(&home.storage).is_some_and(|storage| is_registered(&storage.metadata))
+        || inputs.storages.get(&copy.storage).is_some_and(|storage| is_registered(&storage.metadata))
 }
 
-fn attempt(inputs: &Inputs<'_>, home: &Home, storage: &Storage) -> String {
-    short_hash(&format!("{} {}", basis(inputs, home), storage.metadata.generation), 16)
+fn attempt(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage) -> String {
+    short_hash(&format!("{} {}", basis(inputs, copy), storage.metadata.generation), 16)
 }
 
 fn is_able(inputs: &Inputs<'_>, cluster: &str) -> bool {
@@ -116,9 +116,9 @@ fn is_able(inputs: &Inputs<'_>, cluster: &str) -> bool {
 }
 
 /// Records the result of the running write, and ends the pause after a failure when a retry is due.
-fn follow(inputs: &Inputs<'_>, home: &Home, storage: &Storage, known: &mut DescriptionStatus) {
+fn follow(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage, known: &mut DescriptionStatus) {
     if let Some(failure) = &mut known.failure {
-        let has_changed = failure.attempt != attempt(inputs, home, storage);
+        let has_changed = failure.attempt != attempt(inputs, copy, storage);
         failure.retry_time.take_if(|time| has_changed || *time <= inputs.now);
     }
     let Some(write) = known.writing.take() else { return };
@@ -134,14 +134,14 @@ fn follow(inputs: &Inputs<'_>, home: &Home, storage: &Storage, known: &mut Descr
         _ if write.deadline <= inputs.now => {
             format!("cluster {} has not written it in {WRITE_TIMEOUT:#}", write.cluster)
         }
-        _ if write.entry.basis == basis(inputs, home) && is_able(inputs, &write.cluster) => {
+        _ if write.entry.basis == basis(inputs, copy) && is_able(inputs, &write.cluster) => {
             return known.writing = Some(write);
         }
         _ => return known.written = None,
     };
     let count = known.failure.as_ref().map_or(0, |failure| failure.count);
     let pause = (FIRST_RETRY * (1 << count.min(16))).min(MAX_RETRY);
-    let attempt = attempt(inputs, home, storage);
+    let attempt = attempt(inputs, copy, storage);
     let retry_time = inputs.now.checked_add(pause).ok();
     let message = format!("its description was not written: {message}");
     known.failure = Some(DescriptionFailure { message, count: count.saturating_add(1), attempt, retry_time });
@@ -152,25 +152,25 @@ fn follow(inputs: &Inputs<'_>, home: &Home, storage: &Storage, known: &mut Descr
 fn begin(
     inputs: &Inputs<'_>,
     status: &DatasetStatus,
-    home: &Home,
+    copy: &DatasetCopy,
     storage: &Storage,
     known: &mut DescriptionStatus,
 ) -> Option<(String, WorkById)> {
-    let is_changing = home.keeping.pass.is_some() || home.keeping.maintenance.is_some();
-    if known.due().is_some() || is_changing || home.outage.is_some() {
+    let is_changing = copy.keeping.pass.is_some() || copy.keeping.maintenance.is_some();
+    if known.due().is_some() || is_changing || copy.outage.is_some() {
         return None;
     }
-    let claim = claims::wanted(inputs.dataset, status, home, inputs.registry);
-    let (base, mut token) = claims::token(home, storage, claim, None)?;
-    let mut description = Description::of(inputs.dataset, status, home, &token.claim.path, inputs.now);
-    let hash = description.fingerprint(home.claim.changed_at);
-    let basis = basis(inputs, home);
+    let claim = claims::wanted(inputs.dataset, status, copy, inputs.registry);
+    let (base, mut token) = claims::token(copy, storage, claim, None)?;
+    let mut description = Description::of(inputs.dataset, status, copy, &token.claim.path, inputs.now);
+    let hash = description.fingerprint(copy.claim.changed_at);
+    let basis = basis(inputs, copy);
     let last = known.written.as_ref().filter(|entry| entry.basis == basis);
     if last.is_some_and(|entry| entry.hash == hash) {
         return None;
     }
     let cluster =
-        Some(ownership::executor(inputs, home, features::DESCRIPTIONS)).filter(|cluster| is_able(inputs, cluster))?;
+        Some(ownership::executor(inputs, copy, features::DESCRIPTIONS)).filter(|cluster| is_able(inputs, cluster))?;
     let last = last.filter(|entry| entry.number + 1 < SERIES_LENGTH);
     if last.is_none() {
         // A series is numbered by the time, so that it sorts after the earlier series even if the copy has left the
@@ -178,7 +178,7 @@ fn begin(
         known.series = (known.series + 1).max(inputs.now.as_millisecond().unsigned_abs());
     }
     description.versions.clone_from(&status.versions);
-    if may_be_public(inputs, home) {
+    if may_be_public(inputs, copy) {
         description.withhold_private_names();
     }
     let describe = DescribeWork {
@@ -190,14 +190,14 @@ fn begin(
     };
     let entry =
         DescriptionEntry { hash, basis, number: describe.number, roots: describe.roots.clone(), time: inputs.now };
-    let request = format!("{} {} describe {} {}", inputs.dataset.metadata.uid, home.id(), known.series, entry.number);
+    let request = format!("{} {} describe {} {}", inputs.dataset.metadata.uid, copy.id(), known.series, entry.number);
     // Passes and tags may raise the claim's counter during the write. Any counter is therefore accepted, and only a
     // claim with another owner stops the write.
     token.known = u64::MAX;
     let work = Work::Claim(ClaimWork {
         dataset: key(inputs.dataset),
         request: short_hash(&request, 16),
-        target: route::storage_endpoint(storage, Uri::parse(&home.uri).ok()?),
+        target: route::storage_endpoint(storage, Uri::parse(&copy.uri).ok()?),
         preconditions: Preconditions { claim: Some((base, token)), ..Preconditions::default() },
         checks_removal: false,
         describe: Some(Box::new(describe)),

@@ -194,13 +194,13 @@ fn outside(inputs: &Inputs<'_>, next: &Plan) -> Vec<OutsidePlace> {
             scope.lacks(&[need]).map(|why| OutsidePlace { uri: uri.to_string(), ..place("source", cluster, why) }),
         );
     }
-    for home in &next.status.homes {
-        let refusal = inputs.storages.get(&home.storage).and_then(|storage| scope.copy_refusal(storage, false));
+    for copy in &next.status.homes {
+        let refusal = inputs.storages.get(&copy.storage).and_then(|storage| scope.copy_refusal(storage, false));
         found.extend(refusal.map(|why| OutsidePlace {
-            storage: home.storage.clone(),
-            uri: home.uri.clone(),
-            bytes: Some(home.bytes.saturating_add(home.kept_bytes)),
-            ..place(if home.mirror { "mirror" } else { "home" }, &home.cluster, why)
+            storage: copy.storage.clone(),
+            uri: copy.uri.clone(),
+            bytes: Some(copy.bytes.saturating_add(copy.kept_bytes)),
+            ..place(if copy.mirror { "mirror" } else { "home" }, &copy.cluster, why)
         }));
     }
     for (cluster, _) in next.assignments.iter().filter(|(_, work)| matches!(work.0, Work::Cache(_))) {

@@ -3,9 +3,9 @@
 
 use super::context::{Inputs, Plan, WorkById, condition, key, report};
 use crate::claim::Claim;
-use crate::copies::{claims, home_state};
+use crate::copies::{claims, copy_state};
 use crate::kinds::dataset::ClaimWrite;
-use crate::kinds::{DatasetStatus, Home, HomeState};
+use crate::kinds::{CopyState, DatasetCopy, DatasetStatus};
 use crate::manifest::short_hash;
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{ClaimWork, Work};
@@ -21,19 +21,19 @@ const CONDITION: &str = "CopiesOwned";
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut problems = Vec::new();
     for at in 0..next.status.homes.len() {
-        let mut home = next.status.homes[at].clone();
-        let waits_for = if home.claim.unconfirmed {
-            compare(inputs, next, &mut home)
-        } else if home.claim.has_returned {
-            compare_after_return(inputs, next, &mut home);
+        let mut copy = next.status.homes[at].clone();
+        let waits_for = if copy.claim.unconfirmed {
+            compare(inputs, next, &mut copy)
+        } else if copy.claim.has_returned {
+            compare_after_return(inputs, next, &mut copy);
             None
         } else {
-            record(inputs, next, &mut home);
+            record(inputs, next, &mut copy);
             None
         };
         problems.extend(waits_for.map(|why| ("Unconfirmed", why)));
-        problems.extend(home.claim.conflict.clone().map(|why| (Reason::NotOwner.as_str(), why)));
-        next.status.homes[at] = home;
+        problems.extend(copy.claim.conflict.clone().map(|why| (Reason::NotOwner.as_str(), why)));
+        next.status.homes[at] = copy;
     }
     problems.sort();
     match problems.first() {
@@ -45,20 +45,20 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     }
 }
 
-fn wanted(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Claim {
-    claims::wanted(inputs.dataset, status, home, inputs.registry)
+fn wanted(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy) -> Claim {
+    claims::wanted(inputs.dataset, status, copy, inputs.registry)
 }
 
 /// Adds a copy's claim token to `preconditions`, for work that checks the claim but does not write it.
 pub(super) fn preconditions(
     inputs: &Inputs<'_>,
     status: &DatasetStatus,
-    home: &Home,
+    copy: &DatasetCopy,
     preconditions: Preconditions,
 ) -> Preconditions {
-    let storage = inputs.storages.get(&home.storage);
+    let storage = inputs.storages.get(&copy.storage);
     Preconditions {
-        claim: storage.and_then(|storage| claims::token(home, storage, wanted(inputs, status, home), None)),
+        claim: storage.and_then(|storage| claims::token(copy, storage, wanted(inputs, status, copy), None)),
         ..preconditions
     }
 }
@@ -69,8 +69,8 @@ pub(super) fn knows_claims(inputs: &Inputs<'_>, cluster: &str) -> bool {
 
 /// The cluster whose agent works on a copy's claim. This is the copy's own cluster, unless that is disconnected, not
 /// granted or lacks `feature`, and another cluster can reach the copy.
-pub(super) fn executor(inputs: &Inputs<'_>, home: &Home, feature: &str) -> String {
-    let source = route::home_source(home, inputs.storages);
+pub(super) fn executor(inputs: &Inputs<'_>, copy: &DatasetCopy, feature: &str) -> String {
+    let source = route::copy_source(copy, inputs.storages);
     let is_able = |name: &&String| {
         inputs
             .clusters
@@ -78,7 +78,7 @@ pub(super) fn executor(inputs: &Inputs<'_>, home: &Home, feature: &str) -> Strin
             .is_some_and(|cluster| route::is_available(cluster) && features::supports(cluster, feature))
             && source.as_ref().is_some_and(|source| source.is_granted_to(name, inputs.clusters, inputs.scope()))
     };
-    std::iter::once(&home.cluster).chain(inputs.clusters.keys()).find(is_able).unwrap_or(&home.cluster).clone()
+    std::iter::once(&copy.cluster).chain(inputs.clusters.keys()).find(is_able).unwrap_or(&copy.cluster).clone()
 }
 
 /// A request to an agent about a copy's claim.
@@ -96,12 +96,12 @@ pub(super) fn ask<'a>(
     inputs: &Inputs<'a>,
     next: &mut Plan,
     cluster: &str,
-    home: &Home,
+    copy: &DatasetCopy,
     ClaimRequest { id, checks_removal }: ClaimRequest<'_>,
     preconditions: Preconditions,
 ) -> Option<&'a ClaimReport> {
-    let target = route::storage_endpoint(inputs.storages.get(&home.storage)?, home.uri.clone().try_into().ok()?);
-    let request = short_hash(&format!("{} {} {id}", inputs.dataset.metadata.uid, home.id()), 16);
+    let target = route::storage_endpoint(inputs.storages.get(&copy.storage)?, copy.uri.clone().try_into().ok()?);
+    let request = short_hash(&format!("{} {} {id}", inputs.dataset.metadata.uid, copy.id()), 16);
     let work = Work::Claim(ClaimWork {
         dataset: key(inputs.dataset),
         request,
@@ -122,24 +122,24 @@ pub(super) fn ask<'a>(
 
 /// After a hub restore, has an agent compare a copy's claim with the hub's record. Returns a message while the
 /// comparison is outstanding.
-fn compare(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) -> Option<String> {
-    let cluster = executor(inputs, home, features::CLAIMS);
-    let preconditions = preconditions(inputs, &next.status, home, Preconditions::default());
+fn compare(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) -> Option<String> {
+    let cluster = executor(inputs, copy, features::CLAIMS);
+    let preconditions = preconditions(inputs, &next.status, copy, Preconditions::default());
     let id = format!("compare {}", inputs.registry.fleet.epoch);
     let request = ClaimRequest { id: &id, checks_removal: false };
-    let waiting = format!("nothing is written to {} until cluster {cluster} has compared its claim", home.uri);
-    let Some(reported) = ask(inputs, next, &cluster, home, request, preconditions) else {
+    let waiting = format!("nothing is written to {} until cluster {cluster} has compared its claim", copy.uri);
+    let Some(reported) = ask(inputs, next, &cluster, copy, request, preconditions) else {
         return Some(waiting);
     };
     match &reported.problem {
         Some(problem) if problem.reason == Reason::NotOwner => {
-            claims::lose(home, &problem.message, reported.has_known_files);
+            claims::lose(copy, &problem.message, reported.has_known_files);
         }
         Some(problem) => return Some(format!("{waiting}: {}: {}", problem.reason, problem.message)),
         None => {
-            home.claim.unconfirmed = false;
-            if reported.is_behind || (reported.is_missing && home.files > 0 && home.state != HomeState::Incomplete) {
-                home_state::distrusted(home);
+            copy.claim.unconfirmed = false;
+            if reported.is_behind || (reported.is_missing && copy.files > 0 && copy.state != CopyState::Incomplete) {
+                copy_state::distrusted(copy);
             }
         }
     }
@@ -148,68 +148,68 @@ fn compare(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) -> Option<Stri
 
 /// Has an agent compare a copy's claim after an outage of its Storage. If the Storage has come back with older
 /// contents, the copy counts as damaged until it is repaired.
-fn compare_after_return(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) {
-    let cluster = executor(inputs, home, features::CLAIMS);
+fn compare_after_return(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
+    let cluster = executor(inputs, copy, features::CLAIMS);
     // A running pass makes the comparison needless, because the pass lists the copy and writes the claim itself.
-    let is_needless = home.keeping.pass.is_some() || home.claim.conflict.is_some() || home.state != HomeState::Ready;
-    if is_needless || home.outage.is_some() || !knows_claims(inputs, &cluster) {
-        home.claim.has_returned = false;
+    let is_needless = copy.keeping.pass.is_some() || copy.claim.conflict.is_some() || copy.state != CopyState::Ready;
+    if is_needless || copy.outage.is_some() || !knows_claims(inputs, &cluster) {
+        copy.claim.has_returned = false;
         return;
     }
-    let returned = inputs.storages.get(&home.storage).and_then(|storage| storage.status.as_ref()?.recovered_time);
+    let returned = inputs.storages.get(&copy.storage).and_then(|storage| storage.status.as_ref()?.recovered_time);
     let id = format!("return {returned:?}");
     let request = ClaimRequest { id: &id, checks_removal: false };
-    let preconditions = preconditions(inputs, &next.status, home, Preconditions::default());
-    let Some(reported) = ask(inputs, next, &cluster, home, request, preconditions) else { return };
+    let preconditions = preconditions(inputs, &next.status, copy, Preconditions::default());
+    let Some(reported) = ask(inputs, next, &cluster, copy, request, preconditions) else { return };
     match &reported.problem {
         Some(problem) if problem.reason == Reason::NotOwner => {
-            claims::lose(home, &problem.message, reported.has_known_files);
+            claims::lose(copy, &problem.message, reported.has_known_files);
         }
         Some(_) => return,
         None if reported.is_behind => {
-            home_state::distrusted(home);
-            claims::outdate(home);
-            home.keeping.needs_cleanup = true;
-            home.claim.description.iter_mut().for_each(|description| description.written = None);
+            copy_state::distrusted(copy);
+            claims::outdate(copy);
+            copy.keeping.needs_cleanup = true;
+            copy.claim.description.iter_mut().for_each(|description| description.written = None);
         }
         None => {}
     }
-    home.claim.has_returned = false;
+    copy.claim.has_returned = false;
 }
 
 /// Has an agent write a copy's changed role or tags to its claim. A pass that begins meanwhile replaces this work.
-fn record(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) {
-    let claim = wanted(inputs, &next.status, home);
+fn record(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
+    let claim = wanted(inputs, &next.status, copy);
     let hash = claims::hash(&claim);
-    let is_busy = home.keeping.pass.is_some() || home.state == HomeState::Removing;
-    if is_busy || home.claim.conflict.is_some() || (hash == home.claim.recorded && home.claim.writing.is_none()) {
+    let is_busy = copy.keeping.pass.is_some() || copy.state == CopyState::Removing;
+    if is_busy || copy.claim.conflict.is_some() || (hash == copy.claim.recorded && copy.claim.writing.is_none()) {
         return;
     }
-    let cluster = executor(inputs, home, features::CLAIMS);
-    if home.claim.writing.as_ref().is_none_or(|write| write.hash != hash) {
+    let cluster = executor(inputs, copy, features::CLAIMS);
+    if copy.claim.writing.as_ref().is_none_or(|write| write.hash != hash) {
         // The counter must not rise now: running maintenance, and a pass that continues a new copy, rely on the value
         // that they were given.
-        let is_continued = !home.mirror && home.state == HomeState::Incomplete;
-        if home.keeping.maintenance.is_some() || is_continued || !knows_claims(inputs, &cluster) {
+        let is_continued = !copy.mirror && copy.state == CopyState::Incomplete;
+        if copy.keeping.maintenance.is_some() || is_continued || !knows_claims(inputs, &cluster) {
             return;
         }
-        home.claim.counter += 1;
-        home.claim.writing = Some(ClaimWrite { hash, id: format!("{} {}", home.claim.counter, inputs.now) });
+        copy.claim.counter += 1;
+        copy.claim.writing = Some(ClaimWrite { hash, id: format!("{} {}", copy.claim.counter, inputs.now) });
     }
-    let Some((write, storage)) = home.claim.writing.clone().zip(inputs.storages.get(&home.storage)) else { return };
+    let Some((write, storage)) = copy.claim.writing.clone().zip(inputs.storages.get(&copy.storage)) else { return };
     let preconditions =
-        Preconditions { claim: claims::token(home, storage, claim, Some(&write.id)), ..Preconditions::default() };
+        Preconditions { claim: claims::token(copy, storage, claim, Some(&write.id)), ..Preconditions::default() };
     let request = ClaimRequest { id: &write.id, checks_removal: false };
-    let Some(reported) = ask(inputs, next, &cluster, home, request, preconditions) else { return };
+    let Some(reported) = ask(inputs, next, &cluster, copy, request, preconditions) else { return };
     match &reported.problem {
         Some(problem) if problem.reason == Reason::NotOwner => {
-            claims::lose(home, &problem.message, reported.has_known_files);
+            claims::lose(copy, &problem.message, reported.has_known_files);
         }
         Some(_) => {}
         None => {
-            home.claim.recorded = write.hash;
-            home.claim.writing = None;
-            home.claim.taken_over = false;
+            copy.claim.recorded = write.hash;
+            copy.claim.writing = None;
+            copy.claim.taken_over = false;
         }
     }
 }

@@ -4,11 +4,11 @@
 use super::context::{Inputs, Plan, WorkById, condition, key, report};
 use super::ownership::{self, ClaimRequest};
 use crate::copies::claims::Hold;
-use crate::copies::homes::{self, PendingRemoval};
 use crate::copies::kept;
 use crate::copies::overlaps::{self, Target};
+use crate::copies::records::{self, PendingRemoval};
 use crate::kinds::dataset::UntrackedCopy;
-use crate::kinds::{DatasetStatus, Home, HomeState};
+use crate::kinds::{CopyState, DatasetCopy, DatasetStatus};
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{RemoveWork, Work};
 use crate::protocol::preconditions::Preconditions;
@@ -21,11 +21,11 @@ const CONDITION: &str = "HomesRemoved";
 
 /// The copies that are being removed or whose removal is requested. The planner must load the places near these copies,
 /// to check for overlaps.
-pub fn leaving(status: &DatasetStatus) -> impl Iterator<Item = &Home> {
+pub fn leaving(status: &DatasetStatus) -> impl Iterator<Item = &DatasetCopy> {
     let requested =
         status.removal.as_deref().filter(|removal| removal.refusal.is_none() && removal.approved_time.is_none());
-    let is_requested = move |home: &Home| requested.is_some_and(|removal| removal.copies.contains(&home.id()));
-    status.homes.iter().filter(move |home| home.state == HomeState::Removing || is_requested(home))
+    let is_requested = move |copy: &DatasetCopy| requested.is_some_and(|removal| removal.copies.contains(&copy.id()));
+    status.homes.iter().filter(move |copy| copy.state == CopyState::Removing || is_requested(copy))
 }
 
 /// Why the copies that are marked for removal could not be removed so far.
@@ -35,16 +35,16 @@ pub(crate) fn removal_problem(status: &DatasetStatus) -> Option<&str> {
 
 /// The preconditions that an agent must check before it removes a copy. Fails if the copy is known to overlap a source,
 /// a repository or a copy that stays.
-fn preconditions(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Result<Preconditions, String> {
+fn preconditions(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy) -> Result<Preconditions, String> {
     let meta = &inputs.dataset.metadata;
-    let storage = inputs.storages.get(&home.storage);
-    let Some((storage, uri)) = storage.zip(Uri::parse(&home.uri).ok()) else { return Ok(Preconditions::default()) };
-    let gone: Vec<String> = leaving(status).map(Home::id).collect();
+    let storage = inputs.storages.get(&copy.storage);
+    let Some((storage, uri)) = storage.zip(Uri::parse(&copy.uri).ok()) else { return Ok(Preconditions::default()) };
+    let gone: Vec<String> = leaving(status).map(DatasetCopy::id).collect();
     let own = overlaps::of_dataset(inputs.dataset, inputs.storages);
     let others = inputs.registry.occupants.iter().filter(|occupant| !occupant.is_of(&meta.namespace, &meta.name));
     let target = Target {
         endpoint: &route::storage_endpoint(storage, uri),
-        cluster: &home.cluster,
+        cluster: &copy.cluster,
         dataset: (&meta.namespace, &meta.name),
         advice: "nothing there is removed while that is so: keep the files with --keep-copies",
     };
@@ -53,29 +53,29 @@ fn preconditions(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Re
         own.iter().filter(|occupant| !gone.contains(&occupant.copy)).chain(others),
         inputs.clusters,
     )?;
-    Ok(ownership::preconditions(inputs, status, home, preconditions))
+    Ok(ownership::preconditions(inputs, status, copy, preconditions))
 }
 
 /// Checks a user's removal request, first on the hub and then with the agents. Approves the request only if every copy
 /// may be removed.
 pub(super) fn decide(inputs: &Inputs<'_>, next: &mut Plan) {
     let is_scanning = next.assignments.iter().any(|(_, work)| matches!(work.0, Work::Scan(_)));
-    let checked = homes::check_removal(inputs.dataset, &mut next.status, inputs.clusters, is_scanning, inputs.now);
+    let checked = records::check_removal(inputs.dataset, &mut next.status, inputs.clusters, is_scanning, inputs.now);
     let Some(PendingRemoval { leaving, requested_time }) = checked else { return };
     let request_id = format!("removal {requested_time}");
     let mut first_refusal: Option<String> = None;
     let mut is_answered = true;
-    for home in &leaving {
-        match check(inputs, next, home, &request_id) {
+    for copy in &leaving {
+        match check(inputs, next, copy, &request_id) {
             Verdict::Allowed => {}
             Verdict::Refused(why) => first_refusal = first_refusal.or(Some(why)),
             Verdict::Unanswered => is_answered = false,
         }
     }
     if let Some(why) = first_refusal {
-        homes::refuse_removal(&mut next.status, &why);
+        records::refuse_removal(&mut next.status, &why);
     } else if is_answered {
-        homes::approve_removal(&mut next.status, inputs.now);
+        records::approve_removal(&mut next.status, inputs.now);
     }
 }
 
@@ -89,16 +89,16 @@ enum Verdict {
 
 /// Checks a copy for overlaps that the hub can see, and then asks the copy's agent, unless that agent is too old to
 /// know claims.
-fn check(inputs: &Inputs<'_>, next: &mut Plan, home: &Home, request_id: &str) -> Verdict {
-    let preconditions = match preconditions(inputs, &next.status, home) {
+fn check(inputs: &Inputs<'_>, next: &mut Plan, copy: &DatasetCopy, request_id: &str) -> Verdict {
+    let preconditions = match preconditions(inputs, &next.status, copy) {
         Ok(preconditions) => preconditions,
         Err(why) => return Verdict::Refused(why),
     };
-    if !ownership::knows_claims(inputs, &home.cluster) {
+    if !ownership::knows_claims(inputs, &copy.cluster) {
         return Verdict::Allowed;
     }
     let request = ClaimRequest { id: request_id, checks_removal: true };
-    let Some(reported) = ownership::ask(inputs, next, &home.cluster, home, request, preconditions) else {
+    let Some(reported) = ownership::ask(inputs, next, &copy.cluster, copy, request, preconditions) else {
         return Verdict::Unanswered;
     };
     match &reported.problem {
@@ -113,22 +113,27 @@ fn check(inputs: &Inputs<'_>, next: &mut Plan, home: &Home, request_id: &str) ->
 pub(super) fn carry_out(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut gone = Vec::new();
     let mut stuck = Vec::new();
-    let retired: Vec<Home> =
-        next.status.homes.iter().filter(|home| home.state == HomeState::Removing).cloned().collect();
-    for home in retired {
-        match remove(inputs, next, &home) {
-            Outcome::Removed => gone.push(home.id()),
+    let retired: Vec<DatasetCopy> =
+        next.status.homes.iter().filter(|dataset_copy| dataset_copy.state == CopyState::Removing).cloned().collect();
+    for dataset_copy in retired {
+        match remove(inputs, next, &dataset_copy) {
+            Outcome::Removed => gone.push(dataset_copy.id()),
             Outcome::Refused(why) => {
                 // Semicolons are replaced, because the condition that lists untracked copies uses them as separators.
-                let copy =
-                    UntrackedCopy { uri: home.uri.clone(), reason: Reason::InUse, message: why.replace("; ", ", ") };
+                let copy = UntrackedCopy {
+                    uri: dataset_copy.uri.clone(),
+                    reason: Reason::InUse,
+                    message: why.replace("; ", ", "),
+                };
                 next.status.add_untracked(vec![copy], inputs.now);
-                gone.push(home.id());
+                gone.push(dataset_copy.id());
             }
             Outcome::Waiting(why) => stuck.extend(why),
         }
     }
-    next.status.homes.retain(|home| home.state != HomeState::Removing || !gone.contains(&home.id()));
+    next.status
+        .homes
+        .retain(|dataset_copy| dataset_copy.state != CopyState::Removing || !gone.contains(&dataset_copy.id()));
     if stuck.is_empty() {
         next.status.conditions.retain(|condition| condition.kind != CONDITION);
     } else {
@@ -143,11 +148,11 @@ enum Outcome {
     Waiting(Option<String>),
 }
 
-fn remove(inputs: &Inputs<'_>, next: &mut Plan, home: &Home) -> Outcome {
-    let Some((storage, uri)) = inputs.storages.get(&home.storage).zip(Uri::parse(&home.uri).ok()) else {
+fn remove(inputs: &Inputs<'_>, next: &mut Plan, copy: &DatasetCopy) -> Outcome {
+    let Some((storage, uri)) = inputs.storages.get(&copy.storage).zip(Uri::parse(&copy.uri).ok()) else {
         return Outcome::Removed;
     };
-    let preconditions = match (Hold::of(home), preconditions(inputs, &next.status, home)) {
+    let preconditions = match (Hold::of(copy), preconditions(inputs, &next.status, copy)) {
         (Some(Hold::Unconfirmed(_)), _) => return Outcome::Waiting(None),
         (Some(Hold::Conflict(why)), _) | (None, Err(why)) => return Outcome::Refused(why),
         (None, Ok(preconditions)) => preconditions,
@@ -155,11 +160,11 @@ fn remove(inputs: &Inputs<'_>, next: &mut Plan, home: &Home) -> Outcome {
     let work = Work::Remove(RemoveWork {
         dataset: key(inputs.dataset),
         target: route::storage_endpoint(storage, uri),
-        mirror_root: home.mirror.then(|| home.root.clone()),
-        area: if home.keeping.written_for.is_empty() { None } else { kept::area(home, storage) },
+        mirror_root: copy.mirror.then(|| copy.root.clone()),
+        area: if copy.keeping.written_for.is_empty() { None } else { kept::area(copy, storage) },
         preconditions: Some(Box::new(preconditions)),
     });
-    let problem: Option<&Problem> = match report(inputs, &home.cluster, &work) {
+    let problem: Option<&Problem> = match report(inputs, &copy.cluster, &work) {
         Some(Report::Remove(reported)) if reported.removed => return Outcome::Removed,
         Some(Report::Remove(reported)) => reported.problem.as_ref(),
         _ => None,
@@ -167,6 +172,6 @@ fn remove(inputs: &Inputs<'_>, next: &mut Plan, home: &Home) -> Outcome {
     if let Some(refusal) = problem.filter(|problem| problem.is_refusal()) {
         return Outcome::Refused(refusal.message.clone());
     }
-    next.assignments.insert((home.cluster.clone(), WorkById(work)));
-    Outcome::Waiting(problem.map(|problem| format!("{}: {}: {}", home.uri, problem.reason, problem.message)))
+    next.assignments.insert((copy.cluster.clone(), WorkById(work)));
+    Outcome::Waiting(problem.map(|problem| format!("{}: {}: {}", copy.uri, problem.reason, problem.message)))
 }

@@ -54,7 +54,7 @@ pub fn due(dataset: &Dataset) -> Option<Timestamp> {
 /// scans and verifications.
 pub(super) fn forget_future_times(status: &mut DatasetStatus, now: Timestamp) {
     const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
-    let verified = status.homes.iter_mut().map(|home| &mut home.keeping.verified_time);
+    let verified = status.homes.iter_mut().map(|copy| &mut copy.keeping.verified_time);
     for time in [&mut status.scanned_time, &mut status.scan.full_scan_time].into_iter().chain(verified).flatten() {
         if time.duration_since(now) > MAX_CLOCK_SKEW {
             *time = now;
@@ -212,7 +212,7 @@ pub(crate) fn version_remark(status: &DatasetStatus, problem: Option<&str>) -> S
 /// When the sources last had the current version.
 pub(crate) fn version_time(status: &DatasetStatus) -> String {
     let copied = || {
-        status.homes.iter().filter(|home| Some(&home.root) == status.root.as_ref()).map(|home| home.verified_time).min()
+        status.homes.iter().filter(|copy| Some(&copy.root) == status.root.as_ref()).map(|copy| copy.verified_time).min()
     };
     // Sources that are unexpectedly empty are still scanned, but the time of such a scan says nothing about this
     // version.

@@ -1,4 +1,4 @@
-//! Tests of the dataset controller, from the first scan to the removal of homes.
+//! Tests of the dataset controller, from the first scan to the removal of copies.
 
 mod copy_conditions;
 mod detached;
@@ -19,7 +19,7 @@ use crate::kinds::embedded::{NodeSelector, Toleration};
 use crate::kinds::placement::{ClusterChoice, DatasetChoice};
 use crate::kinds::source::{EncryptOption, EncryptOptionSource};
 use crate::kinds::{
-    BoundRuntime, ClusterSpec, ClusterStatus, DatasetMountPhase, DatasetMountSpec, Home, HomeState, Mount,
+    BoundRuntime, ClusterSpec, ClusterStatus, CopyState, DatasetCopy, DatasetMountPhase, DatasetMountSpec, Mount,
     PlacementSpec, SecretKeySelector, StorageSpec,
 };
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetMount, DatasetSpec, Placement, Storage};
@@ -506,7 +506,7 @@ fn a_retired_home_is_forgotten_only_after_it_was_removed() {
     world.scanned();
     let spec = StorageSpec { uri: "file:///homes".into(), cluster: "a".into(), ..StorageSpec::default() };
     world.storages.insert("st".into(), Storage::new("", "st", spec));
-    let home = Home {
+    let copy = DatasetCopy {
         storage: "st".into(),
         storage_uid: String::new(),
         cluster: "a".into(),
@@ -514,7 +514,7 @@ fn a_retired_home_is_forgotten_only_after_it_was_removed() {
         root: "r".into(),
         bytes: 1,
         files: 1,
-        state: HomeState::Removing,
+        state: CopyState::Removing,
         verified_time: Timestamp::UNIX_EPOCH,
         seen_time: None,
         outage: None,
@@ -528,7 +528,7 @@ fn a_retired_home_is_forgotten_only_after_it_was_removed() {
         account: None,
         server: String::new(),
     };
-    world.dataset.status.as_mut().unwrap().homes.push(home);
+    world.dataset.status.as_mut().unwrap().homes.push(copy);
     let next = world.plan();
     assert_eq!(next.status.homes.len(), 1);
     let (cluster, work) = next.assignments.iter().next().unwrap();

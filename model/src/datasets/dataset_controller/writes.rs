@@ -224,11 +224,11 @@ pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<Write
             .to_owned());
     }
     for endpoint in &endpoints {
-        let within = |uri: &str| Uri::parse(uri).is_ok_and(|home| home.contains(&endpoint.uri));
-        if let Some(home) = status.homes.iter().find(|home| within(&home.uri)) {
+        let within = |uri: &str| Uri::parse(uri).is_ok_and(|copy| copy.contains(&endpoint.uri));
+        if let Some(copy) = status.homes.iter().find(|copy| within(&copy.uri)) {
             return Err(format!(
                 "{} is inside a copy in Storage \"{}\", and copies are never written",
-                endpoint.uri, home.storage
+                endpoint.uri, copy.storage
             ));
         }
     }

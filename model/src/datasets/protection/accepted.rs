@@ -3,7 +3,7 @@
 use super::alarm;
 use super::context::State;
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Home, HomeState};
+use crate::kinds::{CopyState, DatasetCopy};
 
 /// Chooses and records the accepted version. It is the latest version in a chosen copy, in a copy that a rule made, or
 /// in a copy that is being drained. A version that is only at the sources or in other copies has not passed the alarm
@@ -23,10 +23,10 @@ pub(super) fn update(state: &mut State<'_>, chosen: &[String]) -> Option<Version
 
 fn choose(state: &State<'_>, chosen: &[String]) -> Option<Version> {
     let status = state.status();
-    let is_leaving = |home: &&Home| !home.rule.is_empty() || state.is_draining(home);
+    let is_leaving = |copy: &&DatasetCopy| !copy.rule.is_empty() || state.is_draining(copy);
     let homes = chosen.iter().filter_map(|name| state.mirror(name)).chain(status.homes.iter().filter(is_leaving));
-    let complete = homes.filter(|home| home.state == HomeState::Ready);
-    let mut candidates: Vec<&Version> = complete.filter_map(|home| status.version_of(&home.root)).collect();
+    let complete = homes.filter(|copy| copy.state == CopyState::Ready);
+    let mut candidates: Vec<&Version> = complete.filter_map(|copy| status.version_of(&copy.root)).collect();
     candidates.extend(status.version_numbered(state.protection.version));
     if status.rollback.is_some() {
         candidates.extend(status.current_version());

@@ -46,10 +46,10 @@ pub(super) fn note_new_version(state: &mut State<'_>, chosen: &[String], version
 /// Sets how many files a rule's sync into a Storage may replace or remove.
 pub(super) fn limit(state: &State<'_>, storage: &str, need: Need, operation: &mut DataMigrate) {
     let protection = &state.protection;
-    let home = state.mirror(storage);
+    let copy = state.mirror(storage);
     let spec = &mut operation.spec;
     let half = |files: u64| (files > 0).then(|| (files / 2).max(FEW_FILES));
-    let files = home.map_or(0, |home| home.files);
+    let files = copy.map_or(0, |copy| copy.files);
     match need {
         // The limit is based on the accepted version, so it also applies to a new copy while all other copies are
         // unreachable.
@@ -63,7 +63,7 @@ pub(super) fn limit(state: &State<'_>, storage: &str, need: Need, operation: &mu
         Need::Version(_) => {
             spec.max_delete = Some(UNLIMITED);
             let previous = state.status().version_numbered(protection.previous);
-            if previous.zip(home).is_some_and(|(previous, home)| previous.has_root(&home.root)) {
+            if previous.zip(copy).is_some_and(|(previous, copy)| previous.has_root(&copy.root)) {
                 // The limit is checked again, because the pass that fetched the version may have copied more changes
                 // than the scan before it had seen.
                 spec.max_replace = half(files);
@@ -83,16 +83,16 @@ pub(super) fn describe(state: &State<'_>, task: &CopyTask) -> String {
     let name = &meta.name;
     let (fact, _) = task.message.split_once("; ").unwrap_or((&task.message, ""));
     let own = state.mirror(storage);
-    let files = state.protection.peak.map_or(0, |peak| peak.files).max(own.map_or(0, |home| home.files));
+    let files = state.protection.peak.map_or(0, |peak| peak.files).max(own.map_or(0, |copy| copy.files));
     let empty = if status.files == 0 || task.reason == Reason::SourceEmpty { " --allow-empty" } else { "" };
     let accept = format!("fluvial sync {name} {} --max-delete {files}{empty}", state.target_options(storage));
 
-    let held = own.and_then(|home| status.version_of(&home.root)).or(status.version_numbered(state.protection.version));
+    let held = own.and_then(|copy| status.version_of(&copy.root)).or(status.version_numbered(state.protection.version));
     let number = held.map_or(0, |version| version.number);
     let mut homes = own.into_iter().chain(&status.homes);
-    let holder = held.and_then(|version| homes.find(|home| home.has_files_of(version)));
-    let path = holder.filter(|home| state.mirrors(&home.storage).count() > 1).and_then(|home| state.path_of(home));
-    let holder = state.options_for(holder.map_or(storage, |home| &home.storage), path);
+    let holder = held.and_then(|version| homes.find(|copy| copy.has_files_of(version)));
+    let path = holder.filter(|copy| state.mirrors(&copy.storage).count() > 1).and_then(|copy| state.path_of(copy));
+    let holder = state.options_for(holder.map_or(storage, |copy| &copy.storage), path);
     let go_back = format!("fluvial cutover {name}@{number} {holder} --source-lost");
     format!(
         "the copies stay at version {number} ({fact}); if the change is meant, run `{accept}`; if it is damage, go back with \

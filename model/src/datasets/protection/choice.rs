@@ -227,7 +227,7 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
                 let is_waited_for = inputs.storages.values().any(|other| other.outage().is_some());
                 let is_settled =
                     settled.is_none_or(|time| time <= inputs.now || (is_waited_for && state.has_passed(time)));
-                let has_copy = state.mirror(name).is_some_and(|home| !home.root.is_empty());
+                let has_copy = state.mirror(name).is_some_and(|copy| !copy.root.is_empty());
                 found.push(Candidate {
                     storage,
                     domain,
@@ -246,7 +246,7 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
         let used = (inputs.used_bytes)(candidate.name());
         // A rule prefers Storages that already have a copy. A drain avoids them, so that the number of copies stays the
         // same.
-        let has_any = state.status().homes.iter().any(|home| home.storage == *candidate.name());
+        let has_any = state.status().homes.iter().any(|copy| copy.storage == *candidate.name());
         let reuse = if request.follows() { !candidate.has_copy } else { has_any };
         // Non-negative floats sort in the same order as their bit patterns.
         let price = spec.price_per_gb_month.map_or(u64::MAX, |price| price.abs().to_bits());
@@ -311,15 +311,15 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
         let why = format!("rules share one copy in it, which rule {} keeps at {}", other.rule, other.uri);
         return Some(Rejection::Unfit(why));
     }
-    let mut homes = state.status().homes.iter().filter(|home| home.storage == *name);
+    let mut homes = state.status().homes.iter().filter(|copy| copy.storage == *name);
     let why = match state.mirror(name) {
         _ if !request.spec.storages.includes(&storage.metadata) => return Some(Rejection::NotSelected),
         _ if storage.spec.draining => "it is being drained",
         _ if is_reserved(state, request, storage) => {
             "it was registered for one folder or URI, so only a rule that names it with --to uses it"
         }
-        _ if homes.any(|home| state.dataset.has_source_in(home)) => "its copy is the dataset's source",
-        _ if let Some(former) = state.mirrors(name).find(|home| home.keeping.is_former_source) => {
+        _ if homes.any(|copy| state.dataset.has_source_in(copy)) => "its copy is the dataset's source",
+        _ if let Some(former) = state.mirrors(name).find(|copy| copy.keeping.is_former_source) => {
             return Some(Rejection::Unfit(format!(
                 "its copy was the source, and may have changes that no version has: save them, and then overwrite it with \
                  `fluvial sync {} {} --wait`",
@@ -327,8 +327,8 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
                 state.options_for(name, state.path_of(former))
             )));
         }
-        Some(home) if home.keeping.fills_storage => "its copy takes up all of it, so it can keep no tagged version",
-        Some(home) if let Some(Hold::Conflict(why)) = Hold::of(home) => return Some(Rejection::Unfit(why)),
+        Some(copy) if copy.keeping.fills_storage => "its copy takes up all of it, so it can keep no tagged version",
+        Some(copy) if let Some(Hold::Conflict(why)) = Hold::of(copy) => return Some(Rejection::Unfit(why)),
         None if state.named_path(name).is_none() => {
             let restored = state.mirrors(name).next()?;
             return Some(Rejection::Unfit(format!(
@@ -347,7 +347,7 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
 fn is_reserved(state: &State<'_>, request: &Request, storage: &Storage) -> bool {
     let name = &storage.metadata.name;
     let is_used = state.protection.rules.iter().any(|known| known.storages.contains(name))
-        || state.mirror(name).is_some_and(|home| !home.rule.is_empty());
+        || state.mirror(name).is_some_and(|copy| !copy.rule.is_empty());
     is_registered(&storage.metadata) && !request.spec.storages.asks_for(&storage.metadata) && !is_used
 }
 

@@ -8,7 +8,8 @@ use crate::grants::Grants;
 use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::{CopyTask, Protection};
 use crate::kinds::{
-    Cluster, CopyRule, CopyRuleSpec, DataMigrate, Dataset, DatasetStatus, Home, HomeState, Operation as _, Storage,
+    Cluster, CopyRule, CopyRuleSpec, CopyState, DataMigrate, Dataset, DatasetCopy, DatasetStatus, Operation as _,
+    Storage,
 };
 use crate::quoting::shell_word;
 use crate::tenancy::residency::Scope;
@@ -127,7 +128,7 @@ impl Request {
         if !state.inputs.rules.is_empty() {
             return state.inputs.rules.iter().map(|rule| Self::of(rule)).collect();
         }
-        let drained: BTreeSet<&String> = state.drained().map(|home| &home.storage).collect();
+        let drained: BTreeSet<&String> = state.drained().map(|copy| &copy.storage).collect();
         if drained.is_empty() {
             return Vec::new();
         }
@@ -190,25 +191,25 @@ impl<'a> State<'a> {
     }
 
     /// All mirrors of the dataset in a Storage.
-    pub(super) fn mirrors(&self, storage: &str) -> impl Iterator<Item = &Home> {
+    pub(super) fn mirrors(&self, storage: &str) -> impl Iterator<Item = &DatasetCopy> {
         let homes = self.status().homes.iter();
-        homes.filter(move |home| home.mirror && home.storage == storage && home.state != HomeState::Removing)
+        homes.filter(move |copy| copy.mirror && copy.storage == storage && copy.state != CopyState::Removing)
     }
 
     /// The mirror that the rules maintain in a Storage: the one at the path that they name. Without a path, a mirror
     /// that a rule has made is preferred, and then the one that a rule took last.
-    pub(super) fn mirror(&self, storage: &str) -> Option<&Home> {
+    pub(super) fn mirror(&self, storage: &str) -> Option<&DatasetCopy> {
         if let Some(named) = self.named_path(storage) {
-            return self.mirrors(storage).find(|home| home.uri == named.uri);
+            return self.mirrors(storage).find(|copy| copy.uri == named.uri);
         }
-        let mirrors = self.mirrors(storage).filter(|home| !home.keeping.restored);
-        mirrors.min_by_key(|home| (home.rule.is_empty(), std::cmp::Reverse(home.keeping.protected_time)))
+        let mirrors = self.mirrors(storage).filter(|copy| !copy.keeping.restored);
+        mirrors.min_by_key(|copy| (copy.rule.is_empty(), std::cmp::Reverse(copy.keeping.protected_time)))
     }
 
     /// The directory of a copy in its Storage.
-    pub(super) fn path_of(&self, home: &Home) -> Option<String> {
-        let base = Uri::parse(&self.inputs.storages.get(&home.storage)?.spec.uri).ok()?;
-        let uri = Uri::parse(&home.uri).ok()?;
+    pub(super) fn path_of(&self, copy: &DatasetCopy) -> Option<String> {
+        let base = Uri::parse(&self.inputs.storages.get(&copy.storage)?.spec.uri).ok()?;
+        let uri = Uri::parse(&copy.uri).ok()?;
         Some(uri.path().strip_prefix(base.path())?.trim_matches('/').to_owned())
     }
 
@@ -232,24 +233,24 @@ impl<'a> State<'a> {
     }
 
     /// The dataset's copies in Storages that are being drained, except a copy that is the dataset's source.
-    pub(super) fn drained(&self) -> impl Iterator<Item = &Home> {
-        let homes = self.status().homes.iter().filter(|home| home.state != HomeState::Removing);
-        homes.filter(|home| self.is_draining(home) && !self.dataset.has_source_in(home))
+    pub(super) fn drained(&self) -> impl Iterator<Item = &DatasetCopy> {
+        let homes = self.status().homes.iter().filter(|copy| copy.state != CopyState::Removing);
+        homes.filter(|copy| self.is_draining(copy) && !self.dataset.has_source_in(copy))
     }
 
-    pub(super) fn is_draining(&self, home: &Home) -> bool {
-        self.inputs.storages.get(&home.storage).is_some_and(|storage| storage.spec.draining)
+    pub(super) fn is_draining(&self, copy: &DatasetCopy) -> bool {
+        self.inputs.storages.get(&copy.storage).is_some_and(|storage| storage.spec.draining)
     }
 
     /// Whether a copy is outside the namespace's grants.
-    pub(super) fn is_outside(&self, home: &Home) -> bool {
+    pub(super) fn is_outside(&self, copy: &DatasetCopy) -> bool {
         let scope = Scope::of(self.inputs.grants, &self.dataset.metadata);
-        self.inputs.storages.get(&home.storage).is_some_and(|storage| scope.copy_refusal(storage, false).is_some())
+        self.inputs.storages.get(&copy.storage).is_some_and(|storage| scope.copy_refusal(storage, false).is_some())
     }
 
     /// The space that a copy needs for restore points and tagged versions, as far as the existing copies show.
     pub(super) fn kept_bytes(&self) -> u64 {
-        self.status().homes.iter().map(|home| home.kept_bytes).max().unwrap_or_default()
+        self.status().homes.iter().map(|copy| copy.kept_bytes).max().unwrap_or_default()
     }
 
     pub(super) fn is_away(&self, storage: &str) -> bool {
@@ -263,7 +264,7 @@ impl<'a> State<'a> {
 
     /// Whether some copy can supply all of a version now.
     pub(super) fn is_readable(&self, version: &Version) -> bool {
-        self.status().homes.iter().any(|home| home.supplies(version))
+        self.status().homes.iter().any(|copy| copy.supplies(version))
     }
 
     pub(super) fn active_operations(&self) -> impl Iterator<Item = &'a DataMigrate> {

@@ -16,7 +16,7 @@ use crate::routing::availability;
 const MIN_VERIFICATION_TIME: SignedDuration = SignedDuration::from_mins(5);
 
 /// The state of the copy in a chosen Storage.
-pub(super) struct CopyState {
+pub(super) struct CopyProgress {
     pub(super) storage: String,
     /// Whether the copy is reachable, and has the accepted version and all kept versions.
     pub(super) is_complete: bool,
@@ -24,7 +24,7 @@ pub(super) struct CopyState {
     pub(super) unmet: Option<Unmet>,
 }
 
-pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choice]) -> Vec<CopyState> {
+pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choice]) -> Vec<CopyProgress> {
     let mut chosen: Vec<String> = choices.iter().flat_map(|choice| choice.storages.clone()).collect();
     chosen.sort();
     chosen.dedup();
@@ -54,7 +54,7 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
         if sync_state == SyncState::Complete {
             needs::note_complete(state, storage);
         } else {
-            let has = state.mirror(storage).map_or(0, |home| home.bytes);
+            let has = state.mirror(storage).map_or(0, |copy| copy.bytes);
             state.actions.promised.push((storage.clone(), bytes.saturating_sub(has)));
         }
         let need =
@@ -71,7 +71,7 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
             Some(Need::Verification) => overdue_verification(state, storage, &rules),
             _ => None,
         };
-        copies.push(CopyState { storage: storage.clone(), is_complete: is_complete && !is_away, unmet });
+        copies.push(CopyProgress { storage: storage.clone(), is_complete: is_complete && !is_away, unmet });
     }
     copies
 }
@@ -144,10 +144,10 @@ fn describe(state: &mut State<'_>, storage: &str, need: Option<Need>) -> Unmet {
             Unmet::stalled(message)
         }
         (Some(task), Some(_)) => tasks::describe_failure(state, task),
-        (_, None) if !state.can_read_sources() => match state.mirror(storage).filter(|home| home.outage.is_none()) {
-            Some(home) => Unmet::stalled(format!(
+        (_, None) if !state.can_read_sources() => match state.mirror(storage).filter(|copy| copy.outage.is_none()) {
+            Some(copy) => Unmet::stalled(format!(
                 "the copy in {storage} is {}, and stays as it is while the sources cannot be read",
-                home.state_name().to_lowercase()
+                copy.state_name().to_lowercase()
             )),
             None => Unmet::stalled("neither its sources nor a copy can be read"),
         },

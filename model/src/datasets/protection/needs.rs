@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::context::{Need, State};
 use super::{alarm, tasks};
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Home, HomeState};
+use crate::kinds::{CopyState, DatasetCopy};
 use crate::protocol::features;
 use crate::reason::Reason;
 use crate::uri::Uri;
@@ -27,7 +27,7 @@ pub(super) enum SyncState {
 /// drain, this includes the versions in use that the drained copies hold.
 pub(super) fn kept_versions(state: &State<'_>) -> Vec<Version> {
     let status = state.status();
-    let is_moved = |version: &Version| state.drained().any(|home| home.supplies(version));
+    let is_moved = |version: &Version| state.drained().any(|copy| copy.supplies(version));
     let tagged = status.kept_versions().filter(|version| !version.tags.is_empty() || is_moved(version));
     let all = tagged.chain(status.restore_points());
     all.filter(|version| state.is_readable(version)).cloned().collect()
@@ -41,17 +41,17 @@ pub(super) fn sync_state(
     kept: &[Version],
     protected_since: Option<Timestamp>,
 ) -> SyncState {
-    let home = state.mirror(storage);
+    let copy = state.mirror(storage);
     let has_failed = state.task(storage).is_some_and(|task| task.failures > 0);
     let Some(accepted) = accepted else { return SyncState::AwaitsSources };
     // A damaged copy is repaired by a verification. If that fails, a sync writes the files again.
-    if home.is_some_and(|home| home.state == HomeState::Damaged && home.claim.conflict.is_none()) && !has_failed {
+    if copy.is_some_and(|copy| copy.state == CopyState::Damaged && copy.claim.conflict.is_none()) && !has_failed {
         return SyncState::Needs(Need::Verification);
     }
     let lacks =
-        |version: &&Version| version.number != accepted.number && !home.is_some_and(|home| home.supplies(version));
+        |version: &&Version| version.number != accepted.number && !copy.is_some_and(|copy| copy.supplies(version));
     let mut lacking: Vec<&Version> = kept.iter().filter(lacks).collect();
-    let is_ahead_of = |version: &Version| home.is_some_and(|home| is_ahead(state, home, version));
+    let is_ahead_of = |version: &Version| copy.is_some_and(|copy| is_ahead(state, copy, version));
     if !can_import(state, storage) {
         // An older agent cannot import into the area. It gets a tagged version only by syncing the mirror to that
         // version, so the tagged versions are synced in order before the accepted one.
@@ -62,12 +62,12 @@ pub(super) fn sync_state(
         }
     }
     // A copy that is older than the rule may have lost files unnoticed. So it counts only after a pass has checked it.
-    let is_unwatched = |home: &Home| {
-        home.rule.is_empty() && home.keeping.protected_time.is_none() && Some(home.verified_time) < protected_since
+    let is_unwatched = |copy: &DatasetCopy| {
+        copy.rule.is_empty() && copy.keeping.protected_time.is_none() && Some(copy.verified_time) < protected_since
     };
     let can_refill = accepted.number == state.status().version && state.can_read_sources();
-    let counts = |home: &Home| home.outage.is_none() && !(can_refill && is_unwatched(home));
-    if home.is_some_and(|home| counts(home) && accepted.roots().any(|root| home.is_ready_with(root))) {
+    let counts = |copy: &DatasetCopy| copy.outage.is_none() && !(can_refill && is_unwatched(copy));
+    if copy.is_some_and(|copy| counts(copy) && accepted.roots().any(|root| copy.is_ready_with(root))) {
         lacking.first().map_or(SyncState::Complete, |version| SyncState::Needs(Need::Import(version.number)))
     } else if is_ahead_of(accepted) {
         SyncState::AwaitsSources
@@ -83,15 +83,15 @@ fn can_import(state: &State<'_>, storage: &str) -> bool {
 }
 
 /// Whether a copy is newer than the version `target`, so that a sync to `target` would discard later data.
-fn is_ahead(state: &State<'_>, home: &Home, target: &Version) -> bool {
+fn is_ahead(state: &State<'_>, copy: &DatasetCopy, target: &Version) -> bool {
     let status = state.status();
-    if home.outage.as_ref().is_some_and(|outage| outage.is_missing()) {
+    if copy.outage.as_ref().is_some_and(|outage| outage.is_missing()) {
         return false;
     }
-    let own = status.version_of(&home.root);
+    let own = status.version_of(&copy.root);
     let has_later = own.is_some_and(|own| status.recency(own) > status.recency(target));
     // An interrupted pass has begun to replace the target version. The files that it wrote may exist nowhere else.
-    let has_moved_on = home.state == HomeState::Incomplete && home.supplies(target);
+    let has_moved_on = copy.state == CopyState::Incomplete && copy.supplies(target);
     let is_wanted_back = target.number == status.version && (status.rollback.is_some() || state.can_read_sources());
     has_later || (has_moved_on && !is_wanted_back)
 }
@@ -128,7 +128,7 @@ pub(super) fn readers(
     let is_free = |at: &usize| !matches!(sync_states[*at], SyncState::Needs(Need::Version(_) | Need::Verification));
     // The oldest copy is always preferred, because a copy that was filled from another copy would have all its files
     // written again.
-    let since = |at: usize| state.mirror(&chosen[at]).and_then(|home| home.keeping.protected_time);
+    let since = |at: usize| state.mirror(&chosen[at]).and_then(|copy| copy.keeping.protected_time);
     let rank =
         |at: &usize| (is_failing(*at), loses_attributes(state, &chosen[*at]), since(*at).unwrap_or(Timestamp::MAX));
     Vec::from_iter(present.iter().copied().filter(is_free).min_by_key(rank))
@@ -149,13 +149,13 @@ pub(super) fn note_complete(state: &mut State<'_>, storage: &str) {
             tasks::forget_failures(task);
         }
     }
-    let id = state.mirror(storage).map(Home::id);
-    for home in state.status_mut().homes.iter_mut().filter(|home| Some(home.id()) == id) {
-        home.keeping.protected_time.get_or_insert(home.verified_time);
+    let id = state.mirror(storage).map(DatasetCopy::id);
+    for copy in state.status_mut().homes.iter_mut().filter(|copy| Some(copy.id()) == id) {
+        copy.keeping.protected_time.get_or_insert(copy.verified_time);
     }
 }
 
 pub(super) fn is_verification_due(state: &mut State<'_>, storage: &str, every: SignedDuration) -> bool {
-    let last = state.mirror(storage).and_then(|home| home.keeping.verified_time.max(home.keeping.protected_time));
+    let last = state.mirror(storage).and_then(|copy| copy.keeping.verified_time.max(copy.keeping.protected_time));
     last.and_then(|time| time.checked_add(every).ok()).is_some_and(|time| state.has_passed(time))
 }

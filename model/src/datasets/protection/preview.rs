@@ -31,12 +31,12 @@ pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Li
         state.protection.rules.iter().filter(|other| other.rule != *name).flat_map(|state| state.storages.clone());
     let chosen: Vec<String> = of_others.chain(choice.storages.clone()).collect();
     let copies = state.dataset.distinct_copies().into_iter();
-    let surplus = copies.filter(|home| surplus::is_given_up_by(&state, home, name, &chosen));
+    let surplus = copies.filter(|copy| surplus::is_given_up_by(&state, copy, name, &chosen));
     let keep_seconds = request.spec.keep_seconds();
     let points = status.restore_points().filter_map(|version| version.restore_point);
     let expiries: Vec<_> = points.filter_map(|point| RestorePoint { keep_seconds, ..point }.expiry()).collect();
     DatasetPlan {
-        removes: surplus.map(|home| home.storage.clone()).collect(),
+        removes: surplus.map(|copy| copy.storage.clone()).collect(),
         restore_points: expiries.len() as u64,
         expiring_restore_points: expiries.iter().filter(|expiry| **expiry <= inputs.now).count() as u64,
         dataset: inputs.dataset.metadata.name.clone(),
@@ -50,7 +50,7 @@ pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Li
 fn planned(state: &State<'_>, request: &Request, prices: &Prices<'_>, storage: &Storage) -> PlannedCopy {
     let status = state.status();
     let mirror = state.mirror(&storage.metadata.name);
-    let bytes = if mirror.is_some_and(|home| status.has_current(home)) { 0 } else { status.total_bytes };
+    let bytes = if mirror.is_some_and(|copy| status.has_current(copy)) { 0 } else { status.total_bytes };
     let cost = || {
         let sources = route::sources_to_copy(&state.dataset, state.inputs.storages);
         let route = route::choose(&sources, storage, state.inputs.clusters, request.scope(&state.inputs)).ok()?;

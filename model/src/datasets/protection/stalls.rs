@@ -24,7 +24,7 @@ pub(super) fn confirm(state: &mut State<'_>) {
     }
     let storages = state.inputs.storages;
     for (name, storage) in storages.iter().filter(|(_, storage)| storage.spec.draining) {
-        let has_copy = state.status().homes.iter().any(|home| home.storage == *name);
+        let has_copy = state.status().homes.iter().any(|copy| copy.storage == *name);
         if has_copy && !has_lasted(state, &earlier, storage.observed(), name) {
             state.protection.drain_stalled = false;
         }

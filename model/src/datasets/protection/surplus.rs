@@ -5,9 +5,9 @@ use jiff::SignedDuration;
 use super::context::{Need, State, Unmet};
 use super::tasks;
 use crate::copies::claims::Hold;
-use crate::copies::{home_state, kept, last_copy};
+use crate::copies::{copy_state, kept, last_copy};
 use crate::datasets::dataset_controller::removal_problem;
-use crate::kinds::{DataMigrate, Home, HomeState, Operation as _, OperationPhase};
+use crate::kinds::{CopyState, DataMigrate, DatasetCopy, Operation as _, OperationPhase};
 
 /// How recently the replacement must have been verified for a surplus copy to be removed.
 const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
@@ -17,32 +17,32 @@ const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
     let rules = &state.protection.rules;
     let chosen: Vec<String> = rules.iter().flat_map(|rule| rule.storages.clone()).collect();
-    let is_surplus = |home: &&Home| {
-        let is_given_up = rules.iter().any(|rule| is_given_up_by(state, home, &rule.rule, &chosen));
-        home.state != HomeState::Removing && (state.is_draining(home) || is_given_up)
+    let is_surplus = |copy: &&DatasetCopy| {
+        let is_given_up = rules.iter().any(|rule| is_given_up_by(state, copy, &rule.rule, &chosen));
+        copy.state != CopyState::Removing && (state.is_draining(copy) || is_given_up)
     };
-    let ids: Vec<String> = state.status().homes.iter().filter(is_surplus).map(Home::id).collect();
+    let ids: Vec<String> = state.status().homes.iter().filter(is_surplus).map(DatasetCopy::id).collect();
     let unmet =
         rules.iter().filter_map(|rule| Some(Unmet { message: rule.problem.clone()?, needs_user: rule.stalled }));
     let unmet = unmet.max_by_key(|unmet| unmet.needs_user).unwrap_or_else(|| Unmet::for_now("copying"));
-    for home in mark(state, &ids) {
-        let blocked = match obstacle(state, &home) {
+    for copy in mark(state, &ids) {
+        let blocked = match obstacle(state, &copy) {
             Some(why) => Some(Unmet::stalled(why)),
             None if !is_complete => Some(unmet.clone()),
-            None => not_replaced(state, &home, &chosen),
+            None => not_replaced(state, &copy, &chosen),
         };
         match blocked {
             None => state
                 .status_mut()
                 .homes
                 .iter_mut()
-                .filter(|stored| stored.id() == home.id())
-                .for_each(home_state::retired),
-            Some(unmet) if state.is_draining(&home) => hold_up_drain(state, unmet),
+                .filter(|stored| stored.id() == copy.id())
+                .for_each(copy_state::retired),
+            Some(unmet) if state.is_draining(&copy) => hold_up_drain(state, unmet),
             Some(_) => {}
         }
     }
-    let is_leaving = |home: &Home| home.state == HomeState::Removing && state.is_draining(home);
+    let is_leaving = |copy: &DatasetCopy| copy.state == CopyState::Removing && state.is_draining(copy);
     let status = state.status();
     if status.homes.iter().any(is_leaving)
         && let Some(why) = removal_problem(status)
@@ -54,17 +54,17 @@ pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
 
 /// Records the copies at named paths as the user's own, so that they stay when the rule is given other places.
 pub(super) fn spare_named_copies(state: &mut State<'_>) {
-    let is_named = |home: &&Home| state.named_path(&home.storage).is_some_and(|named| named.uri == home.uri);
-    let ids: Vec<String> = state.status().homes.iter().filter(is_named).map(Home::id).collect();
-    state.status_mut().homes.iter_mut().filter(|home| ids.contains(&home.id())).for_each(|home| home.rule.clear());
+    let is_named = |copy: &&DatasetCopy| state.named_path(&copy.storage).is_some_and(|named| named.uri == copy.uri);
+    let ids: Vec<String> = state.status().homes.iter().filter(is_named).map(DatasetCopy::id).collect();
+    state.status_mut().homes.iter_mut().filter(|copy| ids.contains(&copy.id())).for_each(|copy| copy.rule.clear());
 }
 
 /// Whether `rule` made this copy, and neither a rule nor a user's follower needs the copy any more. A copy outside the
 /// namespace's grants is never given up, so that narrowing a grant by mistake removes no copy.
-pub(super) fn is_given_up_by(state: &State<'_>, home: &Home, rule: &str, chosen: &[String]) -> bool {
-    let has_moved = state.named_path(&home.storage).is_some_and(|named| named.uri != home.uri);
-    let is_needed = (chosen.contains(&home.storage) && !has_moved) || state.has_follower(&home.storage);
-    !rule.is_empty() && home.rule == rule && !is_needed && !state.is_outside(home)
+pub(super) fn is_given_up_by(state: &State<'_>, copy: &DatasetCopy, rule: &str, chosen: &[String]) -> bool {
+    let has_moved = state.named_path(&copy.storage).is_some_and(|named| named.uri != copy.uri);
+    let is_needed = (chosen.contains(&copy.storage) && !has_moved) || state.has_follower(&copy.storage);
+    !rule.is_empty() && copy.rule == rule && !is_needed && !state.is_outside(copy)
 }
 
 /// Records why a drain cannot finish. Only the first reason is kept.
@@ -76,49 +76,49 @@ fn hold_up_drain(state: &mut State<'_>, unmet: Unmet) {
 }
 
 /// Sets `surplus_time` on the copies with these ids, and clears it on all others. Returns the marked copies.
-fn mark(state: &mut State<'_>, ids: &[String]) -> Vec<Home> {
+fn mark(state: &mut State<'_>, ids: &[String]) -> Vec<DatasetCopy> {
     let now = state.inputs.now;
     let homes = &mut state.status_mut().homes;
-    for home in homes.iter_mut() {
-        let since = home.keeping.surplus_time.map_or(now, |time| time.min(now));
-        home.keeping.surplus_time = if ids.contains(&home.id()) { Some(since) } else { None };
+    for copy in homes.iter_mut() {
+        let since = copy.keeping.surplus_time.map_or(now, |time| time.min(now));
+        copy.keeping.surplus_time = if ids.contains(&copy.id()) { Some(since) } else { None };
     }
-    homes.iter().filter(|home| home.keeping.surplus_time.is_some()).cloned().collect()
+    homes.iter().filter(|copy| copy.keeping.surplus_time.is_some()).cloned().collect()
 }
 
 /// Why a copy cannot be removed until a user acts.
-fn obstacle(state: &State<'_>, home: &Home) -> Option<String> {
-    if state.dataset.has_source_in(home) {
+fn obstacle(state: &State<'_>, copy: &DatasetCopy) -> Option<String> {
+    if state.dataset.has_source_in(copy) {
         let name = &state.dataset.metadata.name;
         return Some(format!("its copy is the dataset's source: run `fluvial cutover {name} --to STORAGE` first"));
     }
-    Hold::of(home).map(Hold::into_message)
+    Hold::of(copy).map(Hold::into_message)
 }
 
 /// Why the copies in the chosen Storages cannot replace a surplus copy yet. Starts a verification of the newest of them
 /// if it was not verified recently.
-fn not_replaced(state: &mut State<'_>, home: &Home, chosen: &[String]) -> Option<Unmet> {
+fn not_replaced(state: &mut State<'_>, copy: &DatasetCopy, chosen: &[String]) -> Option<Unmet> {
     let status = state.status();
     let now = state.inputs.now;
     let staying = || chosen.iter().filter_map(|name| state.mirror(name));
-    let Some(newest) = staying().max_by_key(|home| home.keeping.protected_time) else {
+    let Some(newest) = staying().max_by_key(|copy| copy.keeping.protected_time) else {
         return Some(Unmet::for_now("copying"));
     };
-    if let Err(loss) = last_copy::check_removal(status, home, newest) {
+    if let Err(loss) = last_copy::check_removal(status, copy, newest) {
         return Some(Unmet::stalled(format!(
             "no other copy has {}, and not all of it can be read here: repair it, or {}",
             kept::label(loss.version),
             loss.way_out()
         )));
     }
-    if let Some(outage) = state.inputs.storages.get(&home.storage).and_then(|storage| storage.outage()) {
+    if let Some(outage) = state.inputs.storages.get(&copy.storage).and_then(|storage| storage.outage()) {
         let why = format!(
             "it has been replaced, and cannot be removed while the Storage is unreachable ({}); `fluvial storage delete {}` gives it up",
-            outage.message, home.storage
+            outage.message, copy.storage
         );
         return Some(Unmet::stalled(why));
     }
-    let verified = newest.keeping.verified_time.filter(|time| Some(*time) >= home.keeping.surplus_time);
+    let verified = newest.keeping.verified_time.filter(|time| Some(*time) >= copy.keeping.surplus_time);
     if verified.is_none_or(|time| now.duration_since(time).abs() > VERIFICATION_VALIDITY) {
         let storage = newest.storage.clone();
         let rule =
@@ -130,12 +130,12 @@ fn not_replaced(state: &mut State<'_>, home: &Home, chosen: &[String]) -> Option
     // A running pass may be reading the surplus copy, so the removal waits for it.
     let is_busy = |operation: &&&DataMigrate| {
         let is_running = operation.phase() == OperationPhase::Executing;
-        is_running && (operation.spec.follow.is_none() || operation.targets().any(|target| target == home.storage))
+        is_running && (operation.spec.follow.is_none() || operation.targets().any(|target| target == copy.storage))
     };
     if let Some(operation) = state.inputs.operations.iter().find(is_busy) {
         return Some(Unmet::for_now(format!("waiting for {}", operation.metadata.name)));
     }
-    if home.keeping.maintenance.is_some() {
+    if copy.keeping.maintenance.is_some() {
         return Some(Unmet::for_now("waiting for the maintenance of its kept files"));
     }
     None

@@ -9,7 +9,7 @@ use crate::file_report::{FileReason, Summary};
 use crate::kinds::copyrule::{FOR_RULE, KEEP_ONLY};
 use crate::kinds::dataset::CopyTask;
 use crate::kinds::{
-    CommonSpec, CopyRuleSpec, DataEnd, DataMigrate, DataMigrateSpec, DatasetRef, DatasetStatus, HomeState, MigrateMode,
+    CommonSpec, CopyRuleSpec, CopyState, DataEnd, DataMigrate, DataMigrateSpec, DatasetRef, DatasetStatus, MigrateMode,
     Operation as _, OperationPhase, Storage, StorageRef,
 };
 use crate::manifest::short_hash;
@@ -77,7 +77,7 @@ pub(super) fn explain_failure(state: &State<'_>, task: &CopyTask) -> String {
 pub(super) fn describe_failure(state: &State<'_>, task: &CopyTask) -> Unmet {
     let mut message = format!("{}: {}", task.storage, explain_failure(state, task));
     let lacks_room = [Reason::NoSpace, Reason::OverQuota].contains(&task.reason);
-    if lacks_room && state.mirror(&task.storage).is_some_and(|home| !home.root.is_empty()) {
+    if lacks_room && state.mirror(&task.storage).is_some_and(|copy| !copy.root.is_empty()) {
         message += "; following is paused, and no restore point is given up: make room, or lower the rule's --keep";
     }
     Unmet { message, needs_user: task.failures >= STALLED_AFTER || is_faulty(task) || lacks_room }
@@ -127,7 +127,7 @@ pub(super) fn collect(state: &mut State<'_>) {
     }
     for task in tasks.iter_mut().filter(|task| !task.running && task.reason == Reason::NotOwner) {
         // The claim is no longer in conflict, so a user has taken the copy over since the failure.
-        if state.mirror(&task.storage).is_some_and(|home| !home.root.is_empty() && home.claim.conflict.is_none()) {
+        if state.mirror(&task.storage).is_some_and(|copy| !copy.root.is_empty() && copy.claim.conflict.is_none()) {
             forget_failures(task);
         }
     }
@@ -196,7 +196,7 @@ fn is_occupied(state: &State<'_>, storage: &str, need: Need) -> bool {
     // A user's follower keeps its mirror current. A sync of the rule would only take it back to the accepted version.
     let is_left_to_follower = matches!(need, Need::Source | Need::Version(_)) && state.is_followed(storage);
     let is_removing =
-        state.status().homes.iter().any(|home| home.storage == storage && home.state == HomeState::Removing);
+        state.status().homes.iter().any(|copy| copy.storage == storage && copy.state == CopyState::Removing);
     let is_asked = state.actions.start.iter().any(|start| start.storage == storage);
     is_cutting_over || is_left_to_follower || is_removing || is_asked || state.is_away(storage)
 }
@@ -213,9 +213,9 @@ fn is_backing_off(state: &mut State<'_>, task: &CopyTask, need: Need) -> bool {
 }
 
 fn urgency(state: &State<'_>, storage: &str, need: Need) -> Urgency {
-    if !state.status().homes.iter().any(|home| home.state == HomeState::Ready && home.outage.is_none()) {
+    if !state.status().homes.iter().any(|copy| copy.state == CopyState::Ready && copy.outage.is_none()) {
         Urgency::Unprotected
-    } else if need == Need::Verification && state.mirror(storage).is_some_and(|home| home.state == HomeState::Ready) {
+    } else if need == Need::Verification && state.mirror(storage).is_some_and(|copy| copy.state == CopyState::Ready) {
         Urgency::Verification
     } else {
         Urgency::Copy
@@ -224,7 +224,7 @@ fn urgency(state: &State<'_>, storage: &str, need: Need) -> Urgency {
 
 fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgency: Urgency) -> DataMigrate {
     let meta = &state.dataset.metadata;
-    let home = state.mirror(storage);
+    let copy = state.mirror(storage);
     let dataset = DatasetRef { name: meta.name.clone(), ..DatasetRef::default() };
     let target = StorageRef { name: storage.to_owned(), path: state.path(storage).unwrap_or_default() };
     let mut spec = DataMigrateSpec {
@@ -233,7 +233,7 @@ fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgen
         mode: MigrateMode::Sync,
         // A new mirror must not replace other people's files that are already at its path, because no user has asked
         // for that.
-        keep_foreign: home.is_none(),
+        keep_foreign: copy.is_none(),
         common: CommonSpec {
             priority: (urgency == Urgency::Verification).then_some(-1),
             ttl_seconds_after_finished: Some(TTL_SECONDS),

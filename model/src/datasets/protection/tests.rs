@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::kinds::copyrule::KEEP_ONLY;
-use crate::kinds::{Cluster, CopyRule, DataMigrate, Home, HomeState, MigrateMode, OperationPhase, Outage, Storage};
+use crate::kinds::{
+    Cluster, CopyRule, CopyState, DataMigrate, DatasetCopy, MigrateMode, OperationPhase, Outage, Storage,
+};
 use crate::reason::Reason;
 use crate::resource::Resource as _;
 use crate::routing::availability::{self};
@@ -125,26 +127,28 @@ impl World {
                 continue;
             }
             let storage = &self.storages[operation.target().unwrap()];
-            if status.homes.iter().all(|home| !home.is_in(storage)) {
+            if status.homes.iter().all(|copy| !copy.is_in(storage)) {
                 let uri = Uri::parse(&format!("{}/d", storage.spec.uri)).unwrap();
-                status.homes.push(Home { rule: "gold".into(), ..Home::new(storage, &uri, "op", true, now) });
+                status
+                    .homes
+                    .push(DatasetCopy { rule: "gold".into(), ..DatasetCopy::new(storage, &uri, "op", true, now) });
             }
             let version =
                 status.version_numbered(operation.spec.version.parse().unwrap_or(status.version)).unwrap().clone();
             let before = status.clone();
-            let home = status.homes.iter_mut().find(|home| home.is_in(storage)).unwrap();
+            let copy = status.homes.iter_mut().find(|copy| copy.is_in(storage)).unwrap();
             if operation.spec.mode == MigrateMode::Verify {
-                home.keeping.verified_time = Some(now);
+                copy.keeping.verified_time = Some(now);
             } else if operation.metadata.annotations.contains_key(KEEP_ONLY) {
-                home.kept.push(version.root);
+                copy.kept.push(version.root);
             } else {
-                let mut kept = [&home.kept[..], std::slice::from_ref(&home.root)].concat();
-                kept.retain(|root| crate::copies::kept::is_requested(&before, home, root));
-                home.kept = kept;
-                home.root = version.root;
-                home.files = version.files;
-                home.state = HomeState::Ready;
-                home.verified_time = now;
+                let mut kept = [&copy.kept[..], std::slice::from_ref(&copy.root)].concat();
+                kept.retain(|root| crate::copies::kept::is_requested(&before, copy, root));
+                copy.kept = kept;
+                copy.root = version.root;
+                copy.files = version.files;
+                copy.state = CopyState::Ready;
+                copy.verified_time = now;
             }
         }
     }
@@ -203,7 +207,7 @@ impl World {
     }
 
     fn homes(&mut self) -> Vec<String> {
-        self.status().homes.iter().map(|home| format!("{} {}", home.storage, home.state_name())).collect()
+        self.status().homes.iter().map(|copy| format!("{} {}", copy.storage, copy.state_name())).collect()
     }
 }
 
@@ -336,7 +340,7 @@ fn a_copy_outside_the_grant_is_replaced_and_stays() {
     let mut world = World::protected();
     world.grants = crate::tenancy::residency::tests::grants();
     assert_eq!(world.settle(), ["sync@1 three"]);
-    assert!(world.status().homes.iter().all(|home| home.state == HomeState::Ready));
+    assert!(world.status().homes.iter().all(|copy| copy.state == CopyState::Ready));
     world.rule.spec.copies = 3;
     world.step();
     let problem = world.problem();
@@ -395,9 +399,9 @@ fn a_copy_whose_pass_lost_the_source_is_left_alone() {
         world.change_source(5000);
         assert_eq!(world.step(), ["sync one"]);
         world.finish(Some("SourceUnreadable"));
-        let home = &mut world.status().homes[0];
-        home.state = HomeState::Incomplete;
-        home.kept = kept.iter().map(ToString::to_string).collect();
+        let copy = &mut world.status().homes[0];
+        copy.state = CopyState::Incomplete;
+        copy.kept = kept.iter().map(ToString::to_string).collect();
         world.lose_source();
         assert_eq!(world.after(30 * 24 * 60), [""; 0]);
         assert!(world.problem().contains("stays as it is"), "{}", world.problem());
@@ -421,7 +425,7 @@ fn copies_that_were_away_during_damage_stay_until_their_version_is_elsewhere() {
     assert_eq!(world.homes()[..2], ["one Ready", "two Ready"]);
     world.after(1);
     assert_eq!(world.homes()[..2], ["one Removing", "two Removing"]);
-    assert!(world.status().homes[2..].iter().all(|home| home.holds_whole("r1")));
+    assert!(world.status().homes[2..].iter().all(|copy| copy.holds_whole("r1")));
 }
 
 // Promise: protection/expiry
@@ -436,7 +440,7 @@ fn restore_points_outlast_their_time_while_the_alarm_stands() {
         world.finish(Some("TooManyDeletions"));
         world.step();
         world.now += SignedDuration::from_hours(5 * 24);
-        world.status().homes.iter_mut().for_each(|home| home.keeping.verified_time = Some(Timestamp::MAX));
+        world.status().homes.iter_mut().for_each(|copy| copy.keeping.verified_time = Some(Timestamp::MAX));
     }
     assert_eq!(world.restore_points(), [1, 2]);
 }

@@ -1,8 +1,8 @@
 //! ③ The restore state machine: picks the agent that restores a snapshot, and updates the dataset.
 //!
 //! Pending → Executing (Planning, Copying, Verifying, CuttingOver) → Complete, Failed or Cancelled, like a migration
-//! whose source is a repository. Invariants: a home is recorded only after the agent reports it complete and verified;
-//! a missing dataset is created together with its first home; the agent removes the output of an unfinished restore
+//! whose source is a repository. Invariants: a copy is recorded only after the agent reports it complete and verified;
+//! a missing dataset is created together with its first copy; the agent removes the output of an unfinished restore
 //! before the operation can be deleted.
 
 use std::collections::BTreeMap;
@@ -12,11 +12,11 @@ use jiff::Timestamp;
 use super::{endpoint, refreshed_repository};
 use crate::copies::overlaps::{self, Registry, Role, Target};
 use crate::copies::versions::Found;
-use crate::copies::{claims, home_state, homes, kept};
+use crate::copies::{claims, copy_state, kept, records};
 use crate::datasets::dataset_controller::derive_phase_and_sizes;
 use crate::kinds::dataset::history::Cause;
 use crate::kinds::{
-    BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetSpec, DatasetStatus, Home,
+    BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetCopy, DatasetSpec, DatasetStatus,
     MigrateVerify, OperationPhase, Storage, StorageSpec,
 };
 use crate::meta::{RESTORE_SCOPE, TRUSTED};
@@ -54,7 +54,7 @@ pub struct Plan {
     pub status: DataRestoreStatus,
     /// The desired assignment and its cluster.
     pub assignment: Option<(String, RestoreWork)>,
-    /// The dataset with its new home, updated or created in the same transaction as the status.
+    /// The dataset with its new copy, updated or created in the same transaction as the status.
     pub dataset: Option<Dataset>,
     /// Whether no partial output remains to be removed, so that the operation may be deleted.
     pub remove_finalizer: bool,
@@ -224,19 +224,19 @@ fn preconditions(inputs: &Inputs<'_>, storage: &Storage, endpoint: &Endpoint) ->
     let mut preconditions = overlaps::preconditions(target, occupants, inputs.clusters)?;
     if spec.directory.is_none() {
         let owner = Dataset::new(dataset.0, dataset.1, DatasetSpec::default());
-        let home = new_home(inputs, storage, endpoint);
-        let claim = claims::wanted(&owner, &DatasetStatus::default(), &home, inputs.registry);
-        preconditions.claim = claims::token(&home, storage, claim, Some(&meta.uid));
+        let copy = new_copy_record(inputs, storage, endpoint);
+        let claim = claims::wanted(&owner, &DatasetStatus::default(), &copy, inputs.registry);
+        preconditions.claim = claims::token(&copy, storage, claim, Some(&meta.uid));
     }
     Ok(preconditions)
 }
 
 /// The catalog entry for the copy that the restore makes. The restore writes the copy's first claim, so the counter is
 /// 1.
-fn new_home(inputs: &Inputs<'_>, storage: &Storage, target: &Endpoint) -> Home {
-    let mut home = Home::new(storage, &target.uri, &inputs.operation.metadata.uid, false, inputs.now);
-    home.claim.counter = 1;
-    home
+fn new_copy_record(inputs: &Inputs<'_>, storage: &Storage, target: &Endpoint) -> DatasetCopy {
+    let mut copy = DatasetCopy::new(storage, &target.uri, &inputs.operation.metadata.uid, false, inputs.now);
+    copy.claim.counter = 1;
+    copy
 }
 
 /// The restore target: a Storage for routing, and the exact endpoint.
@@ -256,10 +256,10 @@ fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (Reason, String)> 
     // Each restore gets its own directory, as migrations do.
     let own: String = metadata.uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
     let base = Uri::parse(&storage.spec.uri);
-    let home =
+    let copy =
         base.and_then(|u| u.join(&metadata.namespace)).and_then(|u| u.join(&spec.dataset)).and_then(|u| u.join(&own));
-    let home = home.map_err(|error| (Reason::Invalid, format!("the URI of Storage {}: {error}", spec.storage)))?;
-    Ok((storage.clone(), route::storage_endpoint(storage, home)))
+    let copy = copy.map_err(|error| (Reason::Invalid, format!("the URI of Storage {}: {error}", spec.storage)))?;
+    Ok((storage.clone(), route::storage_endpoint(storage, copy)))
 }
 
 fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, work: &RestoreWork, stop: bool) -> Plan {
@@ -368,9 +368,9 @@ fn complete(
     let storage = inputs.storages.get(&spec.storage);
     let storage =
         storage.ok_or_else(|| (Reason::StorageNotFound, format!("Storage {} was deleted meanwhile", spec.storage)))?;
-    let mut home = new_home(inputs, storage, &work.copy.target);
-    home_state::completed(&mut home, &version, inputs.now);
-    if !home.is_in(storage) {
+    let mut copy = new_copy_record(inputs, storage, &work.copy.target);
+    copy_state::completed(&mut copy, &version, inputs.now);
+    if !copy.is_in(storage) {
         let message = format!("Storage {} was replaced meanwhile by one at another location", spec.storage);
         return Err((Reason::StorageNotFound, message));
     }
@@ -381,7 +381,7 @@ fn complete(
         Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
             let mut dataset = dataset.clone();
             let mut known = dataset.status.take().unwrap_or_default();
-            if is_incomplete && known.homes.iter().any(|other| other.uri != home.uri) {
+            if is_incomplete && known.homes.iter().any(|other| other.uri != copy.uri) {
                 let message = format!(
                     "snapshot {id} would replace copies of dataset {} that may have the files it lacks: name a complete \
                      snapshot, a new dataset or a directory; in its backup, {lacks}",
@@ -389,13 +389,13 @@ fn complete(
                 );
                 return Err((Reason::PartOfVersion, message));
             }
-            known.homes.retain(|other| other.uri != home.uri);
+            known.homes.retain(|other| other.uri != copy.uri);
             let others = known.homes.clone();
-            let mut known = filled(known, &version, home.clone());
-            // A Storage holds one version, so an older home there is removed.
-            for other in others.iter().filter(|other| other.storage == home.storage && !other.mirror) {
+            let mut known = filled(known, &version, copy.clone());
+            // A Storage holds one version, so an older copy there is removed.
+            for other in others.iter().filter(|other| other.storage == copy.storage && !other.mirror) {
                 if !dataset.has_source_in(other) {
-                    kept::retire(&mut known, other, &home);
+                    kept::retire(&mut known, other, &copy);
                 }
             }
             dataset.status = Some(known);
@@ -408,7 +408,7 @@ fn complete(
         None if !work.copy.dataset.uid.is_empty() => {
             return Err((Reason::DatasetNotFound, "the dataset was deleted meanwhile".to_owned()));
         }
-        None => recreated_dataset(inputs, report.catalog.as_deref(), &version, home),
+        None => recreated_dataset(inputs, report.catalog.as_deref(), &version, copy),
     };
     let restored = dataset.status.get_or_insert_default();
     restored.top_mode = report.top_mode;
@@ -418,15 +418,15 @@ fn complete(
     Ok(next)
 }
 
-fn filled(mut status: DatasetStatus, version: &Found<'_>, home: Home) -> DatasetStatus {
-    status.homes.push(home);
-    homes::make_current(&mut status, version);
+fn filled(mut status: DatasetStatus, version: &Found<'_>, copy: DatasetCopy) -> DatasetStatus {
+    status.homes.push(copy);
+    records::make_current(&mut status, version);
     status
 }
 
 /// Recreates a dataset from the metadata in a snapshot, or without mounts if there is none. Its version is the restored
 /// one; its mounts are scanned only on request.
-fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found<'_>, home: Home) -> Dataset {
+fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found<'_>, copy: DatasetCopy) -> Dataset {
     let metadata = &inputs.operation.metadata;
     let entry = catalog.and_then(|text| Dataset::from_bytes(text.as_bytes()).ok());
     let spec = entry.as_ref().map_or_else(DatasetSpec::default, |entry| entry.spec.clone());
@@ -447,6 +447,6 @@ fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found
     dataset.metadata.generation = 1;
     dataset.metadata.creation_timestamp = Some(inputs.now);
     let known = DatasetStatus { observed_generation: 1, scanned_time: Some(inputs.now), ..DatasetStatus::default() };
-    dataset.status = Some(filled(known, version, home));
+    dataset.status = Some(filled(known, version, copy));
     dataset
 }

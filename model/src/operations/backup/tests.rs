@@ -7,8 +7,8 @@ use crate::field::FieldErrors;
 use crate::file_report::Summary;
 use crate::kinds::backuprepository::{CHECK_REQUESTED, PRUNE_REQUESTED};
 use crate::kinds::{
-    BackupRepositorySpec, ClusterSpec, ClusterStatus, DataBackupSpec, DataRestore, DataRestoreSpec, DatasetSpec,
-    DatasetStatus, Home, HomeState, MemberDirectory, Mount, SnapshotInfo,
+    BackupRepositorySpec, ClusterSpec, ClusterStatus, CopyState, DataBackupSpec, DataRestore, DataRestoreSpec,
+    DatasetCopy, DatasetSpec, DatasetStatus, MemberDirectory, Mount, SnapshotInfo,
 };
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{RepositoryTask, RestoreWork};
@@ -322,7 +322,7 @@ fn restore_updates_an_existing_dataset_only_if_its_uid_matches() {
     let filled = done.dataset.unwrap();
     assert_eq!(filled.metadata, world.dataset.metadata);
     let status = filled.status.unwrap();
-    assert_eq!((status.root.as_deref(), status.homes[0].state), (Some("restored"), HomeState::Ready));
+    assert_eq!((status.root.as_deref(), status.homes[0].state), (Some("restored"), CopyState::Ready));
 
     // The dataset was recreated or deleted meanwhile: the copy is removed before the operation fails.
     let mut another = world.dataset.clone();
@@ -553,10 +553,10 @@ fn a_backup_says_what_holds_it_up_until_it_goes_on() {
 #[test]
 fn a_backup_whose_copy_is_lost_goes_on_from_the_source() {
     let mut world = world("s3://bucket/r", "");
-    let mut home = Home::new(&world.storages["st"], &Uri::parse("file:///homes/d").unwrap(), "", false, NOW);
-    home.root = "listed".into();
-    home.state = HomeState::Ready;
-    world.dataset.status.as_mut().unwrap().homes.push(home);
+    let mut copy = DatasetCopy::new(&world.storages["st"], &Uri::parse("file:///homes/d").unwrap(), "", false, NOW);
+    copy.root = "listed".into();
+    copy.state = CopyState::Ready;
+    world.dataset.status.as_mut().unwrap().homes.push(copy);
     let mut started = operation();
     let scan = crate::kinds::operation::RequestedScan { answered_time: Some(NOW), ..Default::default() };
     started.status.get_or_insert_default().operation.scan = Some(scan);

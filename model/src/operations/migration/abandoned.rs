@@ -11,7 +11,7 @@ use super::old_sources;
 use crate::copies::cutover::is_mirror;
 use crate::datasets::dataset_controller::rescan;
 use crate::kinds::dataset::Cutover;
-use crate::kinds::{Dataset, Home, OperationPhase};
+use crate::kinds::{Dataset, DatasetCopy, OperationPhase};
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
 use crate::reason::Reason;
@@ -19,7 +19,7 @@ use crate::transfer::Changes;
 
 /// The root of the version that was cut over. If the cutover has no record of it, that is the mirror's last manifest.
 fn cut_over_root<'a>(state: &'a State<'_>, cutover: &'a Cutover) -> Option<&'a String> {
-    let of_mirror = || state.known.homes.iter().find(|home| is_mirror(cutover, home)).map(|home| &home.root);
+    let of_mirror = || state.known.homes.iter().find(|copy| is_mirror(cutover, copy)).map(|copy| &copy.root);
     cutover.old_sources.as_ref().map(|old| &old.root).or_else(of_mirror).filter(|root| !root.is_empty())
 }
 
@@ -109,9 +109,9 @@ fn uncounted(state: &State<'_>, source: &str) -> Option<String> {
 fn describe(state: &mut State<'_>, cutover: &Cutover, work: &MigrateWork, result: &PassResult) -> Option<String> {
     work.pass.as_ref()?.compared_versions.as_ref()?;
     let current = state.known.current_version()?.clone();
-    let is_synced_back = |home: &Home| {
-        matches!(&work.sources[..], [only] if only.place(&home.cluster) == home.place())
-            && home.is_ready_with(&current.root)
+    let is_synced_back = |copy: &DatasetCopy| {
+        matches!(&work.sources[..], [only] if only.place(&copy.cluster) == copy.place())
+            && copy.is_ready_with(&current.root)
     };
     if state.known.homes.iter().any(is_synced_back) {
         // The user has synced the changes back to the old source. Without `deleteForeign`, that sync has left the files

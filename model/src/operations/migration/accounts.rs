@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::context::State;
 use crate::file_report::FileReason;
-use crate::kinds::Home;
+use crate::kinds::DatasetCopy;
 use crate::kinds::dataset::CopyAccount;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
@@ -64,7 +64,7 @@ pub(super) fn advise_exact_mirror(state: &mut State<'_>) {
 pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
     let Some(result) = report.result.as_ref() else { return };
     let Some(counts) = state.status.account else {
-        if let Some(account) = state.home_of(work).and_then(|home| home.account.as_mut()) {
+        if let Some(account) = state.home_of(work).and_then(|copy| copy.account.as_mut()) {
             account.is_outdated |= !work.is_dry_run() && !result.changes.is_empty();
         }
         return;
@@ -78,19 +78,19 @@ pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: 
         inherited_losses: inherited_losses(state, work, result),
         is_outdated: false,
     };
-    if let Some(home) = state.home_of(work) {
-        home.account = Some(Box::new(account));
+    if let Some(copy) = state.home_of(work) {
+        copy.account = Some(Box::new(account));
     }
 }
 
 /// The attributes that the copy which a pass has read lacks already, and so cannot pass on.
 fn inherited_losses(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> BTreeMap<String, u64> {
-    let is_read = |home: &&Home| {
+    let is_read = |copy: &&DatasetCopy| {
         work.root.is_some()
-            && home.uri != work.target.uri.to_string()
-            && matches!(&work.sources[..], [only] if only.place(&home.cluster) == home.place())
+            && copy.uri != work.target.uri.to_string()
+            && matches!(&work.sources[..], [only] if only.place(&copy.cluster) == copy.place())
     };
-    let Some(origin) = state.known.homes.iter().find(is_read).and_then(|home| home.account.as_ref()) else {
+    let Some(origin) = state.known.homes.iter().find(is_read).and_then(|copy| copy.account.as_ref()) else {
         return BTreeMap::new();
     };
     let mut losses = origin.inherited_losses.clone();

@@ -6,7 +6,9 @@ use std::slice;
 use super::context::State;
 use super::order::Peer;
 use super::{external, private_stores, through};
-use crate::kinds::{DataMigrate, Dataset, Home, MigrateMode, MigrateVerify, Operation as _, OperationPhase, Storage};
+use crate::kinds::{
+    DataMigrate, Dataset, DatasetCopy, MigrateMode, MigrateVerify, Operation as _, OperationPhase, Storage,
+};
 use crate::protocol::desired::Endpoint;
 use crate::routing::pricing::{Prices, Rate};
 use crate::routing::route::{self, NoRoute, Route, Source};
@@ -101,19 +103,19 @@ fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &
 /// Whether a source may be chosen because it is cheaper. It must yield the same copy, and must not be changed while it
 /// is read.
 fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
-    let is_it = |home: &&Home| {
-        route::home_source(home, state.inputs.storages)
+    let is_it = |copy: &&DatasetCopy| {
+        route::copy_source(copy, state.inputs.storages)
             .is_some_and(|held| held.what == source.what && held.endpoints[0].uri == source.endpoints[0].uri)
     };
-    let Some(home) = state.known.homes.iter().find(is_it) else {
+    let Some(copy) = state.known.homes.iter().find(is_it) else {
         return state.known.is_scanned() && state.chosen.is_none();
     };
     let is_updated =
-        |peer: &Peer<'_>| !peer.migration.spec.common.dry_run && peer.migration.target() == Some(home.storage.as_str());
-    let is_itself = home.is_in(target) && !state.inputs.operation.spec.mode.makes_new_copy();
-    source.root.as_ref().is_some_and(|root| home.holds_whole(root))
-        && home.keeping.replaced_by.is_none()
-        && !(home.mirror && (is_itself || state.inputs.peers.iter().any(is_updated)))
+        |peer: &Peer<'_>| !peer.migration.spec.common.dry_run && peer.migration.target() == Some(copy.storage.as_str());
+    let is_itself = copy.is_in(target) && !state.inputs.operation.spec.mode.makes_new_copy();
+    source.root.as_ref().is_some_and(|root| copy.holds_whole(root))
+        && copy.keeping.replaced_by.is_none()
+        && !(copy.mirror && (is_itself || state.inputs.peers.iter().any(is_updated)))
         && !loses_attributes(state, &source.endpoints, target)
 }
 

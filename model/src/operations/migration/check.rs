@@ -7,10 +7,10 @@ use super::outage::name;
 use super::start::{self, Request};
 use super::{cheapest, location, preconditions, private_stores};
 use crate::copies::claims::{self, Hold};
-use crate::copies::{home_state, kept};
+use crate::copies::{copy_state, kept};
 use crate::file_report::FileReason;
 use crate::kinds::datamigrate::{CheckResult, CheckedCopy, Ends};
-use crate::kinds::{Dataset, Home, HomeState, MigrateMode, MigrateVerify, OperationPhase, Storage};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, MigrateMode, MigrateVerify, OperationPhase, Storage};
 use crate::protocol::desired::{Keep, MigrateWork, Task};
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
@@ -25,32 +25,34 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     let operation = state.inputs.operation;
     let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
     let named_copy = named_copy(state, dataset);
-    let is_chosen = |home: &&Home| {
-        let is_in = state.storage().is_none_or(|storage| home.is_in(storage));
+    let is_chosen = |dataset_copy: &&DatasetCopy| {
+        let is_in = state.storage().is_none_or(|storage| dataset_copy.is_in(storage));
         let is_named = match &named_copy {
-            Some(uri) => home.uri == *uri,
-            None => path.is_empty() || home.uri.ends_with(&format!("/{path}")),
+            Some(uri) => dataset_copy.uri == *uri,
+            None => path.is_empty() || dataset_copy.uri.ends_with(&format!("/{path}")),
         };
         // A mirror that has become the dataset's source is expected to change, so it is skipped once the dataset has a
         // newer version.
-        let has_moved_on = home.mirror && dataset.has_source_in(home) && state.known.root.as_ref() != Some(&home.root);
+        let has_moved_on = dataset_copy.mirror
+            && dataset.has_source_in(dataset_copy)
+            && state.known.root.as_ref() != Some(&dataset_copy.root);
         is_in
             && is_named
-            && home.state != HomeState::Removing
+            && dataset_copy.state != CopyState::Removing
             && !has_moved_on
-            && (!home.keeping.is_former_source || operation.target().is_some())
+            && (!dataset_copy.keeping.is_former_source || operation.target().is_some())
     };
-    let mut homes: Vec<Home> = state.known.homes.iter().filter(is_chosen).cloned().collect();
+    let mut homes: Vec<DatasetCopy> = state.known.homes.iter().filter(is_chosen).cloned().collect();
     // `homes` holds clones, so each copy that is taken over is also written back to the dataset's status.
     if preconditions::takes_over(state) {
-        for home in homes.iter_mut().filter(|home| Hold::of(home).is_some()) {
-            claims::take_over(home, state.inputs.now);
+        for dataset_copy in homes.iter_mut().filter(|dataset_copy| Hold::of(dataset_copy).is_some()) {
+            claims::take_over(dataset_copy, state.inputs.now);
             state
                 .known
                 .homes
                 .iter_mut()
-                .filter(|known| known.id() == home.id())
-                .for_each(|known| known.clone_from(home));
+                .filter(|known| known.id() == dataset_copy.id())
+                .for_each(|known| known.clone_from(dataset_copy));
         }
         state.status.passes.took_over = true;
     }
@@ -59,8 +61,8 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
         return state.fail(Reason::NoCopy, &format!("the dataset has no copy in {place}"));
     }
     // `check` returns at once for a copy that is done, so each reconcile gets as far as the first unfinished copy.
-    for home in &homes {
-        if let Err(next) = check(state, dataset, home, MigrateVerify::ReadBack, repair) {
+    for dataset_copy in &homes {
+        if let Err(next) = check(state, dataset, dataset_copy, MigrateVerify::ReadBack, repair) {
             return next;
         }
     }
@@ -69,18 +71,23 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     faults_first.sort_by_key(|copy| (copy.result == CheckResult::Intact, copy.result == CheckResult::NotChecked));
     // After a cutover, programs write to the mirror, so its differences need not be damage, and no repair touches them.
     let is_changed_source = |copy: &CheckedCopy| {
-        let is_source =
-            |home: &Home| home.uri == copy.uri && home.storage == copy.storage && dataset.has_source_in(home);
+        let is_source = |dataset_copy: &DatasetCopy| {
+            dataset_copy.uri == copy.uri && dataset_copy.storage == copy.storage && dataset.has_source_in(dataset_copy)
+        };
         copy.result == CheckResult::Damaged && homes.iter().any(is_source)
     };
     let line = |copy: &CheckedCopy| {
         if is_changed_source(copy) { describe_source(copy, dataset) } else { describe(state, copy) }
     };
     let mut message = faults_first.into_iter().map(line).collect::<Vec<_>>().join("; ");
-    let losses: Vec<String> = homes.iter().filter_map(|home| describe_loss(state, dataset, home)).collect();
+    let losses: Vec<String> =
+        homes.iter().filter_map(|dataset_copy| describe_loss(state, dataset, dataset_copy)).collect();
     message.extend(losses.iter().map(|loss| format!("; {loss}")));
-    state.status.operation.notes =
-        homes.iter().flat_map(|home| [describe_lack(home), describe_unchecked(home)]).flatten().collect();
+    state.status.operation.notes = homes
+        .iter()
+        .flat_map(|dataset_copy| [describe_lack(dataset_copy), describe_unchecked(dataset_copy)])
+        .flatten()
+        .collect();
     let has = |result| copies.iter().any(|copy| copy.result == result);
     // The worst finding decides the result: damage, then lost files of kept versions, then copies that were not
     // checked.
@@ -104,40 +111,40 @@ fn named_copy(state: &State<'_>, dataset: &Dataset) -> Option<String> {
     let operation = state.inputs.operation;
     operation.spec.to.storage.as_ref().filter(|to| !to.path.is_empty())?;
     let uri = location::target_uri(operation, dataset, state.storage()?).ok()?.to_string();
-    state.known.homes.iter().any(|home| home.uri == uri).then_some(uri)
+    state.known.homes.iter().any(|copy| copy.uri == uri).then_some(uri)
 }
 
 /// What the last pass could not put into a copy. A check compares the copy only with what that pass has recorded.
-fn describe_lack(home: &Home) -> Option<String> {
-    let counts = home.account.as_ref()?.counts;
+fn describe_lack(copy: &DatasetCopy) -> Option<String> {
+    let counts = copy.account.as_ref()?.counts;
     let lacks = [(counts.left_out, "left out"), (counts.lost_attributes, "without some of their metadata")];
     let lacks = lacks.iter().filter(|(entries, _)| *entries > 0);
     let lacks: Vec<String> = lacks.map(|(entries, what)| format!("{} {what}", number(*entries))).collect();
-    (!lacks.is_empty()).then(|| format!("the last sync to {} ended with {}", home.uri, lacks.join(" and ")))
+    (!lacks.is_empty()).then(|| format!("the last sync to {} ended with {}", copy.uri, lacks.join(" and ")))
 }
 
 /// A note on the keys that the last pass copied although no version can hold them. A check reads only the version's
 /// files, so it misses these keys.
-fn describe_unchecked(home: &Home) -> Option<String> {
-    let counts = home.account.as_ref()?.counts;
-    let keys = (counts.equal + counts.copied).checked_sub(home.files).filter(|keys| *keys > 0)?;
+fn describe_unchecked(copy: &DatasetCopy) -> Option<String> {
+    let counts = copy.account.as_ref()?.counts;
+    let keys = (counts.equal + counts.copied).checked_sub(copy.files).filter(|keys| *keys > 0)?;
     Some(format!(
         "{} was checked without {keys} of its keys, since no version holds markers or keys such as a//b: `fluvial verify` \
          with source and copy compares them",
-        home.uri
+        copy.uri
     ))
 }
 
 /// A message that names the kept versions of a copy that have lost files. `None` if there are none.
-fn describe_loss(state: &State<'_>, dataset: &Dataset, home: &Home) -> Option<String> {
-    let path = home.keeping.damaged.values().next()?;
-    let roots = Vec::from_iter(home.keeping.damaged.keys().cloned());
+fn describe_loss(state: &State<'_>, dataset: &Dataset, copy: &DatasetCopy) -> Option<String> {
+    let path = copy.keeping.damaged.values().next()?;
+    let roots = Vec::from_iter(copy.keeping.damaged.keys().cloned());
     Some(format!(
         "{storage} has lost files of {}, such as {path:?}: if another copy has them, run `fluvial {} {}@VERSION --to {storage}`",
         kept::describe(&state.known, &roots),
-        if home.mirror { "sync" } else { "migrate" },
+        if copy.mirror { "sync" } else { "migrate" },
         dataset.metadata.name,
-        storage = home.storage,
+        storage = copy.storage,
     ))
 }
 
@@ -173,26 +180,35 @@ pub(super) fn describe(state: &State<'_>, copy: &CheckedCopy) -> String {
 pub(super) fn check(
     state: &mut State<'_>,
     dataset: &Dataset,
-    home: &Home,
+    dataset_copy: &DatasetCopy,
     verify: MigrateVerify,
     repair: bool,
 ) -> Result<CheckedCopy, Next> {
     let private = private_stores::found(state);
     let inputs = state.inputs;
     let copies = &mut state.status.copies;
-    let at = copies.iter().position(|copy| copy.uri == home.uri && copy.storage == home.storage).unwrap_or_else(|| {
-        copies.push(CheckedCopy { storage: home.storage.clone(), uri: home.uri.clone(), ..CheckedCopy::default() });
-        copies.len() - 1
-    });
+    let at = copies
+        .iter()
+        .position(|copy| copy.uri == dataset_copy.uri && copy.storage == dataset_copy.storage)
+        .unwrap_or_else(|| {
+            copies.push(CheckedCopy {
+                storage: dataset_copy.storage.clone(),
+                uri: dataset_copy.uri.clone(),
+                ..CheckedCopy::default()
+            });
+            copies.len() - 1
+        });
     let is_last = at + 1 == copies.len();
     let copy = &mut copies[at];
-    let Some((target, uri)) = inputs.storages.get(&home.storage).zip(Uri::parse(&home.uri).ok()) else {
+    let Some((target, uri)) = inputs.storages.get(&dataset_copy.storage).zip(Uri::parse(&dataset_copy.uri).ok()) else {
         return Ok(copy.clone());
     };
     let route = match copy.result {
-        CheckResult::NotChecked if is_last && copy.report.is_none() && copy.message.is_none() => reader(&inputs, home),
+        CheckResult::NotChecked if is_last && copy.report.is_none() && copy.message.is_none() => {
+            reader(&inputs, dataset_copy)
+        }
         CheckResult::Damaged if is_last && repair => {
-            repair_route(&inputs, dataset, home, target, &copy.repaired_from, private)
+            repair_route(&inputs, dataset, dataset_copy, target, &copy.repaired_from, private)
         }
         _ => return Ok(copy.clone()),
     };
@@ -208,40 +224,41 @@ pub(super) fn check(
     let prices = cheapest::prices(state, dataset, verify);
     let mut plan = start::plan(&request, &route);
     let traffic = if route.source.endpoints.is_empty() && verify == MigrateVerify::ReadBack {
-        Traffic { compared: Payload::of_totals(home.bytes, home.files), ..Traffic::default() }
+        Traffic { compared: Payload::of_totals(dataset_copy.bytes, dataset_copy.files), ..Traffic::default() }
     } else {
         // The report has no file sizes, so each damaged file is assumed to have the average size.
-        let repaired = Payload::of_totals((home.bytes / home.files.max(1)).saturating_mul(damaged), damaged);
+        let repaired =
+            Payload::of_totals((dataset_copy.bytes / dataset_copy.files.max(1)).saturating_mul(damaged), damaged);
         prices.through_agent(&route, repaired, repaired)
     };
-    prices.fill(&mut plan, &route, target, &traffic, home.files);
+    prices.fill(&mut plan, &route, target, &traffic, dataset_copy.files);
     if let Some(why) = budget::over_limit(state.status.plan.insert(plan), inputs.operation.spec.max_cost) {
         return Err(state.fail(Reason::OverBudget, &why));
     }
-    let mut work = MigrateWork { root: Some(home.root.clone()), ..start::work(state, &request, &route) };
+    let mut work = MigrateWork { root: Some(dataset_copy.root.clone()), ..start::work(state, &request, &route) };
     let reads_kept =
-        inputs.operation.spec.mode == MigrateMode::Verify && work.sources.is_empty() && !home.kept.is_empty();
+        inputs.operation.spec.mode == MigrateMode::Verify && work.sources.is_empty() && !dataset_copy.kept.is_empty();
     if reads_kept && let Some(pass) = &mut work.pass {
-        pass.keep = kept::area(home, target).map(|area| Keep { area, roots: home.kept.clone() });
+        pass.keep = kept::area(dataset_copy, target).map(|area| Keep { area, roots: dataset_copy.kept.clone() });
     }
     Err(start::assign(state, &route, work))
 }
 
 /// Chooses the agent that reads a copy: preferably the agent of the copy's cluster, and for a bucket any other agent.
-fn reader(inputs: &Inputs<'_>, home: &Home) -> Result<Route, String> {
-    if home.state == HomeState::Incomplete && !inputs.operation.spec.action().replaces_lost_source() {
-        return Err(format!("it is incomplete; {} to its Storage again", if home.mirror { "sync" } else { "migrate" }));
+fn reader(inputs: &Inputs<'_>, copy: &DatasetCopy) -> Result<Route, String> {
+    if copy.state == CopyState::Incomplete && !inputs.operation.spec.action().replaces_lost_source() {
+        return Err(format!("it is incomplete; {} to its Storage again", if copy.mirror { "sync" } else { "migrate" }));
     }
-    let source = route::home_source(home, inputs.storages).ok_or("its Storage is gone")?;
+    let source = route::copy_source(copy, inputs.storages).ok_or("its Storage is gone")?;
     let can_read = |name: &&String| {
         inputs.clusters.get(*name).is_some_and(route::is_available)
             && source.is_granted_to(name, inputs.clusters, inputs.scope())
     };
-    let executor = std::iter::once(&home.cluster).chain(inputs.clusters.keys()).find(can_read);
-    if executor.is_none() && !inputs.scope().may_use(&home.cluster, true) {
-        return Err(inputs.scope().refusal(Some(&home.cluster)));
+    let executor = std::iter::once(&copy.cluster).chain(inputs.clusters.keys()).find(can_read);
+    if executor.is_none() && !inputs.scope().may_use(&copy.cluster, true) {
+        return Err(inputs.scope().refusal(Some(&copy.cluster)));
     }
-    let executor = executor.ok_or_else(|| format!("cluster {} is not connected", home.cluster))?.clone();
+    let executor = executor.ok_or_else(|| format!("cluster {} is not connected", copy.cluster))?.clone();
     Ok(Route {
         name: "check",
         executor,
@@ -256,12 +273,12 @@ fn reader(inputs: &Inputs<'_>, home: &Home) -> Result<Route, String> {
 fn repair_route(
     inputs: &Inputs<'_>,
     dataset: &Dataset,
-    home: &Home,
+    copy: &DatasetCopy,
     target: &Storage,
     tried: &[String],
     private: Ends,
 ) -> Result<Route, String> {
-    if let Some(hold) = Hold::of(home) {
+    if let Some(hold) = Hold::of(copy) {
         return Err(hold.into_message());
     }
     if !inputs.scope().is_exempt()
@@ -269,21 +286,21 @@ fn repair_route(
     {
         return Err(why);
     }
-    if dataset.has_source_in(home) {
+    if dataset.has_source_in(copy) {
         return Err(
             "it is the dataset's source, which is never overwritten; `fluvial dataset rescan` accepts its files"
                 .to_owned(),
         );
     }
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
-    let others = homes.filter(|other| *other != home && other.state != HomeState::Removing);
-    let mut sources: Vec<Source> = others.filter_map(|other| route::home_source(other, inputs.storages)).collect();
-    if inputs.operation.spec.action().replaces_lost_source() && home.kept.contains(&home.root) {
+    let others = homes.filter(|other| *other != copy && other.state != CopyState::Removing);
+    let mut sources: Vec<Source> = others.filter_map(|other| route::copy_source(other, inputs.storages)).collect();
+    if inputs.operation.spec.action().replaces_lost_source() && copy.kept.contains(&copy.root) {
         // An interrupted pass has set aside the files that it replaced, so the mirror itself can supply them.
-        sources.extend(route::version_source(home, inputs.storages, &home.root));
+        sources.extend(route::version_source(copy, inputs.storages, &copy.root));
     }
     sources.extend(route::own_sources(dataset, inputs.storages));
-    if let Ok(uri) = Uri::parse(&home.uri) {
+    if let Ok(uri) = Uri::parse(&copy.uri) {
         route::prefer_objects(&mut sources, &uri);
     }
     sources.retain(|source| {
@@ -321,32 +338,33 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         failed if failed == files.count(FileReason::Archived) => CheckResult::NotChecked,
         _ => CheckResult::Damaged,
     };
-    let is_checked = |home: &&mut Home| {
-        (&home.uri, &home.storage, Some(&home.root)) == (&copy.uri, &copy.storage, work.root.as_ref())
-            && (matches!(home.state, HomeState::Ready | HomeState::Damaged) || source_lost)
+    let is_checked = |dataset_copy: &&mut DatasetCopy| {
+        (&dataset_copy.uri, &dataset_copy.storage, Some(&dataset_copy.root))
+            == (&copy.uri, &copy.storage, work.root.as_ref())
+            && (matches!(dataset_copy.state, CopyState::Ready | CopyState::Damaged) || source_lost)
     };
-    if let Some(home) = state.known.homes.iter_mut().find(is_checked) {
+    if let Some(dataset_copy) = state.known.homes.iter_mut().find(is_checked) {
         let checked =
             report.result.iter().flat_map(|result| &result.inventory).flat_map(|inventory| &inventory.versions);
-        for (root, missing) in checked.filter(|(root, _)| home.kept.contains(root)) {
+        for (root, missing) in checked.filter(|(root, _)| dataset_copy.kept.contains(root)) {
             match missing {
-                Some(path) => home.keeping.damaged.insert(root.clone(), path.clone()),
-                None => home.keeping.damaged.remove(root),
+                Some(path) => dataset_copy.keeping.damaged.insert(root.clone(), path.clone()),
+                None => dataset_copy.keeping.damaged.remove(root),
             };
         }
         match (copy.result, work.verify) {
             (CheckResult::Intact, MigrateVerify::ReadBack) => {
-                home_state::found_intact(home, state.inputs.now);
-                if home.kept.is_empty() || work.keep().is_some() {
-                    home.keeping.verified_time = Some(state.inputs.now);
+                copy_state::found_intact(dataset_copy, state.inputs.now);
+                if dataset_copy.kept.is_empty() || work.keep().is_some() {
+                    dataset_copy.keeping.verified_time = Some(state.inputs.now);
                 }
             }
-            (CheckResult::Damaged, _) => home_state::distrusted(home),
+            (CheckResult::Damaged, _) => copy_state::distrusted(dataset_copy),
             _ => {}
         }
         // A copy that was made before claims existed gets its claim written now.
-        if home.claim.counter == 0 {
-            claims::outdate(home);
+        if dataset_copy.claim.counter == 0 {
+            claims::outdate(dataset_copy);
         }
     }
     Next::Continue

@@ -7,14 +7,14 @@ use jiff::Timestamp;
 use super::order::Peer;
 use crate::copies::overlaps::Registry;
 use crate::copies::versions::{self, Found, shared_root};
-use crate::copies::{home_state, homes, kept};
+use crate::copies::{copy_state, kept, records};
 use crate::datasets::dataset_controller::{derive_size_texts, first_sync, hold};
 use crate::file_report::Summary;
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::DryRunRefusal;
 use crate::kinds::dataset::history::Cause;
 use crate::kinds::{
-    Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetMount, DatasetStatus, Home, HomeState, Link,
+    Cluster, CopyState, DataMigrate, DataMigrateStatus, Dataset, DatasetCopy, DatasetMount, DatasetStatus, Link,
     MigrateAction, MigrateMode, OperationPhase, Storage,
 };
 use crate::operations::chosen_version::Chosen;
@@ -158,13 +158,13 @@ impl<'a> State<'a> {
     /// pass therefore both write the Dataset, so whichever comes second sees the other.
     fn mark_pass(&mut self, work: Option<&MigrateWork>) {
         let name = &self.inputs.operation.metadata.name;
-        for home in &mut self.known.homes {
-            home.keeping.pass.take_if(|operation| operation == name);
+        for copy in &mut self.known.homes {
+            copy.keeping.pass.take_if(|operation| operation == name);
         }
-        if let Some(home) =
+        if let Some(copy) =
             work.filter(|work| work.updates_mirror() || work.imports_kept()).and_then(|work| self.home_of(work))
         {
-            home.keeping.pass = Some(name.clone());
+            copy.keeping.pass = Some(name.clone());
         }
     }
 
@@ -232,27 +232,31 @@ impl<'a> State<'a> {
     }
 
     /// The dataset's copy at the target of a pass.
-    pub(super) fn home_of(&mut self, work: &MigrateWork) -> Option<&mut Home> {
+    pub(super) fn home_of(&mut self, work: &MigrateWork) -> Option<&mut DatasetCopy> {
         let storage = self.storage()?;
         let uri = work.target.uri.to_string();
         self.known
             .homes
             .iter_mut()
-            .find(|home| home.uri == uri && home.is_in(storage) && home.state != HomeState::Removing)
+            .find(|copy| copy.uri == uri && copy.is_in(storage) && copy.state != CopyState::Removing)
     }
 
     /// Whether a source is one of the dataset's copies, and not its own sources.
     pub(super) fn is_copy(&self, source: &route::Source) -> bool {
-        let is_in = |home: &Home| source.endpoints.iter().all(|endpoint| endpoint.place(&home.cluster) == home.place());
+        let is_in =
+            |copy: &DatasetCopy| source.endpoints.iter().all(|endpoint| endpoint.place(&copy.cluster) == copy.place());
         self.known.homes.iter().any(is_in)
     }
 
     /// A new catalog entry, without a version yet, for the copy at the target of a pass.
-    pub(super) fn new_home(&self, storage: &Storage, work: &MigrateWork) -> Home {
+    pub(super) fn new_copy_record(&self, storage: &Storage, work: &MigrateWork) -> DatasetCopy {
         let operation = self.inputs.operation;
         let is_mirror = !operation.spec.mode.makes_new_copy();
         let rule = operation.metadata.annotations.get(FOR_RULE).cloned().unwrap_or_default();
-        Home { rule, ..Home::new(storage, &work.target.uri, &operation.metadata.uid, is_mirror, self.inputs.now) }
+        DatasetCopy {
+            rule,
+            ..DatasetCopy::new(storage, &work.target.uri, &operation.metadata.uid, is_mirror, self.inputs.now)
+        }
     }
 
     /// Whether the version that a pass has copied is no longer the dataset's current version.
@@ -307,7 +311,7 @@ impl<'a> State<'a> {
     pub(super) fn make_current(&mut self, work: &MigrateWork, report: &MigrateReport, version: &Version) {
         let is_first = self.known.root.is_none();
         let found = self.found(report, version);
-        homes::make_current(&mut self.known, &found);
+        records::make_current(&mut self.known, &found);
         derive_size_texts(&mut self.known);
         if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result)
             && knows_all(pass)
@@ -366,7 +370,7 @@ impl<'a> State<'a> {
     /// Returns a remark for the result message.
     pub(super) fn blame_source(&mut self, work: &MigrateWork, reason: &Reason) -> String {
         let is_source =
-            |home: &&mut Home| work.sources.iter().any(|source| source.place(&home.cluster) == home.place());
+            |copy: &&mut DatasetCopy| work.sources.iter().any(|source| source.place(&copy.cluster) == copy.place());
         let Some((source, dataset)) = self.known.homes.iter_mut().find(is_source).zip(self.inputs.dataset) else {
             return String::new();
         };
@@ -377,7 +381,7 @@ impl<'a> State<'a> {
         {
             return String::new();
         }
-        home_state::distrusted(source);
+        copy_state::distrusted(source);
         format!("; the copy in {} is damaged, so the next run reads another", source.storage)
     }
 

@@ -15,8 +15,8 @@ use super::context::{Next, State};
 use super::{
     abandoned, accounts, buckets, follow, going_back, location, mirror, protection, readers, relocation, rules,
 };
+use crate::copies::copy_state;
 use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, reserved_in};
-use crate::copies::home_state;
 use crate::datasets::dataset_controller::{hold, rescan};
 use crate::display::first_paths;
 use crate::file_report::FileReason;
@@ -304,7 +304,7 @@ pub(super) fn switched(
 
 fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Next {
     let Some((dataset, storage)) = state.inputs.dataset.zip(state.storage()) else { return Next::Continue };
-    let earlier = state.home_of(work).and_then(|home| home.keeping.excluded_as_source.clone());
+    let earlier = state.home_of(work).and_then(|copy| copy.keeping.excluded_as_source.clone());
     let Some(ForeignPaths { mut excluded, included }) = divide(result, earlier.as_deref()) else {
         let message = "the copy has too many other files to leave out of the dataset; move them away";
         return state.fail(Reason::ForeignFiles, message);
@@ -319,8 +319,8 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
         return next;
     }
     state.known = status;
-    if let Some(home) = state.home_of(work) {
-        home.keeping.excluded_as_source = None;
+    if let Some(copy) = state.home_of(work) {
+        copy.keeping.excluded_as_source = None;
     }
     let reserved = reserved_names(state, work, result);
     let is_another_version = !included.is_empty() || !reserved.is_empty() || state.action.cutover().relocate_tables;
@@ -419,9 +419,9 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         state.known = status;
         // The mirror's files may have changed while it was the source. If so, the next sync must compare them.
         let root = state.known.root.clone();
-        for home in state.known.homes.iter_mut().filter(|home| is_mirror(cutover, home)) {
-            if had_writers || root.as_ref() != Some(&home.root) {
-                home_state::may_have_changed(home);
+        for copy in state.known.homes.iter_mut().filter(|copy| is_mirror(cutover, copy)) {
+            if had_writers || root.as_ref() != Some(&copy.root) {
+                copy_state::may_have_changed(copy);
             }
         }
     } else if state.status.operation.scan.is_none() {
@@ -440,9 +440,9 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
 fn keep_written_version(state: &State<'_>, status: &mut DatasetStatus, cutover: &Cutover) -> String {
     let has_rule = status.protection.as_ref().is_some_and(|protection| protection.wanted().is_some());
     let mut text = String::new();
-    for home in status.homes.iter_mut().filter(|home| is_mirror(cutover, home) && !home.rule.is_empty()) {
-        home.rule.clear();
-        text = format!("; {} stays, and no rule removes it", home.uri);
+    for copy in status.homes.iter_mut().filter(|copy| is_mirror(cutover, copy) && !copy.rule.is_empty()) {
+        copy.rule.clear();
+        text = format!("; {} stays, and no rule removes it", copy.uri);
     }
     if !has_rule {
         return text;
@@ -452,7 +452,7 @@ fn keep_written_version(state: &State<'_>, status: &mut DatasetStatus, cutover: 
         return text;
     }
     let number = current.number;
-    let is_copied = status.homes.iter().any(|home| !is_mirror(cutover, home) && home.supplies(current));
+    let is_copied = status.homes.iter().any(|copy| !is_mirror(cutover, copy) && copy.supplies(current));
     text + &match going_back::add_tag(status, number, "before-undo") {
         Ok(tag) if is_copied => format!("; version {number} is kept with the tag {tag}"),
         Ok(tag) => format!("; version {number} has the tag {tag}, but no other copy has it yet"),

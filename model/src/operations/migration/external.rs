@@ -1,5 +1,5 @@
 //! ③ Exports to and imports from external locations (`externalStorage`). An export is complete and verified like any
-//! copy, but does not become a home. An import is written into the dataset's own source, which is then rescanned. The
+//! copy, but does not become a copy. An import is written into the dataset's own source, which is then rescanned. The
 //! agent never overwrites existing data.
 
 use std::collections::BTreeMap;

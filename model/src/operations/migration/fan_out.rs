@@ -13,12 +13,12 @@ mod tree;
 
 use self::tree::{has_failed, is_unstarted};
 use super::context::{Inputs, Next, Plan, State};
-use super::{cheapest, follow, home, location, location_sync, protection, rules};
+use super::{cheapest, follow, location, location_sync, new_copy, protection, rules};
 use crate::copy_options::CopyOptions;
 use crate::kinds::datamigrate::{MIGRATE_FINALIZER, RECENTLY_REMOVED, TARGET_OF, TargetStatus};
 use crate::kinds::{
-    CommonSpec, DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, Dataset, Home, MigrateMode, MigrateVerify,
-    Operation as _, OperationPhase, Quota,
+    CommonSpec, DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, Dataset, DatasetCopy, MigrateMode,
+    MigrateVerify, Operation as _, OperationPhase, Quota,
 };
 use crate::manifest::short_hash;
 use crate::meta::OwnerReference;
@@ -311,13 +311,13 @@ impl Round<'_> {
     /// For a move: retires the copies in other Storages, provided that this round has verified a copy at one of the
     /// targets.
     fn retire_others(&mut self, dataset: &Dataset) -> String {
-        let is_verified = |home: &&Home| Some(home.verified_time) >= self.state.status.passes.round_time;
+        let is_verified = |copy: &&DatasetCopy| Some(copy.verified_time) >= self.state.status.passes.round_time;
         let homes = self.targets.iter().filter_map(|target| tree::existing(&self.state, &target.storage));
-        let Some(new) = homes.filter(is_verified).max_by_key(|home| self.state.known.is_current(home)).cloned() else {
+        let Some(new) = homes.filter(is_verified).max_by_key(|copy| self.state.known.is_current(copy)).cloned() else {
             return "; the other copies stay, because no target was read or written".to_owned();
         };
         let is_superseded = !self.state.known.is_current(&new);
-        home::retire_others(&mut self.state, dataset, &new, is_superseded)
+        new_copy::retire_others(&mut self.state, dataset, &new, is_superseded)
     }
 
     /// A target's share of the cost limit: its planned cost, plus a part of the spare budget in proportion to that
@@ -410,7 +410,7 @@ impl Round<'_> {
     fn is_only_proof(&self, at: usize) -> bool {
         let operation = self.state.inputs.operation;
         let root = self.state.chosen.as_ref().map(|chosen| &chosen.version.root).or(self.state.known.root.as_ref());
-        let has_version = |name| tree::existing(&self.state, name).is_some_and(|home| Some(&home.root) == root);
+        let has_version = |name| tree::existing(&self.state, name).is_some_and(|copy| Some(&copy.root) == root);
         operation.spec.mode == MigrateMode::Move && at == 0 && operation.targets().all(has_version)
     }
 

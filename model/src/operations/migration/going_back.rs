@@ -8,7 +8,7 @@ use super::start::{self, Request};
 use super::{cheapest, mirror, protection};
 use crate::copies::{kept, versions};
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, MigrateVerify, Storage};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus, MigrateVerify, Storage};
 use crate::operations::chosen_version;
 use crate::protocol::desired::Task;
 use crate::reason::Reason;
@@ -20,18 +20,19 @@ use crate::uri::Uri;
 pub(super) fn begin(
     state: &mut State<'_>,
     dataset: &Dataset,
-    home: &Home,
+    dataset_copy: &DatasetCopy,
     target: &Storage,
     version: &Version,
 ) -> Next {
-    let uri = match Uri::parse(&home.uri) {
-        Ok(uri) if home.mirror => uri,
+    let uri = match Uri::parse(&dataset_copy.uri) {
+        Ok(uri) if dataset_copy.mirror => uri,
         _ => {
-            let message = format!("{} has another version, and only a mirror can go back: sync it first", home.uri);
+            let message =
+                format!("{} has another version, and only a mirror can go back: sync it first", dataset_copy.uri);
             return state.fail(Reason::NoCopy, &message);
         }
     };
-    if let Some(task) = &home.keeping.maintenance {
+    if let Some(task) = &dataset_copy.keeping.maintenance {
         return state.wait(format!("waiting until {} has maintained the kept files", task.cluster));
     }
     let number = version.number.to_string();
@@ -44,14 +45,15 @@ pub(super) fn begin(
     cheapest::prefer_attributes(state, &mut chosen.sources, target);
     let sources = mirror::others_first(&chosen.sources, &uri);
     state.chosen = Some(chosen);
-    if let Some(own) = state.known.version_of(&home.root).cloned() {
+    if let Some(own) = state.known.version_of(&dataset_copy.root).cloned() {
         // A failure is ignored here. When the cutover ends, it tries the tag again and reports a failure then.
         let _ = keep(&mut state.known, &own, "before-cutover");
     }
     let rules =
         MirrorRules { max_delete: Some(UNLIMITED), allow_empty: true, reports_lost: true, ..MirrorRules::default() };
-    let task = Task::Mirror { previous_root: Some(home.root.clone()).filter(|root| !root.is_empty()), rules };
-    let verify = if home.state == HomeState::Damaged { MigrateVerify::ReadBack } else { MigrateVerify::Checksum };
+    let task = Task::Mirror { previous_root: Some(dataset_copy.root.clone()).filter(|root| !root.is_empty()), rules };
+    let verify =
+        if dataset_copy.state == CopyState::Damaged { MigrateVerify::ReadBack } else { MigrateVerify::Checksum };
     let mut next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);
     if let Next::Assign(_, work) = &mut next
         && !work.is_dry_run()

@@ -5,7 +5,7 @@ use super::context::{Next, State, failure};
 use super::start::{self, Request};
 use super::{cheapest, location, preconditions};
 use crate::copies::kept;
-use crate::kinds::{Dataset, Home, HomeState, MigrateVerify, OperationPhase};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, MigrateVerify, OperationPhase};
 use crate::operations::hold_up;
 use crate::protocol::desired::{Keep, MigrateWork, Task};
 use crate::protocol::report::MigrateReport;
@@ -25,19 +25,19 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Ok(uri) => uri,
         Err(why) => return state.fail(Reason::Invalid, &why),
     };
-    let mut homes = state.known.homes.iter().filter(|home| home.state == HomeState::Ready);
-    let home = homes.find(|home| home.is_in(target) && home.uri == uri.to_string()).cloned();
-    let Some((area, home)) = home.and_then(|home| Some((kept::area(&home, target)?, home))) else {
+    let mut homes = state.known.homes.iter().filter(|copy| copy.state == CopyState::Ready);
+    let copy = homes.find(|copy| copy.is_in(target) && copy.uri == uri.to_string()).cloned();
+    let Some((area, copy)) = copy.and_then(|copy| Some((kept::area(&copy, target)?, copy))) else {
         return state
             .fail(Reason::NoCopy, &format!("{uri} is not a complete mirror with a place for earlier versions"));
     };
-    if let Err(next) = preconditions::check_claim(state, &home) {
+    if let Err(next) = preconditions::check_claim(state, &copy) {
         return next;
     }
-    if let Some(task) = &home.keeping.maintenance {
+    if let Some(task) = &copy.keeping.maintenance {
         return state.wait(format!("waiting until {} has maintained the kept files", task.cluster));
     }
-    let suppliers = state.known.homes.iter().filter(|other| other.id() != home.id() && other.supplies(&version));
+    let suppliers = state.known.homes.iter().filter(|other| other.id() != copy.id() && other.supplies(&version));
     let mut sources: Vec<_> =
         suppliers.clone().filter_map(|supplier| kept_source(state, supplier, &version.root)).collect();
     cheapest::prefer_attributes(state, &mut sources, target);
@@ -62,13 +62,13 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let payload = Payload::of_totals(bytes.min(version.bytes), 1);
     prices.fill(&mut plan, &route, target, &prices.through_agent(&route, payload, payload), 1);
     let charge = budget::cost_of(state.status.plan.insert(plan));
-    let mut work = MigrateWork { root: Some(home.root.clone()), ..start::work(state, &request, &route) };
+    let mut work = MigrateWork { root: Some(copy.root.clone()), ..start::work(state, &request, &route) };
     if let Some(pass) = &mut work.pass {
         pass.keep = Some(Keep { area, roots: vec![version.root.clone()] });
         pass.imports_kept = true;
     }
-    if let Some(home) = state.home_of(&work) {
-        kept::add(&mut home.keeping.written_for, &version.root);
+    if let Some(copy) = state.home_of(&work) {
+        kept::add(&mut copy.keeping.written_for, &version.root);
     }
     let next = start::assign(state, &route, work);
     state.charge = matches!(next, Next::Assign(..)).then_some(charge);
@@ -77,9 +77,9 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 
 /// A source that reads a version from a copy. If the copy can set files aside, the source includes them, so that it
 /// stays valid while passes update the copy.
-fn kept_source(state: &State<'_>, home: &Home, root: &str) -> Option<route::Source> {
+fn kept_source(state: &State<'_>, copy: &DatasetCopy, root: &str) -> Option<route::Source> {
     let storages = state.inputs.storages;
-    route::version_source(home, storages, root).or_else(|| route::home_source(home, storages))
+    route::version_source(copy, storages, root).or_else(|| route::copy_source(copy, storages))
 }
 
 /// Records which versions the mirror keeps now. If a file was missing, it is also recorded as lost in the copy that was
@@ -89,11 +89,11 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         let (reason, message) = failure(report);
         return state.fail(reason, message);
     };
-    let Some(home) = state.home_of(work) else {
+    let Some(copy) = state.home_of(work) else {
         return state.fail(Reason::StorageNotFound, "the dataset or the Storage was deleted meanwhile");
     };
-    inventory.versions.iter().for_each(|(root, _)| _ = home.keeping.damaged.remove(root));
-    kept::record(home, inventory);
+    inventory.versions.iter().for_each(|(root, _)| _ = copy.keeping.damaged.remove(root));
+    kept::record(copy, inventory);
     let roots: Vec<String> = inventory.versions.iter().map(|(root, _)| root.clone()).collect();
     let version = kept::describe(&state.known, &roots);
     let Some((root, path)) = inventory.versions.iter().find_map(|(root, path)| Some((root, path.as_ref()?))) else {

@@ -1,6 +1,6 @@
 //! ③ Decides at which path in a Storage a copy is written.
 
-use crate::kinds::{DataMigrate, Dataset, Home, HomeState, Storage};
+use crate::kinds::{CopyState, DataMigrate, Dataset, DatasetCopy, Storage};
 use crate::uri::Uri;
 
 /// The location that an operation writes to. A new copy in a Storage gets a unique directory, so that a partial copy is
@@ -17,13 +17,13 @@ pub(super) fn target_uri(operation: &DataMigrate, dataset: &Dataset, target: &St
     };
     let Some(to) = &operation.spec.to.storage else { return join("") };
     let is_new_copy = operation.spec.mode.makes_new_copy();
-    let is_continued = |home: &&Home| match (is_new_copy, home.mirror) {
-        (true, false) => home.state == HomeState::Incomplete,
-        (false, true) => home.state != HomeState::Removing,
+    let is_continued = |copy: &&DatasetCopy| match (is_new_copy, copy.mirror) {
+        (true, false) => copy.state == CopyState::Incomplete,
+        (false, true) => copy.state != CopyState::Removing,
         _ => false,
     };
-    let homes = dataset.status.iter().flat_map(|status| &status.homes).filter(|home| home.is_in(target));
-    let uris: Vec<&str> = homes.filter(is_continued).map(|home| home.uri.as_str()).collect();
+    let homes = dataset.status.iter().flat_map(|status| &status.homes).filter(|copy| copy.is_in(target));
+    let uris: Vec<&str> = homes.filter(is_continued).map(|copy| copy.uri.as_str()).collect();
     let namespace = &dataset.metadata.namespace;
     let name = &dataset.metadata.name;
     match uris[..] {

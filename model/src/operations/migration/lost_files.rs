@@ -47,7 +47,7 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
 /// After the pass that has left the lost files out, lets the cutover continue with the version that resulted. That
 /// version takes the place of the broken restore point.
 pub(super) fn continue_with_rest(state: &mut State<'_>, work: &MigrateWork) -> Next {
-    let root = state.home_of(work).map(|home| home.root.clone()).unwrap_or_default();
+    let root = state.home_of(work).map(|copy| copy.root.clone()).unwrap_or_default();
     let rest = state.known.version_of(&root).map(|version| version.number);
     let broken = std::mem::replace(&mut state.status.version, rest).filter(|number| Some(*number) != rest);
     state

@@ -9,10 +9,10 @@ use super::start::{self, Request};
 use super::{
     accounts, buckets, cheapest, follow, location, location_sync, preconditions, protection, rules, selection,
 };
-use crate::copies::home_state;
+use crate::copies::copy_state;
 use crate::datasets::dataset_controller::rescan;
 use crate::kinds::operation::RequestedScan;
-use crate::kinds::{Dataset, HomeState, MigrateMode, MigrateVerify, OperationPhase, Storage};
+use crate::kinds::{CopyState, Dataset, MigrateMode, MigrateVerify, OperationPhase, Storage};
 use crate::protocol::desired::{Endpoint, MigrateWork, Task};
 use crate::protocol::report::{MigratePhase, MigrateReport};
 use crate::reason::Reason;
@@ -63,21 +63,26 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(peer) = peers.find(|peer| peer.spec.action().replaces_lost_source() && !peer.spec.common.dry_run) {
         return state.wait(format!("waits for {}, which replaces the dataset's source", peer.metadata.name));
     }
-    let home = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string()).cloned();
-    if let Err(next) = preconditions::check_place(state, dataset, target, &uri)
-        .and_then(|()| home.as_ref().map_or(Ok(()), |home| preconditions::check_claim(state, home)))
-    {
+    let dataset_copy = state
+        .known
+        .homes
+        .iter()
+        .find(|dataset_copy| dataset_copy.is_in(target) && dataset_copy.uri == uri.to_string())
+        .cloned();
+    if let Err(next) = preconditions::check_place(state, dataset, target, &uri).and_then(|()| {
+        dataset_copy.as_ref().map_or(Ok(()), |dataset_copy| preconditions::check_claim(state, dataset_copy))
+    }) {
         return next;
     }
-    let verify = match home.as_ref().map(|home| home.state) {
-        Some(HomeState::Removing) => {
+    let verify = match dataset_copy.as_ref().map(|dataset_copy| dataset_copy.state) {
+        Some(CopyState::Removing) => {
             return state.wait(format!("waiting until the previous copy at {uri} is removed"));
         }
         // Damaged files may have the right size and time, so only reading them back finds them.
-        Some(HomeState::Damaged) => MigrateVerify::ReadBack,
+        Some(CopyState::Damaged) => MigrateVerify::ReadBack,
         _ => spec.verify,
     };
-    if let Some(task) = home.as_ref().and_then(|home| home.keeping.maintenance.as_ref()) {
+    if let Some(task) = dataset_copy.as_ref().and_then(|dataset_copy| dataset_copy.keeping.maintenance.as_ref()) {
         return state
             .wait(format!("waiting until {} has removed the files that no version needs any more", task.cluster));
     }
@@ -85,17 +90,18 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Ok(sources) => sources,
         Err(next) => return next,
     };
-    let previous_root = home.as_ref().map(|home| home.root.clone()).filter(|root| !root.is_empty());
+    let previous_root =
+        dataset_copy.as_ref().map(|dataset_copy| dataset_copy.root.clone()).filter(|root| !root.is_empty());
     let task = Task::Mirror { previous_root, rules: rules::of(state) };
     let mut next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);
     if let Next::Assign(_, work) = &mut next
         && !work.is_dry_run()
     {
-        if home.is_none() {
+        if dataset_copy.is_none() {
             // Record the mirror before any file is written, so that the catalog knows which dataset owns this path.
-            state.known.homes.push(state.new_home(target, work));
+            state.known.homes.push(state.new_copy_record(target, work));
         }
-        state.home_of(work).into_iter().for_each(home_state::refilling);
+        state.home_of(work).into_iter().for_each(copy_state::refilling);
         protection::begin(state, work);
     }
     next
@@ -264,13 +270,13 @@ pub(super) const fn is_stale(state: &State<'_>, work: &MigrateWork) -> bool {
 fn note_attributes(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
     let has_written = report.result.as_ref().is_some_and(|result| result.changes.added + result.changes.changed > 0);
     let is_from_folder = state.storage().is_some_and(|target| cheapest::loses_attributes(state, &work.sources, target));
-    let Some(home) = state.home_of(work) else { return };
+    let Some(copy) = state.home_of(work) else { return };
     if is_from_folder && has_written {
-        home.keeping.lacks_attributes = true;
+        copy.keeping.lacks_attributes = true;
         return state
             .note("the objects were written from a copy in a folder, without content types, metadata and tags");
     }
-    home.keeping.lacks_attributes &= work.root.is_some() || report.phase != MigratePhase::Done;
+    copy.keeping.lacks_attributes &= work.root.is_some() || report.phase != MigratePhase::Done;
 }
 
 /// Records the result of a pass in the mirror's catalog entry. Returns the result message, or a failure reason and
@@ -312,7 +318,7 @@ pub(super) fn ended(
         Some(_) if is_complete => state.share_root(work, report, version),
         _ => version.clone(),
     });
-    let Some(home) = state.home_of(work) else {
+    let Some(copy) = state.home_of(work) else {
         return Err((Reason::StorageNotFound, "the dataset or the Storage was deleted meanwhile".to_owned()));
     };
     if let Some(refusal) = unselected {
@@ -325,7 +331,7 @@ pub(super) fn ended(
             return Err((Reason::SourceEmpty, format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty")));
         }
         Some(version) if is_complete => {
-            home_state::completed(home, version, now);
+            copy_state::completed(copy, version, now);
             state.status.root = Some(version.root.clone());
             if version.totals.files == 0 && expects_files {
                 // The source's volume may be unmounted, so the empty version does not become the current one.
@@ -349,7 +355,7 @@ pub(super) fn ended(
             }
             return Ok(format!("{} {outcome}", work.target.uri));
         }
-        Some(version) => home_state::left_unfinished(home, version, now),
+        Some(version) => copy_state::left_unfinished(copy, version, now),
         None => interrupt_mirror(state, work, report.kept),
     }
     let (reason, message) = why_incomplete(state, work, report);

@@ -20,8 +20,8 @@ use crate::uri::redacted;
 
 /// The record of the files that were cut over. If the cutover has no such record, the mirror's last manifest is used.
 fn recorded(known: &DatasetStatus, cutover: &Cutover) -> OldSources {
-    let mirror = known.homes.iter().find(|home| cutover::is_mirror(cutover, home));
-    let (root, files) = mirror.map_or((String::new(), known.files), |home| (home.root.clone(), home.files));
+    let mirror = known.homes.iter().find(|copy| cutover::is_mirror(cutover, copy));
+    let (root, files) = mirror.map_or((String::new(), known.files), |copy| (copy.root.clone(), copy.files));
     cutover.old_sources.clone().unwrap_or(OldSources { root, files, ..OldSources::default() })
 }
 

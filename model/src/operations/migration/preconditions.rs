@@ -10,7 +10,7 @@ use crate::copies::claims::{self, Hold};
 use crate::copies::cutover::CATALOG_DIRECTORY;
 use crate::copies::overlaps::{self, Occupant, Target};
 use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::{Dataset, Home, MigrateMode, OperationPhase, Storage};
+use crate::kinds::{Dataset, DatasetCopy, MigrateMode, OperationPhase, Storage};
 use crate::protocol::desired::{Endpoint, MigrateWork, Task};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{MigrateReport, PassResult};
@@ -44,16 +44,16 @@ fn preconditions(
     };
     let only_checks = spec.mode == MigrateMode::Verify || state.action.replaces_lost_source();
     let storage = if only_checks { checked_storage(state) } else { state.storage() };
-    let is_itself = |home: &&Home| {
-        let is_same_kind = only_checks || home.mirror != spec.mode.makes_new_copy();
-        is_same_kind && home.uri == endpoint.uri.to_string() && storage.is_some_and(|storage| home.is_in(storage))
+    let is_itself = |copy: &&DatasetCopy| {
+        let is_same_kind = only_checks || copy.mirror != spec.mode.makes_new_copy();
+        is_same_kind && copy.uri == endpoint.uri.to_string() && storage.is_some_and(|storage| copy.is_in(storage))
     };
-    let home = state.known.homes.iter().find(is_itself);
-    let itself = home.map(Home::id);
+    let copy = state.known.homes.iter().find(is_itself);
+    let itself = copy.map(DatasetCopy::id);
     let own = overlaps::of_dataset(dataset, inputs.storages);
     let others = inputs.registry.occupants.iter().filter(|occupant| !occupant.is_of(&meta.namespace, &meta.name));
     let target = Target { endpoint, cluster, dataset: (&meta.namespace, &meta.name), advice };
-    let came_first = home.is_some_and(overlaps::is_established_mirror);
+    let came_first = copy.is_some_and(overlaps::is_established_mirror);
     let others = others.filter(|occupant| !(came_first && occupant.is_source_on(target, inputs.clusters)));
     let may_share = came_first || names_location(state);
     let gives_way = |other: &Occupant| may_share && other.gives_way && other.namespace == meta.namespace;
@@ -92,7 +92,7 @@ fn refuse(state: &mut State<'_>, reason: Reason, message: &str) -> Next {
 pub(super) fn check_place(state: &mut State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri) -> Result<(), Next> {
     let is_mirror = !state.inputs.operation.spec.mode.makes_new_copy();
     let inside = Uri::parse(&storage.spec.uri).ok().and_then(|base| uri.path().strip_prefix(base.path()));
-    let is_new = !state.known.homes.iter().any(|home| home.is_in(storage) && home.uri == uri.to_string());
+    let is_new = !state.known.homes.iter().any(|copy| copy.is_in(storage) && copy.uri == uri.to_string());
     let reserved = if uri.path().split('/').any(|name| name == DIRECTORY) {
         Some("the files that are kept for earlier versions")
     } else if is_new && inside.and_then(|path| path.split('/').nth(1)) == Some(CATALOG_DIRECTORY) {
@@ -120,21 +120,21 @@ pub(super) fn takes_over(state: &State<'_>) -> bool {
 
 /// Whether a sync between locations tries a copy again that is known to have a conflict. That raises the claim's counter,
 /// so it is not done for a copy that may be ahead of a restored hub.
-fn asks_again(state: &State<'_>, home: &Home) -> bool {
+fn asks_again(state: &State<'_>, copy: &DatasetCopy) -> bool {
     let was_restored = state.inputs.registry.fleet.epoch > 1;
-    location_sync::applies(state.inputs.operation) && !was_restored && home.kept.is_empty()
+    location_sync::applies(state.inputs.operation) && !was_restored && copy.kept.is_empty()
 }
 
 /// Makes the operation wait or fail unless the copy's claim is known to belong to the dataset.
-pub(super) fn check_claim(state: &mut State<'_>, home: &Home) -> Result<(), Next> {
+pub(super) fn check_claim(state: &mut State<'_>, copy: &DatasetCopy) -> Result<(), Next> {
     if takes_over(state) {
         return Ok(());
     }
-    match Hold::of(home) {
+    match Hold::of(copy) {
         None => Ok(()),
         Some(Hold::Unconfirmed(why)) => Err(state.wait(format!("waiting because {why}"))),
         // Only the stored claim shows whether this sync may continue the other owner's copy, so the agent decides.
-        Some(Hold::Conflict(_)) if asks_again(state, home) => Ok(()),
+        Some(Hold::Conflict(_)) if asks_again(state, copy) => Ok(()),
         Some(Hold::Conflict(why)) => Err(refuse(state, Reason::NotOwner, &why)),
     }
 }
@@ -163,12 +163,12 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
     let storage = if *work.task() == Task::Check { checked_storage(state) } else { state.storage() };
     if let Some(storage) = storage {
         let uri = work.target.uri.to_string();
-        let at = state.known.homes.iter().position(|home| home.is_in(storage) && home.uri == uri);
-        let mut home = at.map_or_else(|| state.new_home(storage, work), |at| state.known.homes[at].clone());
-        let mut claim: Claim = claims::wanted(&dataset, &state.known, &home, inputs.registry);
+        let at = state.known.homes.iter().position(|copy| copy.is_in(storage) && copy.uri == uri);
+        let mut copy = at.map_or_else(|| state.new_copy_record(storage, work), |at| state.known.homes[at].clone());
+        let mut claim: Claim = claims::wanted(&dataset, &state.known, &copy, inputs.registry);
         // A location that is new to the dataset may hold a copy from a deleted namespace of the same name. Only an
         // administrator may take over such a copy.
-        let may_inherit = !claim.predecessor.is_empty() && home.root.is_empty();
+        let may_inherit = !claim.predecessor.is_empty() && copy.root.is_empty();
         let takes_over = takes_over(state) && (!may_inherit || inputs.operation.metadata.trusted() == Some(true));
         // The claim must mark the copy as the source before the switch. Otherwise, losing the hub between the two would
         // leave no trace of the cutover.
@@ -177,12 +177,12 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
         let writes = *work.task() != Task::Check;
         if writes {
             if takes_over {
-                claims::take_over(&mut home, inputs.now);
+                claims::take_over(&mut copy, inputs.now);
             }
-            claims::count_pass(&mut home, &claim);
+            claims::count_pass(&mut copy, &claim);
         }
         let writer = format!("{} {}", work.operation, inputs.now);
-        preconditions.claim = claims::token(&home, storage, claim, writes.then_some(&writer));
+        preconditions.claim = claims::token(&copy, storage, claim, writes.then_some(&writer));
         preconditions.claim.iter_mut().for_each(|(_, token)| token.location = location_sync::rights(inputs.operation));
         if work.is_dry_run() {
             // Other passes and tags may advance the claim during a dry run, so only a claim of another owner stops the
@@ -192,7 +192,7 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
             preconditions.claim.iter_mut().for_each(|(_, token)| token.always = is_proof);
             state.status.passes.took_over |= takes_over && writes;
             if let Some(at) = at {
-                state.known.homes[at] = home;
+                state.known.homes[at] = copy;
             }
         }
     }
@@ -208,19 +208,19 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     if let Some(problem) = refusal
         && *work.task() != Task::Check
         && !work.is_dry_run()
-        && let Some(home) = state.home_of(work).filter(|home| !home.root.is_empty() || !home.mirror)
+        && let Some(copy) = state.home_of(work).filter(|copy| !copy.root.is_empty() || !copy.mirror)
     {
-        claims::lose(home, &problem.message, false);
+        claims::lose(copy, &problem.message, false);
         // A sync between locations tries again after a conflict, and each attempt raises the counter. Undo that, or the
         // counter would in time catch up with a claim that is ahead of the hub.
-        home.claim.counter = home.claim.counter.saturating_sub(work.location().is_some().into());
+        copy.claim.counter = copy.claim.counter.saturating_sub(work.location().is_some().into());
     }
     if work.updates_mirror()
         && work.location().is_some()
         && report.result.is_some()
-        && let Some(home) = state.home_of(work)
+        && let Some(copy) = state.home_of(work)
     {
-        home.claim.conflict = None;
+        copy.claim.conflict = None;
     }
     // The stored claim records each pass that wrote or compared files, even if the version stayed the same. The copy's
     // description must match the claim, so record the pass here too.
@@ -230,16 +230,16 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     };
     if work.updates_mirror()
         && report.result.as_deref().is_some_and(had_work)
-        && let Some(home) = state.home_of(work)
+        && let Some(copy) = state.home_of(work)
     {
-        home.claim.changed_at = home.claim.counter;
+        copy.claim.changed_at = copy.claim.counter;
         // The pass has stored this plain claim, so mark it as written. Writing it again could overwrite the claim of
         // another source that shares the directory.
         if let Some((_, token)) = work.preconditions.as_ref().and_then(|preconditions| preconditions.claim.as_ref())
             && token.claim.is_plain()
         {
-            home.claim.recorded = claims::hash(&token.claim);
-            home.claim.taken_over = false;
+            copy.claim.recorded = claims::hash(&token.claim);
+            copy.claim.taken_over = false;
         }
     }
     let found = report.result.as_ref().map_or(&[][..], |result| &result.folders);

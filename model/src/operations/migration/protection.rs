@@ -4,7 +4,7 @@ use super::context::State;
 use crate::copies::versions::{Keeping, keeping, may_have_files_of};
 use crate::copies::{kept, last_copy};
 use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::{Home, HomeState, MigrateMode};
+use crate::kinds::{CopyState, DatasetCopy, MigrateMode};
 use crate::protocol::desired::{Keep, MigrateWork};
 use crate::protocol::features;
 use crate::protocol::report::{MigratePhase, MigrateReport};
@@ -13,42 +13,42 @@ use crate::protocol::report::{MigratePhase, MigrateReport};
 pub(super) const UPSTREAM_VERSION: &str = "fluvial.io/upstream-version";
 
 /// Whether a pass restores a version that a user has named, to a mirror that no rule maintains.
-fn restores(state: &State<'_>, home: &Home) -> bool {
+fn restores(state: &State<'_>, copy: &DatasetCopy) -> bool {
     let operation = state.inputs.operation;
     let is_by_hub = [FOR_RULE, UPSTREAM_VERSION].iter().any(|key| operation.metadata.annotations.contains_key(*key));
-    let was_taken = !home.rule.is_empty() || home.keeping.protected_time.is_some();
-    let is_maintained = was_taken && last_copy::serves_rule(&state.known, home);
+    let was_taken = !copy.rule.is_empty() || copy.keeping.protected_time.is_some();
+    let is_maintained = was_taken && last_copy::serves_rule(&state.known, copy);
     operation.spec.mode == MigrateMode::Sync && !operation.spec.version.is_empty() && !is_by_hub && !is_maintained
 }
 
 /// Tells a new pass which versions to keep, and removes all other versions from the mirror's list of kept versions.
 pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
-    let Some(home) = state.home_of(work).cloned() else { return };
+    let Some(copy) = state.home_of(work).cloned() else { return };
     let known = &state.known;
-    let mut roots = home.kept.clone();
-    roots.retain(|root| kept::is_wanted(known, &home, root));
-    let goes_back = state.status.version.is_some() && work.root.as_ref() != Some(&home.root);
+    let mut roots = copy.kept.clone();
+    roots.retain(|root| kept::is_wanted(known, &copy, root));
+    let goes_back = state.status.version.is_some() && work.root.as_ref() != Some(&copy.root);
     // Keep the last complete version for a CopyRule: a follower may begin its next pass before the rule has made that
     // version a restore point.
-    let is_last_complete = home.state == HomeState::Ready && last_copy::serves_rule(known, &home);
-    if kept::is_requested(known, &home, &home.root)
+    let is_last_complete = copy.state == CopyState::Ready && last_copy::serves_rule(known, &copy);
+    if kept::is_requested(known, &copy, &copy.root)
         || is_last_complete
-        || (goes_back && kept::is_latest(known, &home.root))
+        || (goes_back && kept::is_latest(known, &copy.root))
     {
-        kept::add(&mut roots, &home.root);
+        kept::add(&mut roots, &copy.root);
     }
     assign(state, work, roots);
-    let is_restored = restores(state, &home);
-    let Some(home) = state.home_of(work) else { return };
-    home.keeping.restored = is_restored;
-    home.keeping.is_former_source = false;
+    let is_restored = restores(state, &copy);
+    let Some(copy) = state.home_of(work) else { return };
+    copy.keeping.restored = is_restored;
+    copy.keeping.is_former_source = false;
     if is_restored {
-        home.rule.clear();
+        copy.rule.clear();
     }
-    if home.state == HomeState::Ready {
-        kept::add(&mut home.kept, &home.root);
+    if copy.state == CopyState::Ready {
+        kept::add(&mut copy.kept, &copy.root);
     }
-    kept::retain(home, work.keep().map_or(&[], |keep| &keep.roots));
+    kept::retain(copy, work.keep().map_or(&[], |keep| &keep.roots));
 }
 
 /// Replaces a running pass if the mirror's version has been tagged or pinned since the pass began. The new pass resumes
@@ -62,10 +62,10 @@ pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWor
     if !work.updates_mirror() || !is_able || state.is_stopping() || state.inputs.report.is_some_and(has_ended) {
         return;
     }
-    let Some(home) = state.home_of(work).cloned() else { return };
+    let Some(copy) = state.home_of(work).cloned() else { return };
     let mut roots = work.keep().map(|keep| keep.roots.clone()).unwrap_or_default();
-    if kept::is_requested(&state.known, &home, &home.root) && !roots.contains(&home.root) {
-        roots.push(home.root);
+    if kept::is_requested(&state.known, &copy, &copy.root) && !roots.contains(&copy.root) {
+        roots.push(copy.root);
         assign(state, work, roots);
         work.pass.iter_mut().filter(|pass| pass.keep.is_some()).for_each(|pass| pass.number += 1);
     }
@@ -74,10 +74,10 @@ pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWor
 fn assign(state: &mut State<'_>, work: &mut MigrateWork, roots: Vec<String>) {
     if !roots.is_empty()
         && let Some(storage) = state.storage()
-        && let Some(home) = state.home_of(work)
-        && let Some((area, pass)) = kept::area(home, storage).zip(work.pass.as_mut())
+        && let Some(copy) = state.home_of(work)
+        && let Some((area, pass)) = kept::area(copy, storage).zip(work.pass.as_mut())
     {
-        roots.iter().for_each(|root| kept::add(&mut home.keeping.written_for, root));
+        roots.iter().for_each(|root| kept::add(&mut copy.keeping.written_for, root));
         pass.keep = Some(Keep { area, roots });
     }
 }
@@ -85,12 +85,12 @@ fn assign(state: &mut State<'_>, work: &mut MigrateWork, roots: Vec<String>) {
 /// Records which of the kept versions a pass has found complete, and which lack files.
 pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
     let inventory = report.result.as_ref().and_then(|result| result.inventory.as_ref());
-    let Some((home, inventory)) = state.home_of(work).zip(inventory) else { return };
-    kept::record(home, inventory);
+    let Some((copy, inventory)) = state.home_of(work).zip(inventory) else { return };
+    kept::record(copy, inventory);
     if report.phase == MigratePhase::Done
         && let Some(version) = &report.version
     {
-        home.keeping.damaged.remove(&version.root);
+        copy.keeping.damaged.remove(&version.root);
     }
 }
 
@@ -99,14 +99,14 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
 pub(super) fn note_unkept_version(state: &mut State<'_>, work: &MigrateWork) {
     let mut before = state.inputs.dataset.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
     let storage = state.inputs.operation.target();
-    let mirror = before.find(|home| home.uri == work.target.uri.to_string() && Some(&*home.storage) == storage);
+    let mirror = before.find(|copy| copy.uri == work.target.uri.to_string() && Some(&*copy.storage) == storage);
     let Some((mirror, dataset)) = mirror.zip(state.dataset()) else { return };
     let tagged = state.known.versions.iter().filter(|version| !version.tags.is_empty());
     let mut had = tagged.filter(|version| mirror.root == version.root || mirror.kept.contains(&version.root));
     let warning = had.find_map(|version| match keeping(&dataset, version) {
         Keeping::NotKept(why) => Some(format!("{} is not kept, because {why}", kept::label(version))),
         Keeping::Pending(why)
-            if state.known.homes.iter().any(|home| may_have_files_of(&state.known, home, version)) =>
+            if state.known.homes.iter().any(|copy| may_have_files_of(&state.known, copy, version)) =>
         {
             Some(format!("{} is not kept so far: {why}", kept::label(version)))
         }

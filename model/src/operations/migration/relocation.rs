@@ -34,8 +34,8 @@ pub(super) fn begin(state: &mut State<'_>) -> Next {
     let Some((dataset, cutover, target, uri)) = place else {
         return fail(state, "the dataset no longer reads from its Storage");
     };
-    if let Some(home) = state.known.homes.iter().find(|home| is_mirror(cutover, home)).cloned()
-        && let Err(next) = preconditions::check_claim(state, &home)
+    if let Some(copy) = state.known.homes.iter().find(|copy| is_mirror(cutover, copy)).cloned()
+        && let Err(next) = preconditions::check_claim(state, &copy)
     {
         return next;
     }

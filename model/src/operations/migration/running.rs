@@ -4,7 +4,7 @@ use jiff::SignedDuration;
 
 use super::context::{Inputs, Next, State};
 use super::{buckets, external, follow, outage, space};
-use crate::copies::home_state;
+use crate::copies::copy_state;
 use crate::kinds::{OperationPhase, Progress};
 use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::{MigratePhase, MigrateReport, Problem};
@@ -132,7 +132,7 @@ fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) 
         return state.cancel("stopped; the copy stays, and the next sync continues it");
     }
     if let Some(continued) = state.home_of(work) {
-        home_state::retired(continued);
+        copy_state::retired(continued);
     }
     if state.is_stopping() {
         return state.cancel("stopped, and its partial output was removed");
@@ -149,12 +149,12 @@ pub(super) fn interrupt_mirror(state: &mut State<'_>, work: &MigrateWork, has_wr
         return;
     }
     let operation = &state.inputs.operation.metadata.uid;
-    let Some(home) = state.home_of(work) else { return };
+    let Some(copy) = state.home_of(work) else { return };
     if has_written {
-        home_state::may_have_changed(home);
-    } else if home.root.is_empty() && home.operation == *operation {
-        let unused = home.clone();
-        state.known.homes.retain(|home| *home != unused);
+        copy_state::may_have_changed(copy);
+    } else if copy.root.is_empty() && copy.operation == *operation {
+        let unused = copy.clone();
+        state.known.homes.retain(|copy| *copy != unused);
     }
 }
 

@@ -13,7 +13,7 @@ use crate::file_report::FileReason;
 use crate::kinds::datamigrate::{CheckResult, CheckedCopy};
 use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::scanned;
-use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, MigrateVerify, OperationPhase, Storage};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus, MigrateVerify, OperationPhase, Storage};
 use crate::reason::Reason;
 use crate::uri::Uri;
 
@@ -31,65 +31,70 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         let message = format!("it is rolled back to version {}: release that first", rollback.version);
         return state.fail(Reason::RolledBack, &message);
     }
-    let (home, version) = match choose(state, dataset) {
+    let (copy, version) = match choose(state, dataset) {
         Ok(chosen) => chosen,
         Err(next) => return next,
     };
-    if let Err(next) = check_source_is_lost(state, dataset, &home, &version) {
+    if let Err(next) = check_source_is_lost(state, dataset, &copy, &version) {
         return next;
     }
-    let Some((storage, uri)) = inputs.storages.get(&home.storage).zip(Uri::parse(&home.uri).ok()) else {
-        return state.fail(Reason::StorageNotFound, &format!("there is no Storage {}", home.storage));
+    let Some((storage, uri)) = inputs.storages.get(&copy.storage).zip(Uri::parse(&copy.uri).ok()) else {
+        return state.fail(Reason::StorageNotFound, &format!("there is no Storage {}", copy.storage));
     };
     state.status.version = Some(version.number);
     if spec.common.dry_run {
-        let back = if version.has_root(&home.root) { "" } else { "go back, " };
-        let is_whole = version.has_root(&home.root) || state.known.homes.iter().any(|other| other.supplies(&version));
+        let back = if version.has_root(&copy.root) { "" } else { "go back, " };
+        let is_whole = version.has_root(&copy.root) || state.known.homes.iter().any(|other| other.supplies(&version));
         let lost = if is_whole {
             ""
         } else {
             "; no copy is known to have all its files, and --allow-left-out goes on without them"
         };
-        let storage = &home.storage;
-        let version = describe(&home, &version) + lost;
+        let storage = &copy.storage;
+        let version = describe(&copy, &version) + lost;
         let message = format!(
             "planned only: {uri} in {storage} would {back}be verified, and become the source with {version}{}",
-            attributes_remark(dataset, &home)
+            attributes_remark(dataset, &copy)
         );
         return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
     }
-    if let Some(pass) = home.keeping.pass.as_ref().filter(|name| **name != inputs.operation.metadata.name) {
-        return state.wait(format!("waiting until {pass} has stopped its pass over the copy in {}", home.storage));
+    if let Some(pass) = copy.keeping.pass.as_ref().filter(|name| **name != inputs.operation.metadata.name) {
+        return state.wait(format!("waiting until {pass} has stopped its pass over the copy in {}", copy.storage));
     }
-    if state.known.homes.iter().any(|home| home.claim.caught_up) {
+    if state.known.homes.iter().any(|copy| copy.claim.caught_up) {
         // The restored hub has caught up with these copies, and this cutover shows that the user wants to continue with
         // this hub.
         let homes = state.known.homes.iter_mut();
-        homes.filter(|home| home.claim.caught_up).for_each(|home| claims::take_over(home, inputs.now));
+        homes.filter(|copy| copy.claim.caught_up).for_each(|copy| claims::take_over(copy, inputs.now));
         return state.wait("taking over the copies that were ahead of the restored hub".to_owned());
     }
-    if let Err(next) = preconditions::check_claim(state, &home) {
+    if let Err(next) = preconditions::check_claim(state, &copy) {
         return next;
     }
     // Recording the copy fixes the choice: `choose` returns the same copy in every later step.
     if state.status.copies.is_empty() {
-        let storage = home.storage.clone();
-        let uri = home.uri.clone();
+        let storage = copy.storage.clone();
+        let uri = copy.uri.clone();
         state.status.copies.push(CheckedCopy { storage, uri, ..CheckedCopy::default() });
     }
     // A copy that has another version must first go back to the chosen one.
-    if !version.has_root(&home.root) {
-        return going_back::begin(state, dataset, &home, storage, &version);
+    if !version.has_root(&copy.root) {
+        return going_back::begin(state, dataset, &copy, storage, &version);
     }
-    let lost_files = match verify(state, dataset, &home) {
+    let lost_files = match verify(state, dataset, &copy) {
         Ok(lost_files) => lost_files,
         Err(next) => return next,
     };
-    switch(state, dataset, (&home, storage, &uri), &version, &lost_files)
+    switch(state, dataset, (&copy, storage, &uri), &version, &lost_files)
 }
 
 /// Fails the cutover if the source still answers and has files, unless the user has named a version to go back to.
-fn check_source_is_lost(state: &mut State<'_>, dataset: &Dataset, home: &Home, version: &Version) -> Result<(), Next> {
+fn check_source_is_lost(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    copy: &DatasetCopy,
+    version: &Version,
+) -> Result<(), Next> {
     let inputs = state.inputs;
     let is_settled = !inputs.operation.spec.version.is_empty() || !state.status.copies.is_empty();
     if is_settled || state.known.source_problem().is_some() || dataset.sources().is_empty() {
@@ -106,7 +111,7 @@ fn check_source_is_lost(state: &mut State<'_>, dataset: &Dataset, home: &Home, v
         None => format!(
             "if they are damaged, name the version to go back to, as in `fluvial cutover {}@{} --to {} --source-lost`; if they \
              are good, cut over without --source-lost, which copies the latest changes first",
-            dataset.metadata.name, version.number, home.storage
+            dataset.metadata.name, version.number, copy.storage
         ),
     };
     let message = format!("its source can be listed, and has {} files; {advice}", state.known.files);
@@ -115,9 +120,9 @@ fn check_source_is_lost(state: &mut State<'_>, dataset: &Dataset, home: &Home, v
 
 /// Reads the whole copy and repairs it. If files remain lost and the user accepts that, returns a remark about them for
 /// the result message.
-fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<String, Next> {
+fn verify(state: &mut State<'_>, dataset: &Dataset, copy: &DatasetCopy) -> Result<String, Next> {
     let operation = state.inputs.operation;
-    let checked = check::check(state, dataset, home, MigrateVerify::ReadBack, true)?;
+    let checked = check::check(state, dataset, copy, MigrateVerify::ReadBack, true)?;
     let name = &operation.metadata.name;
     let report = checked.report.clone().unwrap_or_default();
     state.status.operation.report = checked.report.clone().filter(|report| report.failed > 0);
@@ -158,12 +163,12 @@ fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<Strin
 fn switch(
     state: &mut State<'_>,
     dataset: &Dataset,
-    (home, storage, uri): (&Home, &Storage, &Uri),
+    (copy, storage, uri): (&DatasetCopy, &Storage, &Uri),
     version: &Version,
     lost_files: &str,
 ) -> Next {
     let excluded = state.status.excluded.clone().unwrap_or_default();
-    state.status.root = Some(home.root.clone());
+    state.status.root = Some(copy.root.clone());
     let mut status = cutover::switched(state, dataset, storage, uri, &excluded);
     if let Err(next) = cutover::check_mounts(state, dataset, &status) {
         return next;
@@ -178,11 +183,11 @@ fn switch(
     status
         .conditions
         .retain(|condition| ![scanned::CONDITION, rescan::AWAITING_FILES].contains(&condition.kind.as_str()));
-    status.scanned_root = Some(home.root.clone());
+    status.scanned_root = Some(copy.root.clone());
     status.source_outage = None;
     status.report = None;
     status.observed_generation = dataset.metadata.generation;
-    for source in status.homes.iter_mut().filter(|stored| stored.id() == home.id()) {
+    for source in status.homes.iter_mut().filter(|stored| stored.id() == copy.id()) {
         claims::outdate(source);
         source.keeping.is_former_source = false;
     }
@@ -199,8 +204,8 @@ fn switch(
     let message = format!(
         "the dataset now reads from {uri}, which was verified and has {}{lost_files}{}{later}; later changes at the old source are \
          not in it; if that returns, `fluvial verify {} --old-source` lists them",
-        describe(home, version),
-        attributes_remark(dataset, home),
+        describe(copy, version),
+        attributes_remark(dataset, copy),
         dataset.metadata.name
     );
     state.status.passes.result = Some(message);
@@ -208,18 +213,18 @@ fn switch(
     cutover::await_scan(state)
 }
 
-fn attributes_remark(dataset: &Dataset, home: &Home) -> &'static str {
-    match dataset.lacks_attributes_in(home) {
-        true if home.keeping.lacks_attributes => "; some of its objects lack their content types, metadata and tags",
+fn attributes_remark(dataset: &Dataset, copy: &DatasetCopy) -> &'static str {
+    match dataset.lacks_attributes_in(copy) {
+        true if copy.keeping.lacks_attributes => "; some of its objects lack their content types, metadata and tags",
         true => "; as a folder, it lacks the content types, metadata and tags of the old source's objects",
         false => "",
     }
 }
 
 /// Describes a version for messages. If it is the copy's own, this includes until when the sources were known to have it.
-fn describe(home: &Home, version: &Version) -> String {
-    let seen = version.replaced_time.map_or(version.time, |replaced| replaced.min(home.verified_time));
-    let is_later = version.has_root(&home.root) && seen.as_second() > version.time.as_second();
+fn describe(copy: &DatasetCopy, version: &Version) -> String {
+    let seen = version.replaced_time.map_or(version.time, |replaced| replaced.min(copy.verified_time));
+    let is_later = version.has_root(&copy.root) && seen.as_second() > version.time.as_second();
     let seen = if is_later { format!(", current at {seen:.0}") } else { String::new() };
     let files = if version.files == 1 { "file" } else { "files" };
     format!("{} of {:.0} ({} {files}{seen})", kept::label(version), version.time, version.files)
@@ -227,7 +232,7 @@ fn describe(home: &Home, version: &Version) -> String {
 
 /// Chooses the copy that becomes the source, and the version that it must have. The copy is the one that the operation
 /// names or has already begun with, and otherwise the best candidate.
-fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), Next> {
+fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(DatasetCopy, Version), Next> {
     let inputs = state.inputs;
     let begun = state.status.copies.first().cloned();
     let operation = inputs.operation;
@@ -244,15 +249,17 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), N
     };
     let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
     let uri_in = |storage: &str| Uri::parse(&inputs.storages.get(storage)?.spec.uri).ok()?.join(path).ok();
-    let is_named = |home: &Home| {
-        operation.target().is_none_or(|storage| storage == home.storage)
-            && (path.is_empty() || uri_in(&home.storage).is_some_and(|uri| uri.to_string() == home.uri))
-            && begun.as_ref().is_none_or(|copy| (&copy.storage, &copy.uri) == (&home.storage, &home.uri))
+    let is_named = |dataset_copy: &DatasetCopy| {
+        operation.target().is_none_or(|storage| storage == dataset_copy.storage)
+            && (path.is_empty() || uri_in(&dataset_copy.storage).is_some_and(|uri| uri.to_string() == dataset_copy.uri))
+            && begun
+                .as_ref()
+                .is_none_or(|copy| (&copy.storage, &copy.uri) == (&dataset_copy.storage, &dataset_copy.uri))
     };
     let mut successors = dataset.successors();
-    successors.retain(|(home, _)| is_named(home));
+    successors.retain(|(dataset_copy, _)| is_named(dataset_copy));
     if let Some(version) = &named {
-        if !state.known.homes.iter().any(|home| home.has_files_of(version)) {
+        if !state.known.homes.iter().any(|dataset_copy| dataset_copy.has_files_of(version)) {
             let message = format!(
                 "no copy has kept {}: `fluvial dataset versions {name}` lists the restore points",
                 kept::label(version)
@@ -260,12 +267,14 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), N
             return Err(state.fail(Reason::VersionGone, &message));
         }
         // Prefer a copy that can supply the whole version, then one that is already at that version, then a mirror.
-        successors.sort_by_key(|(home, _)| (!home.supplies(version), !version.has_root(&home.root), !home.mirror));
+        successors.sort_by_key(|(dataset_copy, _)| {
+            (!dataset_copy.supplies(version), !version.has_root(&dataset_copy.root), !dataset_copy.mirror)
+        });
     }
-    if let Some((home, own)) = successors.first() {
+    if let Some((dataset_copy, own)) = successors.first() {
         // Going back discards files, so it happens only if the user has named the version.
-        if named.is_none() && !own.has_root(&home.root) {
-            let storage = &home.storage;
+        if named.is_none() && !own.has_root(&dataset_copy.root) {
+            let storage = &dataset_copy.storage;
             let number = own.number;
             let message = format!(
                 "a failed pass has left the copy in {storage} between two versions; to go back to the last whole one, and lose \
@@ -273,17 +282,21 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), N
             );
             return Err(state.fail(Reason::NoCopy, &message));
         }
-        return Ok((Home::clone(home), named.unwrap_or_else(|| Version::clone(own))));
+        return Ok((DatasetCopy::clone(dataset_copy), named.unwrap_or_else(|| Version::clone(own))));
     }
     // No copy can become the source. Say for each one why not.
-    let others = state.known.homes.iter().filter(|home| is_named(home) && home.state != HomeState::Removing);
-    let why = |home: &Home| match &home.claim.conflict {
-        _ if dataset.has_source_in(home) => format!(
+    let others = state
+        .known
+        .homes
+        .iter()
+        .filter(|dataset_copy| is_named(dataset_copy) && dataset_copy.state != CopyState::Removing);
+    let why = |dataset_copy: &DatasetCopy| match &dataset_copy.claim.conflict {
+        _ if dataset.has_source_in(dataset_copy) => format!(
             "the copy in {} is the source already: choose another copy, or make one with `fluvial sync {name}@VERSION --to STORAGE`",
-            home.storage
+            dataset_copy.storage
         ),
-        Some(conflict) if home.outage.is_none() => conflict.clone(),
-        _ => format!("the copy in {} is {}", home.storage, home.state_name().to_lowercase()),
+        Some(conflict) if dataset_copy.outage.is_none() => conflict.clone(),
+        _ => format!("the copy in {} is {}", dataset_copy.storage, dataset_copy.state_name().to_lowercase()),
     };
     let reasons: Vec<String> = others.map(why).collect();
     let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
@@ -298,8 +311,8 @@ fn keep_later_version(status: &mut DatasetStatus, taken: &Version) -> String {
         version.number != taken.number && (version.number == status.version || version.time > taken.time)
     };
     let holders = |version: &Version| -> Vec<&str> {
-        let homes = status.homes.iter().filter(|home| version.roots().any(|root| home.holds_whole(root)));
-        homes.map(|home| home.storage.as_str()).collect()
+        let homes = status.homes.iter().filter(|copy| version.roots().any(|root| copy.holds_whole(root)));
+        homes.map(|copy| copy.storage.as_str()).collect()
     };
     let held = status.versions.iter().rev().filter(is_later).find(|version| !holders(version).is_empty());
     let Some((later, storages)) = held.map(|version| (version.clone(), holders(version).join(", "))) else {

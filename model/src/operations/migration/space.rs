@@ -22,13 +22,13 @@ pub(super) fn should_restart(state: &mut State<'_>, work: &MigrateWork, report: 
 /// The versions that the pass still has to keep. `None` unless they are fewer than the pass was told to keep.
 fn fewer_roots(state: &mut State<'_>, work: &MigrateWork) -> Option<Vec<String>> {
     let keep = work.keep()?;
-    let home = state.home_of(work)?.clone();
+    let copy = state.home_of(work)?.clone();
     // The version that the pass replaces is still the latest one. That is a reason to keep it only if the pass takes
     // the mirror back to an earlier version.
-    let is_superseded = |root: &str| root == home.root && state.status.version.is_none();
+    let is_superseded = |root: &str| root == copy.root && state.status.version.is_none();
     let mut roots = keep.roots.clone();
     roots.retain(|root| {
-        kept::is_requested(&state.known, &home, root) || (kept::is_latest(&state.known, root) && !is_superseded(root))
+        kept::is_requested(&state.known, &copy, root) || (kept::is_latest(&state.known, root) && !is_superseded(root))
     });
     (roots != keep.roots).then_some(roots)
 }
@@ -38,8 +38,8 @@ fn fewer_roots(state: &mut State<'_>, work: &MigrateWork) -> Option<Vec<String>>
 pub(super) fn collect(state: &mut State<'_>, cluster: &str, work: &MigrateWork) {
     let roots = fewer_roots(state, work);
     let now = state.inputs.now;
-    let Some((home, roots)) = state.home_of(work).zip(roots) else { return };
-    kept::retain(home, &roots);
-    let id = short_hash(&format!("{} {roots:?} {now}", home.id()), 16);
-    home.keeping.maintenance = Some(Maintenance { id, cluster: cluster.to_owned(), roots, ..Maintenance::default() });
+    let Some((copy, roots)) = state.home_of(work).zip(roots) else { return };
+    kept::retain(copy, &roots);
+    let id = short_hash(&format!("{} {roots:?} {now}", copy.id()), 16);
+    copy.keeping.maintenance = Some(Maintenance { id, cluster: cluster.to_owned(), roots, ..Maintenance::default() });
 }

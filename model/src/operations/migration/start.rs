@@ -297,8 +297,8 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
 }
 
 fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
-    let own = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string());
-    let used = target.allocated_bytes().saturating_sub(own.map_or(0, |home| home.bytes));
+    let own = state.known.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string());
+    let used = target.allocated_bytes().saturating_sub(own.map_or(0, |copy| copy.bytes));
     let available = target.spec.capacity_bytes?.saturating_sub(used);
     let estimate = state.status.changes.filter(|_| state.status.passes.estimated && state.size_is_unknown());
     let needed = state.total_bytes().max(estimate.map_or(0, |changes| changes.bytes));
@@ -310,7 +310,7 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
 /// For a CopyRule's pass: how many bytes it may set aside before its Storage exceeds its capacity.
 fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<u64> {
     state.action.sync().max_replace?;
-    let own = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string())?;
+    let own = state.known.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string())?;
     let others = target.allocated_bytes().saturating_sub(own.bytes);
     Some(target.spec.capacity_bytes?.saturating_sub(others).saturating_sub(state.total_bytes()))
 }
@@ -424,7 +424,7 @@ fn measure(
         None if external::source(state.inputs.operation).is_some() => (0, 0),
         None => (state.total_bytes(), state.total_files()),
     };
-    if estimate.is_none() && state.known.homes.iter().any(|home| home.is_in(request.target)) {
+    if estimate.is_none() && state.known.homes.iter().any(|copy| copy.is_in(request.target)) {
         plan.reasons.push(UPPER_BOUND.to_owned());
     }
     if estimate.is_none() && state.size_is_unknown() {

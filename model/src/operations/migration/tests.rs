@@ -13,8 +13,8 @@ use super::*;
 use crate::kinds::datamigrate::{DataEnd, DataMigrateSpec, DatasetRef, ExternalStorage, StorageRef};
 use crate::kinds::link::LinkSpec;
 use crate::kinds::{
-    Cluster, ClusterSpec, ClusterState, ClusterStatus, DataMigrate, Dataset, DatasetSpec, DatasetStatus, EncryptOption,
-    Home, HomeState, Link, Mount, Progress, SecretKeySelector, Storage, StorageSpec, Window,
+    Cluster, ClusterSpec, ClusterState, ClusterStatus, CopyState, DataMigrate, Dataset, DatasetCopy, DatasetSpec,
+    DatasetStatus, EncryptOption, Link, Mount, Progress, SecretKeySelector, Storage, StorageSpec, Window,
 };
 use crate::protocol::desired::Work;
 use crate::protocol::report::{MigratePhase, MigrateReport, Problem, Totals, Version};
@@ -322,16 +322,16 @@ fn a_finished_copy_becomes_a_home_and_the_operation_ends_at_once() {
     );
     let homes = next.dataset.unwrap().homes;
     assert_eq!(homes.len(), 1);
-    assert_eq!((homes[0].storage.as_str(), homes[0].cluster.as_str(), homes[0].state), ("st", "b", HomeState::Ready));
+    assert_eq!((homes[0].storage.as_str(), homes[0].cluster.as_str(), homes[0].state), ("st", "b", CopyState::Ready));
 }
 
 // Promise: migrations/old-copies
 #[test]
 fn a_move_retires_every_other_home_and_a_copy_keeps_them() {
-    for (mode, expected) in [(MigrateMode::Move, HomeState::Removing), (MigrateMode::Copy, HomeState::Ready)] {
+    for (mode, expected) in [(MigrateMode::Move, CopyState::Removing), (MigrateMode::Copy, CopyState::Ready)] {
         let mut world = world();
         world.operation.spec.mode = mode;
-        let other = Home {
+        let other = DatasetCopy {
             storage: "elsewhere".into(),
             storage_uid: String::new(),
             cluster: "a".into(),
@@ -339,7 +339,7 @@ fn a_move_retires_every_other_home_and_a_copy_keeps_them() {
             root: "older".into(),
             bytes: 100,
             files: 2,
-            state: HomeState::Ready,
+            state: CopyState::Ready,
             verified_time: NOW,
             seen_time: None,
             outage: None,
@@ -424,7 +424,7 @@ fn permanent_problems_fail_and_temporary_ones_wait() {
 }
 
 proptest! {
-    /// Whatever agents report in whatever order, a final phase stays, and a home appears only with `Done`.
+    /// Whatever agents report in whatever order, a final phase stays, and a copy appears only with `Done`.
     #[test]
     fn final_phases_never_change_and_homes_need_verified_copies(
         phases in prop::collection::vec((0..6_u8, any::<bool>()), 1..12),
@@ -505,8 +505,8 @@ fn relay_serves_the_sources_until_the_copy_is_done() {
     );
 }
 
-fn home(storage: &str, root: &str) -> Home {
-    Home {
+fn stored_copy(storage: &str, root: &str) -> DatasetCopy {
+    DatasetCopy {
         storage: storage.into(),
         storage_uid: String::new(),
         cluster: "b".into(),
@@ -514,7 +514,7 @@ fn home(storage: &str, root: &str) -> Home {
         root: root.into(),
         bytes: 100,
         files: 2,
-        state: HomeState::Ready,
+        state: CopyState::Ready,
         verified_time: NOW,
         seen_time: None,
         outage: None,
@@ -539,14 +539,14 @@ fn copy_of_a_replaced_source_does_not_become_the_current_version() {
     world.dataset.spec.mounts[0].mount_point = "file:///new".into();
     let status = world.dataset.status.as_mut().unwrap();
     status.root = Some("new".into());
-    status.homes = vec![home("current", "new"), home("outdated", "older")];
+    status.homes = vec![stored_copy("current", "new"), stored_copy("outdated", "older")];
     let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("old"))));
     assert!(next.status.operation.notes[0].contains("has a newer version"), "{:?}", next.status.operation.notes);
     let DatasetStatus { homes, root, .. } = next.dataset.unwrap();
-    let states: Vec<_> = homes.iter().map(|home| home.state).collect();
+    let states: Vec<_> = homes.iter().map(|copy| copy.state).collect();
     assert_eq!(
         (root.as_deref(), &states[..]),
-        (Some("new"), &[HomeState::Ready, HomeState::Removing, HomeState::Ready][..])
+        (Some("new"), &[CopyState::Ready, CopyState::Removing, CopyState::Ready][..])
     );
 }
 
@@ -619,7 +619,7 @@ fn cancellation_ends_if_the_agent_gives_up_cleaning() {
 fn move_keeps_a_home_that_holds_a_source() {
     let mut world = world();
     world.operation.spec.mode = MigrateMode::Move;
-    let old = home("old", "older");
+    let old = stored_copy("old", "older");
     world.dataset.spec.mounts[0].mount_point = format!("{}/train", old.uri);
     world.dataset.status.as_mut().unwrap().homes.push(old.clone());
     let (cluster, work) = world.started();
@@ -631,20 +631,24 @@ fn move_keeps_a_home_that_holds_a_source() {
 fn a_move_keeps_a_synced_copy_and_one_that_had_far_more_files() {
     // The new copy has two files.
     for (mirror, files, max_delete, expected) in [
-        (false, 2, None, HomeState::Removing),
-        (true, 2, None, HomeState::Ready),
-        (false, 4, None, HomeState::Removing),
-        (false, 5, None, HomeState::Ready),
-        (false, 5, Some(3), HomeState::Removing),
-        (false, 3, Some(0), HomeState::Ready),
+        (false, 2, None, CopyState::Removing),
+        (true, 2, None, CopyState::Ready),
+        (false, 4, None, CopyState::Removing),
+        (false, 5, None, CopyState::Ready),
+        (false, 5, Some(3), CopyState::Removing),
+        (false, 3, Some(0), CopyState::Ready),
     ] {
         let mut world = world();
         world.operation.spec.mode = MigrateMode::Move;
         let (cluster, work) = world.started();
         world.operation.spec.max_delete = max_delete;
-        world.dataset.status.as_mut().unwrap().homes.push(Home { files, mirror, ..home("elsewhere", "older") });
+        world.dataset.status.as_mut().unwrap().homes.push(DatasetCopy {
+            files,
+            mirror,
+            ..stored_copy("elsewhere", "older")
+        });
         let homes = step(&world.inputs(Some((&cluster, &work)), Some(&done("full")))).dataset.unwrap().homes;
-        let state = homes.iter().find(|home| home.storage == "elsewhere").map(|home| home.state);
+        let state = homes.iter().find(|copy| copy.storage == "elsewhere").map(|copy| copy.state);
         assert_eq!(state, Some(expected), "mirror: {mirror}, files: {files}, limit: {max_delete:?}");
     }
 }

@@ -63,20 +63,20 @@ fn the_agent_that_reaches_both_ends_moves_the_bytes() {
 
 #[test]
 fn server_side_copy_needs_the_same_store_and_credentials() {
-    let home = Source { root: Some("r".to_owned()), ..source("a", "s3://one/x") };
+    let copy = Source { root: Some("r".to_owned()), ..source("a", "s3://one/x") };
     let endpoint = |uri: &str| source("b", uri).endpoints.remove(0);
     let target = endpoint("s3://two/y");
-    assert_eq!(server_side(&home, &target), Some(true), "buckets may differ");
-    assert_eq!(server_side(&home, &endpoint("file:///y")), None);
+    assert_eq!(server_side(&copy, &target), Some(true), "buckets may differ");
+    assert_eq!(server_side(&copy, &endpoint("file:///y")), None);
     for key in ["endpoint", "region"] {
         let mut other = target.clone();
         other.options.insert(key.to_owned(), "elsewhere".to_owned());
-        assert_eq!(server_side(&home, &other), None, "{key}");
+        assert_eq!(server_side(&copy, &other), None, "{key}");
     }
     let mut other = target;
     let key = SecretKeySelector { namespace: "n".into(), name: "other".into(), key: "k".into(), ..Default::default() };
     other.secrets.insert("access_key_id".to_owned(), key);
-    assert_eq!(server_side(&home, &other), Some(false));
+    assert_eq!(server_side(&copy, &other), Some(false));
 }
 
 #[test]

@@ -233,7 +233,7 @@ impl<'a> Boundary<'a> {
         let has_files = endpoints.iter().all(|endpoint| endpoint.uri.is_local())
             && dataset.status.as_ref().is_some_and(|status| {
                 status.source_cluster.as_deref() == Some(cluster)
-                    || status.homes.iter().any(|home| home.cluster == cluster)
+                    || status.homes.iter().any(|copy| copy.cluster == cluster)
             });
         if !self.scope.may_use(cluster, has_files) {
             return Err(self.scope.refusal(if has_files { Some(cluster) } else { None }));

@@ -15,7 +15,7 @@ use fluvial_hub::run::{Hub, HubConfig, RunningHub};
 use fluvial_model::claim::Fleet;
 use fluvial_model::copies::overlaps::Registry;
 use fluvial_model::datasets::{dataset_controller, protection};
-use fluvial_model::kinds::{Cluster, CopyRule, Dataset, Home, HomeState, Namespace, Storage};
+use fluvial_model::kinds::{Cluster, CopyRule, CopyState, Dataset, DatasetCopy, Namespace, Storage};
 use fluvial_model::protocol::report::{Report, StoredReport, Version};
 use fluvial_model::resource::Resource;
 use fluvial_model::store::{EPOCH_KEY, Op, Txn};
@@ -120,13 +120,13 @@ impl Filler {
         let status = dataset.status.get_or_insert_default();
         for storage in [number, number + 1 + number / count % (count - 1)].map(|at| storages[at % count]) {
             let uri = Uri::parse(&format!("{}/default/{}", storage.spec.uri, name(number)))?;
-            status.homes.push(Home {
+            status.homes.push(DatasetCopy {
                 root: status.root.clone().context("the scan has found no version")?,
                 bytes: status.total_bytes,
                 files: status.files,
-                state: HomeState::Ready,
+                state: CopyState::Ready,
                 rule: self.rule.metadata.name.clone(),
-                ..Home::new(storage, &uri, &dataset.metadata.uid, true, now - AGE)
+                ..DatasetCopy::new(storage, &uri, &dataset.metadata.uid, true, now - AGE)
             });
         }
         status.scanned_time = Some(now);

@@ -2,7 +2,7 @@
 //! after a cutover.
 
 use fluvial_kinds::kinds::dataset::Cutover;
-use fluvial_kinds::kinds::{Dataset, DatasetSpec, HomeState, Mount};
+use fluvial_kinds::kinds::{CopyState, Dataset, DatasetSpec, Mount};
 
 /// Which kinds of change the command line asks for, even if the spec stays the same.
 #[derive(Debug, Clone, Copy)]
@@ -25,11 +25,11 @@ pub(super) fn of(dataset: &Dataset, mounts: &[Mount], asked: Asked) -> Vec<Strin
     }
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
     let mirrors: Vec<&str> = homes
-        .filter(|home| home.mirror && home.state != HomeState::Removing)
-        .filter(|home| {
-            cutover.is_none_or(|cutover| (&cutover.storage, &cutover.source.mount_point) != (&home.storage, &home.uri))
+        .filter(|copy| copy.mirror && copy.state != CopyState::Removing)
+        .filter(|copy| {
+            cutover.is_none_or(|cutover| (&cutover.storage, &cutover.source.mount_point) != (&copy.storage, &copy.uri))
         })
-        .map(|home| home.uri.as_str())
+        .map(|copy| copy.uri.as_str())
         .collect();
     let has_other_place = cutover.is_none() && locations != dataset.spec.locations();
     if !mirrors.is_empty() && has_other_place {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use fluvial_kinds::kinds::dataset::history::{ErasedVersion, Erasure, VersionInfo};
-use fluvial_kinds::kinds::{Dataset, Home};
+use fluvial_kinds::kinds::{Dataset, DatasetCopy};
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::Method;
 use kube::Client;
@@ -174,8 +174,8 @@ impl FileHistory<'_> {
     async fn wait_for_copies(&self, deadline: Instant) -> Result<()> {
         let deleted = wait::until(deadline.saturating_duration_since(Instant::now()), async |_| {
             let dataset = objects::require::<Dataset>(self.client, self.namespace, self.name).await?;
-            Ok(match dataset.status.unwrap_or_default().homes.iter().find(|home| is_pending(home)) {
-                Some(home) => Check::Waiting(format!("the copy in {} has yet to delete it", home.storage)),
+            Ok(match dataset.status.unwrap_or_default().homes.iter().find(|copy| is_pending(copy)) {
+                Some(copy) => Check::Waiting(format!("the copy in {} has yet to delete it", copy.storage)),
                 None => Check::Done(()),
             })
         });
@@ -186,9 +186,9 @@ impl FileHistory<'_> {
 }
 
 /// Whether a copy still holds the erased file's contents, or a stored description that names the file.
-fn is_pending(home: &Home) -> bool {
-    home.keeping.needs_cleanup
-        || home
+fn is_pending(copy: &DatasetCopy) -> bool {
+    copy.keeping.needs_cleanup
+        || copy
             .claim
             .description
             .as_ref()

@@ -131,7 +131,7 @@ pub(crate) async fn remove_from(
     timeout: Duration,
 ) -> Result<()> {
     let homes = objects::require::<Dataset>(client, namespace, dataset).await?.status.unwrap_or_default().homes;
-    let storages: BTreeSet<&str> = homes.iter().map(|home| home.storage.as_str()).collect();
+    let storages: BTreeSet<&str> = homes.iter().map(|copy| copy.storage.as_str()).collect();
     if !storages.contains(storage) {
         let others = if storages.is_empty() { "none".to_owned() } else { Vec::from_iter(storages).join(", ") };
         bail!("dataset \"{dataset}\" has no copy in Storage \"{}\"; those with one: {others}", output::plain(storage));
@@ -292,8 +292,13 @@ impl Removal<'_> {
                     let mut to_verify: Vec<&String> = removal.verify.iter().collect();
                     // An older hub does not say which copies to verify, and accepts any current one.
                     if old_messages::asks_for_verification(why) {
-                        let staying = status.homes.iter().filter(|home| !self.removing.contains(&home.uri));
-                        to_verify.extend(staying.filter(|home| status.is_current(home)).map(|home| &home.storage));
+                        let staying =
+                            status.homes.iter().filter(|dataset_copy| !self.removing.contains(&dataset_copy.uri));
+                        to_verify.extend(
+                            staying
+                                .filter(|dataset_copy| status.is_current(dataset_copy))
+                                .map(|dataset_copy| &dataset_copy.storage),
+                        );
                     }
                     // Each Storage is tried only once. When none is left, the refusal is final.
                     let storage = to_verify.into_iter().find(|storage| verified.insert((*storage).clone()));

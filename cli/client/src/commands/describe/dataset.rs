@@ -4,7 +4,7 @@ use fluvial_kinds::about::About;
 use fluvial_kinds::kinds::dataset::SOURCE_IS_MIRROR;
 use fluvial_kinds::kinds::dataset::annotations::READ_CONTENTS;
 use fluvial_kinds::kinds::dataset::scanned::READING_METADATA;
-use fluvial_kinds::kinds::{Dataset, DatasetStatus, Home, HomeState};
+use fluvial_kinds::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
 use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
 use fluvial_kinds::uri::redacted;
 
@@ -41,7 +41,7 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> V
             &format!("not read until `fluvial dataset annotate {name} --read-contents true`"),
         ));
     }
-    lines.extend(status.homes.iter().map(|home| copy(dataset, status, home)));
+    lines.extend(status.homes.iter().map(|dataset_copy| copy(dataset, status, dataset_copy)));
     lines.extend(next_steps(dataset, status, flag));
     if status.homes.is_empty() {
         lines.push(Line::fact("Copies", &format!("none; `fluvial sync {name} --to TARGET` makes one")));
@@ -72,39 +72,42 @@ fn contents(status: &DatasetStatus) -> String {
     format!("{files}, {}, version {}{held}{listed}", output::bytes(status.total_bytes), status.version)
 }
 
-fn copy(dataset: &Dataset, status: &DatasetStatus, home: &Home) -> Line {
-    if dataset.has_source_in(home) {
-        return Line::fact("Copy", &format!("{} has become the source", home.uri));
+fn copy(dataset: &Dataset, status: &DatasetStatus, dataset_copy: &DatasetCopy) -> Line {
+    if dataset.has_source_in(dataset_copy) {
+        return Line::fact("Copy", &format!("{} has become the source", dataset_copy.uri));
     }
-    let is_current = is_current(status, home);
-    let state = in_words(home.state_name(), is_current, is_exact(home));
-    let why = home.outage.as_ref().map(|outage| format!(": {}", outage.message)).unwrap_or_default();
-    let line = Line::fact("Copy", &format!("{} is {state} (synced {}){why}", home.uri, when(home.verified_time)));
+    let is_current = is_current(status, dataset_copy);
+    let state = in_words(dataset_copy.state_name(), is_current, is_exact(dataset_copy));
+    let why = dataset_copy.outage.as_ref().map(|outage| format!(": {}", outage.message)).unwrap_or_default();
+    let line = Line::fact(
+        "Copy",
+        &format!("{} is {state} (synced {}){why}", dataset_copy.uri, when(dataset_copy.verified_time)),
+    );
     Line { tone: if is_current { Tone::Good } else { Tone::Warning }, ..line }
 }
 
-fn is_current(status: &DatasetStatus, home: &Home) -> bool {
-    status.has_current(home) && home.account.as_ref().is_none_or(|account| !account.is_outdated)
+fn is_current(status: &DatasetStatus, copy: &DatasetCopy) -> bool {
+    status.has_current(copy) && copy.account.as_ref().is_none_or(|account| !account.is_outdated)
 }
 
-fn is_exact(home: &Home) -> bool {
-    home.account.as_ref().is_none_or(|account| account.counts.is_equal())
+fn is_exact(copy: &DatasetCopy) -> bool {
+    copy.account.as_ref().is_none_or(|account| account.counts.is_equal())
 }
 
 /// What to do about the copies that are not plainly up to date.
 fn next_steps(dataset: &Dataset, status: &DatasetStatus, flag: &str) -> Vec<Line> {
     let name = &dataset.metadata.name;
     let has_rule = status.protection.iter().flat_map(|protection| &protection.rules).any(|rule| !rule.rule.is_empty());
-    let step = |home: &Home| match home.state {
-        _ if dataset.has_source_in(home) || home.outage.is_some() => None,
-        HomeState::Incomplete if status.first_sync.is_some() => {
+    let step = |copy: &DatasetCopy| match copy.state {
+        _ if dataset.has_source_in(copy) || copy.outage.is_some() => None,
+        CopyState::Incomplete if status.first_sync.is_some() => {
             Some(Line::fact("First sync", &format!("is under way: `fluvial op list{flag}` shows its progress")))
         }
-        HomeState::Damaged => Some(Line::fact("To repair", &format!("`fluvial verify {name} --repair{flag}`"))),
-        HomeState::Ready | HomeState::Incomplete if home.mirror && !has_rule && !is_current(status, home) => {
+        CopyState::Damaged => Some(Line::fact("To repair", &format!("`fluvial verify {name} --repair{flag}`"))),
+        CopyState::Ready | CopyState::Incomplete if copy.mirror && !has_rule && !is_current(status, copy) => {
             Some(Line::fact("To update", "repeat the copy's `fluvial sync`"))
         }
-        HomeState::Ready if !is_exact(home) => {
+        CopyState::Ready if !is_exact(copy) => {
             let sql = format!("select path, message from copy_entries where dataset = '{name}'");
             Some(Line::fact("Exceptions", &format!("`fluvial query \"{sql}\"`")))
         }

@@ -4,7 +4,7 @@
 use anyhow::Result;
 use fluvial_kinds::display::age;
 use fluvial_kinds::kinds::dataset::scanned;
-use fluvial_kinds::kinds::{AccessGrant, Dataset, DatasetPhase, DatasetStatus, Home, Storage};
+use fluvial_kinds::kinds::{AccessGrant, Dataset, DatasetCopy, DatasetPhase, DatasetStatus, Storage};
 use fluvial_kinds::meta::{Condition, ConditionStatus};
 use fluvial_kinds::resource::Resource;
 use fluvial_kinds::selector::LabelSelector;
@@ -89,7 +89,7 @@ fn dataset(dataset: &Dataset) -> Row {
     let wanted = redundancy.wanted.map(|wanted| format!("/{wanted}")).unwrap_or_default();
     // Count copies as a CopyRule does: without those in Storages that the namespace may no longer use.
     let is_ungranted =
-        |home: &&Home| status.has_current(home) && status.outside.iter().any(|outside| outside.uri == home.uri);
+        |copy: &&DatasetCopy| status.has_current(copy) && status.outside.iter().any(|outside| outside.uri == copy.uri);
     let ungranted = if redundancy.wanted.is_some() { status.homes.iter().filter(is_ungranted).count() } else { 0 };
     let copies = (redundancy.copies as usize).saturating_sub(ungranted);
     let sources: Vec<String> = dataset.sources().iter().map(|source| redacted(&source.mount_point)).collect();

@@ -1,6 +1,6 @@
 //! What `fluvial protect` says about a rule that is met.
 
-use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetStatus, Home};
+use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetCopy, DatasetStatus};
 use fluvial_kinds::uri::redacted;
 use kube::Client;
 
@@ -69,8 +69,9 @@ fn of_one(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
     for storage in states.flat_map(|state| &state.storages) {
         // A Storage may hold other copies of the dataset beside the rule's.
         let path = rule.spec.storages.paths.get(storage).map_or("", |path| path.trim_matches('/'));
-        let is_own =
-            |home: &&Home| home.storage == *storage && (path.is_empty() || home.uri.ends_with(&format!("/{path}")));
+        let is_own = |dataset_copy: &&DatasetCopy| {
+            dataset_copy.storage == *storage && (path.is_empty() || dataset_copy.uri.ends_with(&format!("/{path}")))
+        };
         lines.extend(status.homes.iter().filter(is_own).map(copy));
     }
     if lines.iter().any(|line| line.tone == Tone::Warning) {
@@ -88,13 +89,13 @@ fn of_one(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
     lines
 }
 
-fn copy(home: &Home) -> Line {
-    match home.account.as_ref().filter(|account| !account.counts.is_equal()) {
-        None => Line::plain(format!("  {}", home.uri)),
+fn copy(dataset_copy: &DatasetCopy) -> Line {
+    match dataset_copy.account.as_ref().filter(|account| !account.counts.is_equal()) {
+        None => Line::plain(format!("  {}", dataset_copy.uri)),
         // A rule does not sync a copy that has the current version, so the last comparison may be old. Say when it was.
         Some(account) => {
             let verdict = account.counts.qualify(&format!("matched its source {}", when(account.time)));
-            Line::new(Tone::Warning, format!("  {} {verdict}", home.uri))
+            Line::new(Tone::Warning, format!("  {} {verdict}", dataset_copy.uri))
         }
     }
 }

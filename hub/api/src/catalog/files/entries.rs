@@ -71,13 +71,13 @@ impl Entries {
     fn reports_of(&self, head: &Head) -> Result<Vec<Report>, Failure> {
         let (namespace, dataset) = &head.name;
         let mut reports = Vec::new();
-        for home in self.reading.status(&head.name)?.homes.iter().rev() {
-            let Some(account) = &home.account else { continue };
+        for dataset_copy in self.reading.status(&head.name)?.homes.iter().rev() {
+            let Some(account) = &dataset_copy.account else { continue };
             let copy = Arc::new(CopyName {
                 namespace: namespace.clone(),
                 dataset: dataset.clone(),
-                storage: home.storage.clone(),
-                uri: home.uri.clone(),
+                storage: dataset_copy.storage.clone(),
+                uri: dataset_copy.uri.clone(),
             });
             let is_loss: Filter = |reason| reason == FileReason::MetadataDropped;
             let is_left_out: Filter = FileReason::is_left_out;

@@ -7,13 +7,13 @@ use crate::protocol::report::ClaimReport;
 use crate::uri::Uri;
 
 /// A dataset with one copy, at `s3://store/d`.
-fn with_copy(state: HomeState) -> World {
+fn with_copy(state: CopyState) -> World {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     let spec = StorageSpec { uri: "s3://store".into(), cluster: "a".into(), ..StorageSpec::default() };
     let storage = Storage::new("", "st", spec);
-    let new = Home::new(&storage, &Uri::parse("s3://store/d").unwrap(), "op", false, world.now);
-    world.dataset.status.as_mut().unwrap().homes.push(Home { root: "r".into(), state, ..new });
+    let new = DatasetCopy::new(&storage, &Uri::parse("s3://store/d").unwrap(), "op", false, world.now);
+    world.dataset.status.as_mut().unwrap().homes.push(DatasetCopy { root: "r".into(), state, ..new });
     world.storages.insert("st".into(), storage);
     world
 }
@@ -27,7 +27,7 @@ fn message_of(status: &DatasetStatus, kind: &str) -> Option<String> {
 #[test]
 fn a_replaced_copy_that_has_become_a_source_stays_and_is_listed() {
     let removes = |next: &Plan| next.assignments.iter().any(|(_, work)| matches!(work.0, Work::Remove(_)));
-    let mut world = with_copy(HomeState::Removing);
+    let mut world = with_copy(CopyState::Removing);
     assert!(removes(&world.plan()));
 
     let mut heir = dataset("s3://store/d");
@@ -53,7 +53,7 @@ fn describe(world: &mut World, problem: Option<Problem>) {
 // Promise: ownership/described
 #[test]
 fn a_description_that_fails_is_reported_and_written_again_after_a_verification() {
-    let mut world = with_copy(HomeState::Ready);
+    let mut world = with_copy(CopyState::Ready);
     let cluster = serde_json::json!({ "state": "Ready", "features": features::supported() });
     world.clusters.get_mut("a").unwrap().status = serde_json::from_value(cluster).unwrap();
     let problem = Problem { reason: "AccessDenied".into(), message: "the keys may not write".into(), retrying: false };

@@ -104,8 +104,12 @@ fn caches_and_pins_of_a_copy_fall_back_on_the_source() {
     world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().features = crate::protocol::features::supported();
     let spec = StorageSpec { uri: "s3://copies".into(), cluster: "a".into(), ..StorageSpec::default() };
     let storage = Storage::new("", "st", spec);
-    let home = Home::new(&storage, &crate::uri::Uri::parse("s3://copies/d").unwrap(), "op", false, world.now);
-    world.dataset.status.as_mut().unwrap().homes.push(Home { root: "1".repeat(64), state: HomeState::Ready, ..home });
+    let copy = DatasetCopy::new(&storage, &crate::uri::Uri::parse("s3://copies/d").unwrap(), "op", false, world.now);
+    world.dataset.status.as_mut().unwrap().homes.push(DatasetCopy {
+        root: "1".repeat(64),
+        state: CopyState::Ready,
+        ..copy
+    });
     world.storages.insert("st".into(), storage);
     world.place_in(&["a"]);
     world.pin("best");

@@ -5,7 +5,7 @@ use super::super::cheapest;
 use super::super::context::State;
 use super::super::start::{self, Request};
 use crate::kinds::datamigrate::{MigratePlan, TargetStatus};
-use crate::kinds::{DataMigrateStatus, Dataset, Home, HomeState, OperationPhase, Storage};
+use crate::kinds::{CopyState, DataMigrateStatus, Dataset, DatasetCopy, OperationPhase, Storage};
 use crate::protocol::desired::Task;
 use crate::routing::pricing::{Prices, Rate};
 use crate::routing::{route, sites};
@@ -20,14 +20,14 @@ pub(super) fn is_unstarted(target: &TargetStatus) -> bool {
 }
 
 /// The copy in a Storage that the operation would update or replace.
-pub(super) fn existing<'s>(state: &'s State<'_>, storage: &str) -> Option<&'s Home> {
+pub(super) fn existing<'s>(state: &'s State<'_>, storage: &str) -> Option<&'s DatasetCopy> {
     let spec = &state.inputs.operation.spec;
     let path = spec.to.storages.iter().find(|target| target.name == storage)?.path.trim_matches('/');
-    state.known.homes.iter().rfind(|home| {
-        home.storage == storage
-            && home.state == HomeState::Ready
-            && home.mirror != spec.mode.makes_new_copy()
-            && home.uri.ends_with(path)
+    state.known.homes.iter().rfind(|copy| {
+        copy.storage == storage
+            && copy.state == CopyState::Ready
+            && copy.mirror != spec.mode.makes_new_copy()
+            && copy.uri.ends_with(path)
     })
 }
 
@@ -70,10 +70,10 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
         // because only a bucket passes on the attributes of objects.
         let rank = |at: usize| {
             let (target, storage, rate) = &open[at];
-            let version = existing(state, &target.storage).and_then(|home| state.known.version_of(&home.root));
+            let version = existing(state, &target.storage).and_then(|copy| state.known.version_of(&copy.root));
             // Break ties by age: the oldest copy was read from the sources, so its agent knows which source files it
             // already has.
-            let age = state.known.homes.iter().position(|home| Some(home) == existing(state, &target.storage));
+            let age = state.known.homes.iter().position(|copy| Some(copy) == existing(state, &target.storage));
             let is_bucket = sites::endpoint_of(storage).is_some_and(|endpoint| endpoint.uri.is_object_store());
             (rate.is_none(), std::cmp::Reverse(version.map(|version| version.number)), *rate, !is_bucket, age)
         };
@@ -109,7 +109,7 @@ pub(super) fn plan_onward(
         verify: spec.verify,
     };
     let mut plan = start::plan(&request, &route);
-    let root = |storage| existing(state, storage).map(|home| &home.root);
+    let root = |storage| existing(state, storage).map(|copy| &copy.root);
     let is_alike = |changes: &Changes| {
         root(first) == root(&target.storage) && (root(first).is_some() || changes.compared + changes.unchanged == 0)
     };

@@ -47,7 +47,7 @@ impl<'a> Observations<'a> {
             .filter(|status| status.is_none_or(|status| status.state != ClusterState::Ready));
         let silent_since = away.map(|status| status.and_then(|status| status.last_seen).unwrap_or_default()).min();
         let is_current = |mirror: &Mirror<'_>| {
-            known.is_current(mirror.home) && Hold::of(mirror.home).is_none() && !mirror.storage.spec.draining
+            known.is_current(mirror.copy) && Hold::of(mirror.copy).is_none() && !mirror.storage.spec.draining
         };
         let folders = watchers.folders();
         Self {

@@ -138,7 +138,7 @@ fn only_a_sync_begins_on_the_listing_of_a_first_scan_and_its_pass_ends_that_scan
 #[test]
 fn a_move_removes_nothing_if_the_copy_that_stays_cannot_be_read() {
     let mut run = Run::after(MigrateMode::Copy, MigrateMode::Move);
-    run.known().homes.push(home("other", "full"));
+    run.known().homes.push(stored_copy("other", "full"));
     run.step(None);
     run.answer_scan("False");
     run.step(None);
@@ -146,7 +146,7 @@ fn a_move_removes_nothing_if_the_copy_that_stays_cannot_be_read() {
     assert_eq!(run.step(Some(failed("Unreachable", true))).0, OperationPhase::Executing);
     run.wait(31);
     assert_eq!(run.step(Some(failed("Unreachable", true))).0, OperationPhase::Failed);
-    assert!(run.known().homes.iter().all(|home| home.state == HomeState::Ready));
+    assert!(run.known().homes.iter().all(|copy| copy.state == CopyState::Ready));
 }
 
 // Promise: sync/path
@@ -226,7 +226,7 @@ fn a_follower_lists_only_notified_keys_between_its_full_passes() {
 // Promise: sync/states
 #[test]
 fn a_mirror_is_not_ready_after_a_cancelled_pass_has_written_to_it() {
-    for (kept, state) in [(true, HomeState::Incomplete), (false, HomeState::Ready)] {
+    for (kept, state) in [(true, CopyState::Incomplete), (false, CopyState::Ready)] {
         let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
         run.step(None);
         run.world.operation.spec.common.cancel = true;
@@ -326,7 +326,7 @@ fn a_cutover_never_shows_the_reserved_directories_and_asks_before_it_hides_the_s
     // As an earlier release recorded it.
     let storages = run.world.storages.clone();
     run.known().cutover.as_mut().unwrap().source.exclude.pop();
-    crate::copies::homes::reconcile(run.known(), &storages, NOW);
+    crate::copies::records::reconcile(run.known(), &storages, NOW);
     let matcher = crate::routing::route::mount_endpoints(&run.world.dataset)[0].filter.compile().unwrap();
     let paths = ["_catalog/all/audit", ".fluvial-versions/a/b", "a.tmp", "a/_catalog"];
     assert_eq!(paths.map(|path| matcher.skips(path, false)), [true, true, true, false]);
@@ -346,11 +346,11 @@ fn a_cutover_goes_with_its_mirror_and_outlives_only_its_storage() {
         let mut storages = run.world.storages.clone();
         without_mirror.homes.clear();
         storages.get_mut("st").unwrap().metadata.creation_timestamp = Some(created);
-        crate::copies::homes::reconcile(&mut without_mirror, &storages, NOW);
+        crate::copies::records::reconcile(&mut without_mirror, &storages, NOW);
         assert_eq!(without_mirror.cutover.is_some(), stays);
     }
     let mut heir = Dataset::new("default", "heir", run.world.dataset.spec.clone());
-    crate::copies::homes::transfer(&mut run.world.dataset, &mut heir).unwrap();
+    crate::copies::records::transfer(&mut run.world.dataset, &mut heir).unwrap();
     assert!(heir.cutover().is_some() && run.world.dataset.cutover().is_none());
     assert_eq!(run.known().source_cluster.as_deref(), Some("a"));
 }
@@ -432,7 +432,11 @@ fn a_bucket_goes_to_a_bucket_from_itself_and_not_from_its_copy_in_a_directory() 
         run.world.dataset.spec.mounts[0].mount_point = "s3://source/d".into();
         let disk = StorageSpec { uri: "file:///disk".into(), cluster: "b".into(), ..StorageSpec::default() };
         run.world.storages.insert("disk".into(), Storage::new("", "disk", disk));
-        run.known().homes.push(Home { cluster: "b".into(), uri: "file:///disk/d".into(), ..home("disk", "listed") });
+        run.known().homes.push(DatasetCopy {
+            cluster: "b".into(),
+            uri: "file:///disk/d".into(),
+            ..stored_copy("disk", "listed")
+        });
         run.step(None);
         run.answer_scan(readable);
         run.step(None);
@@ -485,10 +489,10 @@ fn refilling_a_missing_mirror_keeps_what_it_had_set_aside() {
     for missing in [None, Some("a".to_owned())] {
         let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
         tag(&mut run);
-        let home = &mut run.known().homes[0];
-        home.root = "next".into();
-        home.kept = vec!["full".into()];
-        home.outage = Some(Box::new(Outage { reason: Reason::Missing, message: "gone".into(), since: NOW }));
+        let copy = &mut run.known().homes[0];
+        copy.root = "next".into();
+        copy.kept = vec!["full".into()];
+        copy.outage = Some(Box::new(Outage { reason: Reason::Missing, message: "gone".into(), since: NOW }));
         run.step(None);
         assert_eq!(run.work().keep().unwrap().roots, ["full"]);
         assert!(matches!(tag(&mut run), Keeping::NotKept(_)));
@@ -514,8 +518,8 @@ fn a_pass_waits_for_maintenance_and_its_failure_loses_no_tag() {
         crate::protocol::features::needed(&Work::Migrate(run.work().clone())).contains(&"kept-versions".to_owned())
     );
     run.step(Some(MigrateReport { kept: true, ..failed("AccessDenied", false) }));
-    let home = &run.known().homes[0];
-    assert!(home.state == HomeState::Incomplete && home.holds("full") && home.keeping.pass.is_none());
+    let copy = &run.known().homes[0];
+    assert!(copy.state == CopyState::Incomplete && copy.holds("full") && copy.keeping.pass.is_none());
 }
 
 impl Run {
@@ -596,7 +600,7 @@ fn a_followers_removals_add_up_for_six_hours() {
 #[test]
 fn a_copy_that_is_incomplete_or_cannot_be_read_does_not_pass_a_verification() {
     let mut incomplete = Run::after(MigrateMode::Sync, MigrateMode::Verify);
-    incomplete.known().homes[0].state = HomeState::Incomplete;
+    incomplete.known().homes[0].state = CopyState::Incomplete;
     let mut unreadable = Run::after(MigrateMode::Sync, MigrateMode::Verify);
     unreadable.step(None);
     for (phase, message) in [incomplete.step(None), unreadable.step(Some(failed("AccessDenied", false)))] {

@@ -122,7 +122,7 @@ fn the_copy_in_the_own_cluster_is_read_and_otherwise_the_cheapest() {
         ("first", "azblob://first", "c", "azblob://first/d"),
     ] {
         world.storage(name, json!({ "uri": uri, "cluster": cluster }));
-        let copy = Home { uri: format!("{uri}/d"), cluster: cluster.into(), ..home(name, "listed") };
+        let copy = DatasetCopy { uri: format!("{uri}/d"), cluster: cluster.into(), ..stored_copy(name, "listed") };
         world.dataset.status.as_mut().unwrap().homes.push(copy);
         assert_eq!(world.plan().from_uri, expected);
     }

@@ -1,4 +1,4 @@
-//! ③ Copies of datasets in Storages (homes): which Storage each belongs to, and when they may be removed.
+//! ③ Copies of datasets in Storages: which Storage each belongs to, and when they may be removed.
 //!
 //! Invariants: a copy belongs to the Storage object in which it was made, and not to a later Storage of the same name;
 //! if a copy's record is dropped while its files stay, the status notes where the files are.
@@ -10,10 +10,10 @@ use thiserror::Error;
 
 use crate::copies::claims::Hold;
 use crate::copies::versions::{self, Found, Keeping, keeping_in};
-use crate::copies::{cutover, home_state, kept};
+use crate::copies::{copy_state, cutover, kept};
 use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::{Removal, UntrackedCopy, scanned};
-use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
+use crate::kinds::{Cluster, ClusterState, CopyState, Dataset, DatasetCopy, DatasetStatus, Storage};
 use crate::reason::Reason;
 
 /// How recently another copy must have been verified for a removal to rely on it.
@@ -26,19 +26,19 @@ const SCAN_TIMEOUT: SignedDuration = SignedDuration::from_hours(6);
 pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage>, now: Timestamp) {
     cutover::reconcile(status, storages);
     let mut untracked = Vec::new();
-    status.homes.retain_mut(|home| {
-        let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage));
+    status.homes.retain_mut(|copy| {
+        let storage = storages.get(&copy.storage).filter(|storage| copy.is_in(storage));
         match storage {
             Some(storage) => {
-                home.storage_uid = storage.metadata.uid.clone();
-                home.server = storage.server();
-                home.cluster.clone_from(&storage.spec.cluster);
+                copy.storage_uid = storage.metadata.uid.clone();
+                copy.server = storage.server();
+                copy.cluster.clone_from(&storage.spec.cluster);
             }
             None => {
                 let area =
-                    if home.kept_bytes > 0 { format!(", with files in {}", kept::DIRECTORY) } else { String::new() };
-                let message = format!("{} (Storage {}, cluster {}{area})", home.uri, home.storage, home.cluster);
-                untracked.push(UntrackedCopy { uri: home.uri.clone(), reason: Reason::StorageDeleted, message });
+                    if copy.kept_bytes > 0 { format!(", with files in {}", kept::DIRECTORY) } else { String::new() };
+                let message = format!("{} (Storage {}, cluster {}{area})", copy.uri, copy.storage, copy.cluster);
+                untracked.push(UntrackedCopy { uri: copy.uri.clone(), reason: Reason::StorageDeleted, message });
             }
         }
         storage.is_some()
@@ -74,8 +74,8 @@ pub struct RemovalOptions {
 }
 
 impl Filter<'_> {
-    fn matches(self, home: &Home) -> bool {
-        self.storage.is_none_or(|name| name == home.storage) && self.cluster.is_none_or(|name| name == home.cluster)
+    fn matches(self, copy: &DatasetCopy) -> bool {
+        self.storage.is_none_or(|name| name == copy.storage) && self.cluster.is_none_or(|name| name == copy.cluster)
     }
 }
 
@@ -120,26 +120,26 @@ pub fn remove(
     filter: Filter<'_>,
     RemovalOptions { check_only, allow_loss }: RemovalOptions,
     now: Timestamp,
-) -> Result<Vec<Home>, Refusal> {
+) -> Result<Vec<DatasetCopy>, Refusal> {
     let Some(mut status) = dataset.status.clone() else { return Ok(Vec::new()) };
     let is_all = filter == Filter::default();
-    let is_chosen = |home: &&Home| if is_all { !dataset.has_source_in(home) } else { filter.matches(home) };
-    let chosen: Vec<Home> = status.homes.iter().filter(is_chosen).cloned().collect();
+    let is_chosen = |copy: &&DatasetCopy| if is_all { !dataset.has_source_in(copy) } else { filter.matches(copy) };
+    let chosen: Vec<DatasetCopy> = status.homes.iter().filter(is_chosen).cloned().collect();
     let Some(first) = chosen.first() else { return Ok(chosen) };
     let earlier = status.removal.take();
     let pending = earlier.as_deref().filter(|earlier| earlier.refusal.is_none() && earlier.approved_time.is_none());
     // A real request is merged with a real one that is still pending, so that the checks see all copies that will go.
-    let is_leaving = |home: &&Home| {
+    let is_leaving = |copy: &&DatasetCopy| {
         let is_pending =
-            pending.is_some_and(|pending| !pending.check_only && !check_only && pending.copies.contains(&home.id()));
-        home.state != HomeState::Removing && (chosen.contains(home) || is_pending)
+            pending.is_some_and(|pending| !pending.check_only && !check_only && pending.copies.contains(&copy.id()));
+        copy.state != CopyState::Removing && (chosen.contains(copy) || is_pending)
     };
-    let leaving: Vec<Home> = status.homes.iter().filter(is_leaving).cloned().collect();
+    let leaving: Vec<DatasetCopy> = status.homes.iter().filter(is_leaving).cloned().collect();
     check_removable(dataset, &status, &leaving)?;
     if !is_all {
         check_versions(dataset, &status, &leaving)?;
     }
-    let copies: Vec<String> = leaving.iter().map(Home::id).collect();
+    let copies: Vec<String> = leaving.iter().map(DatasetCopy::id).collect();
     let is_same =
         |earlier: &&Removal| (&earlier.copies, earlier.is_all, earlier.allow_loss) == (&copies, is_all, allow_loss);
     let is_recent = |time: Timestamp| now.duration_since(time) <= VERIFICATION_VALIDITY;
@@ -157,15 +157,15 @@ pub fn remove(
         // A request that is repeated must not restart a long scan.
         status.removal = Some(Box::new(Removal { check_only: check_only && pending.check_only, ..pending.clone() }));
     } else {
-        let fresh = status.homes.iter().filter(|home| home.keeping.verified_time.is_some_and(is_fresh));
-        let mut verified: Vec<String> = fresh.map(Home::id).collect();
+        let fresh = status.homes.iter().filter(|copy| copy.keeping.verified_time.is_some_and(is_fresh));
+        let mut verified: Vec<String> = fresh.map(DatasetCopy::id).collect();
         // A user may verify several copies one after another, and repeat the request in between. So the verifications
         // for the previous request still count.
         let before =
             earlier.as_deref().filter(|removal| is_same(removal) && !removal.verify.is_empty() && !verified.is_empty());
         verified.extend(before.iter().flat_map(|earlier| earlier.verified.clone()));
         // The sources need no scan if a copy that stays has just been verified, because that copy can replace them.
-        let stands_in = |home: &Home| is_fresh(home.verified_time) || verified.contains(&home.id());
+        let stands_in = |copy: &DatasetCopy| is_fresh(copy.verified_time) || verified.contains(&copy.id());
         let needs_scan = !is_all && !substitutes(&status, &leaving).any(stands_in);
         let scan = if needs_scan { status.scan.request() } else { 0 };
         let removal = Removal {
@@ -186,7 +186,7 @@ pub fn remove(
 
 /// A removal request that has passed the hub's checks, and whose copies the agents have yet to check.
 pub(crate) struct PendingRemoval {
-    pub(crate) leaving: Vec<Home>,
+    pub(crate) leaving: Vec<DatasetCopy>,
     pub(crate) requested_time: Timestamp,
 }
 
@@ -206,16 +206,17 @@ pub(crate) fn check_removal(
     if !is_answered && is_scanning && !is_late {
         return None;
     }
-    let leaving: Vec<Home> = status.homes.iter().filter(|home| removal.copies.contains(&home.id())).cloned().collect();
-    let is_away = |home: &&Home| {
-        !matches!(clusters.get(&home.cluster).map(Cluster::state), Some(ClusterState::Ready | ClusterState::Suspect))
+    let leaving: Vec<DatasetCopy> =
+        status.homes.iter().filter(|copy| removal.copies.contains(&copy.id())).cloned().collect();
+    let is_away = |copy: &&DatasetCopy| {
+        !matches!(clusters.get(&copy.cluster).map(Cluster::state), Some(ClusterState::Ready | ClusterState::Suspect))
     };
     let checked = check_removable(dataset, status, &leaving)
         .and_then(|()| if removal.is_all { Ok(()) } else { check_versions(dataset, status, &leaving) });
     let (problem, stand_ins) = if let Err(refusal) = checked {
         (refusal.to_string(), None)
-    } else if let Some(home) = leaving.iter().find(is_away) {
-        (format!("cluster {} is not connected", home.cluster), None)
+    } else if let Some(copy) = leaving.iter().find(is_away) {
+        (format!("cluster {} is not connected", copy.cluster), None)
     } else if removal.scan > 0
         && let Some(problem) = source_problem(dataset, status, &leaving, is_answered && !is_late)
     {
@@ -231,7 +232,8 @@ pub(crate) fn check_removal(
             Err(refusal) => (refusal, None),
         }
     };
-    removal.verify = stand_ins.iter().flat_map(|homes: &Vec<&Home>| homes).map(|home| home.storage.clone()).collect();
+    removal.verify =
+        stand_ins.iter().flat_map(|homes: &Vec<&DatasetCopy>| homes).map(|copy| copy.storage.clone()).collect();
     removal.refusal = Some(match (removal.verify.first(), stand_ins) {
         (Some(storage), _) => format!(
             "{problem}; check the copy that stays with `fluvial verify {} --storage {storage} -n {}`, then try again",
@@ -250,16 +252,16 @@ pub(crate) fn check_removal(
 ///
 /// # Errors
 /// If the request does not allow their loss.
-fn check_loss(status: &DatasetStatus, leaving: &[Home], removal: &Removal) -> Result<Option<String>, String> {
-    let is_leaving = |version: &Version, home: &Home| {
-        home.has_files_of(version) && (version.restore_point.is_some() || version.has_root(&home.root))
+fn check_loss(status: &DatasetStatus, leaving: &[DatasetCopy], removal: &Removal) -> Result<Option<String>, String> {
+    let is_leaving = |version: &Version, copy: &DatasetCopy| {
+        copy.has_files_of(version) && (version.restore_point.is_some() || version.has_root(&copy.root))
     };
     let stays = |version: &Version| {
-        let mut staying = status.homes.iter().filter(|home| !leaving.contains(home));
-        staying.any(|home| home.supplies(version) || (home.outage.is_none() && version.has_root(&home.root)))
+        let mut staying = status.homes.iter().filter(|copy| !leaving.contains(copy));
+        staying.any(|copy| copy.supplies(version) || (copy.outage.is_none() && version.has_root(&copy.root)))
             || status.version_at_sources() == Some(version)
     };
-    let is_lost = |version: &&Version| leaving.iter().any(|home| is_leaving(version, home)) && !stays(version);
+    let is_lost = |version: &&Version| leaving.iter().any(|copy| is_leaving(version, copy)) && !stays(version);
     let lost: Vec<&Version> = status.versions.iter().rev().filter(is_lost).collect();
     if removal.is_all || lost.is_empty() {
         return Ok(None);
@@ -284,12 +286,17 @@ pub(crate) fn refuse_removal(status: &mut DatasetStatus, why: &str) {
 pub(crate) fn approve_removal(status: &mut DatasetStatus, now: Timestamp) {
     status.removal.iter_mut().for_each(|removal| removal.approved_time = Some(now));
     if let Some(removal) = status.removal.take_if(|removal| !removal.check_only) {
-        status.homes.iter_mut().filter(|home| removal.copies.contains(&home.id())).for_each(home_state::retired);
+        status.homes.iter_mut().filter(|copy| removal.copies.contains(&copy.id())).for_each(copy_state::retired);
     }
 }
 
 /// Why the sources cannot be relied on to have the files of the copies that are to be removed.
-fn source_problem(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home], is_answered: bool) -> Option<String> {
+fn source_problem(
+    dataset: &Dataset,
+    status: &DatasetStatus,
+    leaving: &[DatasetCopy],
+    is_answered: bool,
+) -> Option<String> {
     Some(if dataset.sources().is_empty() {
         "it has no other source".to_owned()
     } else if !is_answered {
@@ -297,9 +304,9 @@ fn source_problem(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home], i
     } else if !status.is_scanned() {
         let condition = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION);
         format!("its sources could not be listed ({})", condition.map_or("", |condition| &condition.message))
-    } else if status.files == 0 && leaving.iter().any(|home| home.files > 0) {
+    } else if status.files == 0 && leaving.iter().any(|copy| copy.files > 0) {
         "its sources are empty".to_owned()
-    } else if status.has_unreadable_files() && leaving.iter().any(|home| home.state != HomeState::Incomplete) {
+    } else if status.has_unreadable_files() && leaving.iter().any(|copy| copy.state != CopyState::Incomplete) {
         "some files of its sources cannot be read".to_owned()
     } else {
         return None;
@@ -310,9 +317,9 @@ fn source_problem(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home], i
 struct AtStake<'a> {
     version: &'a Version,
     /// One of the leaving copies that have the version.
-    holder: &'a Home,
+    holder: &'a DatasetCopy,
     /// The copies that stay and keep the version.
-    keepers: Vec<&'a Home>,
+    keepers: Vec<&'a DatasetCopy>,
 }
 
 /// The tagged, pinned and rolled-back versions of which the `leaving` copies have files. An untagged version that is
@@ -320,21 +327,21 @@ struct AtStake<'a> {
 fn at_stake<'a>(
     dataset: &'a Dataset,
     status: &'a DatasetStatus,
-    leaving: &'a [Home],
+    leaving: &'a [DatasetCopy],
 ) -> impl Iterator<Item = AtStake<'a>> {
     let needed = status
         .kept_versions()
         .filter(|version| !version.tags.is_empty() || status.version_at_sources() != Some(version));
     needed.filter_map(move |version| {
-        let keeps = |home: &&Home| matches!(keeping_in(dataset, home, version), Some(Keeping::Kept(_)));
-        let holder = leaving.iter().find(|home| keeping_in(dataset, home, version).is_some())?;
-        let keepers = status.homes.iter().filter(|home| !leaving.contains(home)).filter(keeps).collect();
+        let keeps = |copy: &&DatasetCopy| matches!(keeping_in(dataset, copy, version), Some(Keeping::Kept(_)));
+        let holder = leaving.iter().find(|copy| keeping_in(dataset, copy, version).is_some())?;
+        let keepers = status.homes.iter().filter(|copy| !leaving.contains(copy)).filter(keeps).collect();
         Some(AtStake { version, holder, keepers })
     })
 }
 
 /// Refuses to remove the last copy that keeps a version.
-fn check_versions(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -> Result<(), Refusal> {
+fn check_versions(dataset: &Dataset, status: &DatasetStatus, leaving: &[DatasetCopy]) -> Result<(), Refusal> {
     match at_stake(dataset, status, leaving).find(|version| version.keepers.is_empty()) {
         Some(lost) => Err(Refusal::KeepsVersion(lost.holder.uri.clone(), kept::label(lost.version))),
         None => Ok(()),
@@ -346,44 +353,44 @@ fn check_versions(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -
 fn unverified<'a>(
     dataset: &'a Dataset,
     status: &'a DatasetStatus,
-    leaving: &'a [Home],
+    leaving: &'a [DatasetCopy],
     removal: &Removal,
 ) -> Option<AtStake<'a>> {
     if removal.is_all {
         return None;
     }
     at_stake(dataset, status, leaving)
-        .find(|version| !version.keepers.iter().any(|home| removal.verified.contains(&home.id())))
+        .find(|version| !version.keepers.iter().any(|copy| removal.verified.contains(&copy.id())))
 }
 
-fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -> Result<(), Refusal> {
+fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving: &[DatasetCopy]) -> Result<(), Refusal> {
     if dataset.metadata.deletion_timestamp.is_some() {
         return Err(Refusal::Deleting);
     }
     for rule in status.protection.iter().flat_map(|protection| &protection.rules).filter(|state| !state.rule.is_empty())
     {
-        if let Some(home) = leaving.iter().find(|home| home.mirror && rule.storages.contains(&home.storage)) {
-            return Err(Refusal::Protected(home.storage.clone(), rule.rule.clone()));
+        if let Some(copy) = leaving.iter().find(|copy| copy.mirror && rule.storages.contains(&copy.storage)) {
+            return Err(Refusal::Protected(copy.storage.clone(), rule.rule.clone()));
         }
     }
     if let Some((kind, names)) = status.operation_ref.iter().next() {
         return Err(Refusal::InUse(format!("{kind} {names}")));
     }
-    if let Some(home) = leaving.iter().find(|home| dataset.has_source_in(home)) {
-        return Err(Refusal::IsSource(home.uri.clone()));
+    if let Some(copy) = leaving.iter().find(|copy| dataset.has_source_in(copy)) {
+        return Err(Refusal::IsSource(copy.uri.clone()));
     }
     leaving.iter().find_map(Hold::of).map_or(Ok(()), |hold| Err(Refusal::NotOwner(hold.into_message())))
 }
 
 /// The Ready copies that stay and can replace the leaving ones, because they have the current version or the same
 /// version as all leaving copies.
-fn substitutes<'a>(status: &'a DatasetStatus, leaving: &'a [Home]) -> impl Iterator<Item = &'a Home> {
-    let staying = status.homes.iter().filter(|home| home.state == HomeState::Ready && !leaving.contains(home));
-    staying.filter(|home| status.is_current(home) || leaving.iter().all(|other| other.root == home.root))
+fn substitutes<'a>(status: &'a DatasetStatus, leaving: &'a [DatasetCopy]) -> impl Iterator<Item = &'a DatasetCopy> {
+    let staying = status.homes.iter().filter(|copy| copy.state == CopyState::Ready && !leaving.contains(copy));
+    staying.filter(|copy| status.is_current(copy) || leaving.iter().all(|other| other.root == copy.root))
 }
 
-fn mark(status: &mut DatasetStatus, leaving: &[Home]) {
-    status.homes.iter_mut().filter(|home| leaving.contains(home)).for_each(home_state::retired);
+fn mark(status: &mut DatasetStatus, leaving: &[DatasetCopy]) {
+    status.homes.iter_mut().filter(|copy| leaving.contains(copy)).for_each(copy_state::retired);
 }
 
 /// Transfers the copies and the version history of `from` to the dataset `to`, which replaces it under another name. No
@@ -438,14 +445,14 @@ mod tests {
 
     /// A status as earlier versions wrote it.
     fn status(storages: &[&str]) -> DatasetStatus {
-        let home = |storage: &&str| {
-            let home = json!({
+        let copy = |storage: &&str| {
+            let copy = json!({
                 "storage": storage, "cluster": "a", "uri": format!("file:///{storage}/default/d/1"), "root": "r",
                 "bytes": 1, "files": 1, "state": "Ready", "verifiedTime": "2026-01-01T00:00:00Z",
             });
-            serde_json::from_value(home).unwrap()
+            serde_json::from_value(copy).unwrap()
         };
-        DatasetStatus { root: Some("r".into()), homes: storages.iter().map(home).collect(), ..Default::default() }
+        DatasetStatus { root: Some("r".into()), homes: storages.iter().map(copy).collect(), ..Default::default() }
     }
 
     fn storages(uid: &str, cluster: &str, uri: &str) -> BTreeMap<String, Storage> {

@@ -20,7 +20,7 @@ pub const SOURCE_IS_MIRROR: &str = "SourceIsMirror";
 
 /// Whether a copy may be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum HomeState {
+pub enum CopyState {
     /// Complete and verified.
     Ready,
     /// Some files were not copied. The next migration or sync to the same Storage continues the copy.
@@ -31,7 +31,7 @@ pub enum HomeState {
     Removing,
 }
 
-impl HomeState {
+impl CopyState {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "Ready",
@@ -45,7 +45,7 @@ impl HomeState {
 /// A copy of the dataset in a Storage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Home {
+pub struct DatasetCopy {
     pub storage: String,
     /// The uid of the Storage that the copy was made in.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -59,7 +59,7 @@ pub struct Home {
     pub root: String,
     pub bytes: u64,
     pub files: u64,
-    pub state: HomeState,
+    pub state: CopyState,
     #[schemars(with = "crate::schema::Time")]
     pub verified_time: Timestamp,
     /// When an agent last confirmed that the copy exists, if that was after `verifiedTime`.
@@ -117,7 +117,7 @@ pub struct CopyAccount {
     pub is_outdated: bool,
 }
 
-impl Home {
+impl DatasetCopy {
     /// A new, incomplete copy at `uri`. `operation` is the uid of the operation that starts it.
     pub fn new(storage: &Storage, uri: &Uri, operation: &str, mirror: bool, now: Timestamp) -> Self {
         Self {
@@ -129,7 +129,7 @@ impl Home {
             root: String::new(),
             bytes: 0,
             files: 0,
-            state: HomeState::Incomplete,
+            state: CopyState::Incomplete,
             verified_time: now,
             seen_time: None,
             outage: None,
@@ -152,7 +152,7 @@ impl Home {
     /// The state that users see. If the copy has an outage and is not being removed, this is the reason of the outage.
     pub fn state_name(&self) -> &str {
         match &self.outage {
-            Some(outage) if self.state != HomeState::Removing => outage.reason.as_str(),
+            Some(outage) if self.state != CopyState::Removing => outage.reason.as_str(),
             _ => self.state.as_str(),
         }
     }
@@ -161,7 +161,7 @@ impl Home {
     pub fn holds(&self, root: &str) -> bool {
         // An incomplete copy still has its kept versions, because an unfinished pass has set aside every file that it
         // replaced.
-        let is_sound = matches!(self.state, HomeState::Ready | HomeState::Incomplete);
+        let is_sound = matches!(self.state, CopyState::Ready | CopyState::Incomplete);
         self.is_ready_with(root) || (is_sound && self.kept.iter().any(|kept| kept == root))
     }
 
@@ -174,7 +174,7 @@ impl Home {
     /// is being removed does not count.
     pub fn has_files_of(&self, version: &Version) -> bool {
         let has = |root: &str| self.root == root || self.kept.iter().any(|kept| kept == root);
-        self.state != HomeState::Removing && version.roots().any(has)
+        self.state != CopyState::Removing && version.roots().any(has)
     }
 
     /// Whether all files of a version can be read from the copy now.
@@ -184,7 +184,7 @@ impl Home {
 
     /// Whether the copy is Ready, and its own files are the version with this root.
     pub fn is_ready_with(&self, root: &str) -> bool {
-        self.state == HomeState::Ready && self.root == root
+        self.state == CopyState::Ready && self.root == root
     }
 
     /// Identifies the copy among the dataset's copies, as `STORAGE=URI`.

@@ -1,15 +1,15 @@
-//! ③ Modes `copy` and `move`: make a new copy in a Storage (a home), and retire the older copies that it replaces.
+//! ③ Modes `copy` and `move`: make a new copy in a Storage, and retire the older copies that it replaces.
 
 use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 
 use super::context::{Next, State, failure};
 use super::start::{self, Request};
 use super::{accounts, check, external, location, preconditions};
-use crate::copies::{home_state, kept};
+use crate::copies::{copy_state, kept};
 use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
 use crate::kinds::datamigrate::{CheckResult, MigratePlan};
-use crate::kinds::{Dataset, Home, HomeState, MigrateMode, MigrateVerify, OperationPhase, Progress};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, MigrateMode, MigrateVerify, OperationPhase, Progress};
 use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::{MigratePhase, MigrateReport};
 use crate::reason::Reason;
@@ -25,9 +25,10 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     };
     let imported = external::source(inputs.operation);
     let root = state.chosen.as_ref().map(|chosen| &chosen.version.root).or(state.known.root.as_ref());
-    let is_whole =
-        |home: &&Home| matches!(home.state, HomeState::Ready | HomeState::Damaged) && root == Some(&home.root);
-    let copies: Vec<Home> = state.known.homes.iter().filter(is_whole).cloned().collect();
+    let is_whole = |dataset_copy: &&DatasetCopy| {
+        matches!(dataset_copy.state, CopyState::Ready | CopyState::Damaged) && root == Some(&dataset_copy.root)
+    };
+    let copies: Vec<DatasetCopy> = state.known.homes.iter().filter(is_whole).cloned().collect();
     if imported.is_none() && state.chosen.is_none() && state.status.copies.is_empty() {
         // Without a copy of the current version, the pass reads the sources directly, so it only waits for a scan that
         // is already running.
@@ -41,17 +42,25 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         }
     }
     let may_lack_files = state.chosen.is_none() && state.known.has_unreadable_files();
-    if let Some(home) = copies.iter().find(|home| home.is_in(target) && !home.mirror && !may_lack_files) {
-        return already_there(state, dataset, home);
+    if let Some(dataset_copy) =
+        copies.iter().find(|dataset_copy| dataset_copy.is_in(target) && !dataset_copy.mirror && !may_lack_files)
+    {
+        return already_there(state, dataset, dataset_copy);
     }
     let uri = match location::target_uri(inputs.operation, dataset, target) {
         Ok(uri) => uri,
         Err(why) => return state.fail(Reason::Invalid, &why),
     };
-    let continued = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string()).cloned();
+    let continued = state
+        .known
+        .homes
+        .iter()
+        .find(|dataset_copy| dataset_copy.is_in(target) && dataset_copy.uri == uri.to_string())
+        .cloned();
     if let Some(storage) = state.storage()
-        && let Err(next) = preconditions::check_place(state, dataset, storage, &uri)
-            .and_then(|()| continued.as_ref().map_or(Ok(()), |home| preconditions::check_claim(state, home)))
+        && let Err(next) = preconditions::check_place(state, dataset, storage, &uri).and_then(|()| {
+            continued.as_ref().map_or(Ok(()), |dataset_copy| preconditions::check_claim(state, dataset_copy))
+        })
     {
         return next;
     }
@@ -69,19 +78,19 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 
 /// Handles a target that, according to the catalog, already has the version. The copy's files are listed to confirm
 /// that. They are read in full if the copy is damaged, or if other copies will be removed because of it.
-fn already_there(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Next {
+fn already_there(state: &mut State<'_>, dataset: &Dataset, dataset_copy: &DatasetCopy) -> Next {
     let spec = &state.inputs.operation.spec;
     let mut message = "the target already has this version".to_owned();
     if spec.common.dry_run {
         state.status.changes =
-            Some(Changes { unchanged: home.files, previous_files: home.files, ..Changes::default() });
+            Some(Changes { unchanged: dataset_copy.files, previous_files: dataset_copy.files, ..Changes::default() });
         state.status.plan = Some(MigratePlan {
             route: "check".to_owned(),
-            executor: home.cluster.clone(),
-            from_uri: home.uri.clone(),
-            from_cluster: home.cluster.clone(),
-            to_uri: home.uri.clone(),
-            to_cluster: home.cluster.clone(),
+            executor: dataset_copy.cluster.clone(),
+            from_uri: dataset_copy.uri.clone(),
+            from_cluster: dataset_copy.cluster.clone(),
+            to_uri: dataset_copy.uri.clone(),
+            to_cluster: dataset_copy.cluster.clone(),
             reasons: vec![message.clone()],
             cost: Some(0.0),
             ..MigratePlan::default()
@@ -89,14 +98,18 @@ fn already_there(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Next 
         let message = format!("planned only: nothing was copied; {message}{}", state.remarks(true));
         return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
     }
-    let replaces_others =
-        state.known.homes.iter().any(|old| is_replaced(state, dataset, old, home) && !has_shrunk(state, old, home));
+    let replaces_others = state
+        .known
+        .homes
+        .iter()
+        .any(|old| is_replaced(state, dataset, old, dataset_copy) && !has_shrunk(state, old, dataset_copy));
     let verify =
-        if replaces_others || home.state == HomeState::Damaged { MigrateVerify::ReadBack } else { spec.verify };
-    if verify == MigrateVerify::Checksum && !start::knows_passes(state, &home.cluster) {
-        message += &format!("; its files were not looked at, for which the agent of {} is too old", home.cluster);
+        if replaces_others || dataset_copy.state == CopyState::Damaged { MigrateVerify::ReadBack } else { spec.verify };
+    if verify == MigrateVerify::Checksum && !start::knows_passes(state, &dataset_copy.cluster) {
+        message +=
+            &format!("; its files were not looked at, for which the agent of {} is too old", dataset_copy.cluster);
     } else {
-        let copy = match check::check(state, dataset, home, verify, true) {
+        let copy = match check::check(state, dataset, dataset_copy, verify, true) {
             Ok(copy) => copy,
             Err(next) => return next,
         };
@@ -110,9 +123,9 @@ fn already_there(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Next 
             (repaired, _) => format!("; {repaired} damaged or missing of its files repaired"),
         };
     }
-    state.status.root = Some(home.root.clone());
+    state.status.root = Some(dataset_copy.root.clone());
     message += &state.remarks(true);
-    message += &retire_others(state, dataset, home, false);
+    message += &retire_others(state, dataset, dataset_copy, false);
     state.finish(OperationPhase::Complete, Reason::AlreadyThere, &message)
 }
 
@@ -139,31 +152,31 @@ fn dataset_of<'a>(state: &State<'a>) -> Result<&'a Dataset, Rejection> {
 
 /// Adds the copy at the pass's target to the dataset's status, replacing an incomplete one. `None` for an external
 /// location.
-fn add_home<'s>(state: &'s mut State<'_>, work: &MigrateWork) -> Result<Option<&'s mut Home>, Rejection> {
+fn add_home<'s>(state: &'s mut State<'_>, work: &MigrateWork) -> Result<Option<&'s mut DatasetCopy>, Rejection> {
     let Some(target) = state.inputs.operation.target() else { return Ok(None) };
     let storage =
         state.storage().ok_or_else(|| (Reason::StorageNotFound, format!("Storage {target} was deleted meanwhile")))?;
-    let mut home = state.new_home(storage, work);
-    home.claim.counter = work
+    let mut copy = state.new_copy_record(storage, work);
+    copy.claim.counter = work
         .preconditions
         .as_ref()
         .and_then(|preconditions| preconditions.claim.as_ref())
         .map_or(0, |(_, token)| token.claim.counter);
-    if !home.is_in(storage) || state.status.plan.as_ref().is_some_and(|plan| plan.to_cluster != home.cluster) {
+    if !copy.is_in(storage) || state.status.plan.as_ref().is_some_and(|plan| plan.to_cluster != copy.cluster) {
         return Err((
             Reason::StorageNotFound,
             format!("Storage {target} was replaced meanwhile by one at another location"),
         ));
     }
-    state.known.homes.retain(|old| old.uri != home.uri);
-    state.known.homes.push(home);
+    state.known.homes.retain(|old| old.uri != copy.uri);
+    state.known.homes.push(copy);
     Ok(state.known.homes.last_mut())
 }
 
 fn add_incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<(), Rejection> {
-    if let Some(home) = add_home(state, work)? {
-        home.bytes = report.progress.bytes_done;
-        home.files = report.progress.files_done;
+    if let Some(copy) = add_home(state, work)? {
+        copy.bytes = report.progress.bytes_done;
+        copy.files = report.progress.files_done;
     }
     Ok(())
 }
@@ -190,7 +203,7 @@ fn incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport)
     Ok(state.fail(reason, &message))
 }
 
-/// Completes the migration and adds the new home, or returns why it cannot.
+/// Completes the migration and adds the new copy, or returns why it cannot.
 fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<Next, Rejection> {
     let version =
         report.version.as_ref().ok_or_else(|| (Reason::Internal, "the agent reported no version".to_owned()))?;
@@ -221,9 +234,9 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
         let sent = totals.bytes.saturating_sub(report.unchanged_bytes);
         message += &format!("; {} transferred, {} unchanged", human_bytes(sent), human_bytes(unchanged));
     }
-    if let Some(home) = add_home(state, work)? {
-        home_state::completed(home, version, now);
-        let home = home.clone();
+    if let Some(copy) = add_home(state, work)? {
+        copy_state::completed(copy, version, now);
+        let copy = copy.clone();
         accounts::keep_with_copy(state, work, report);
         if is_superseded {
             state.record_version(report, version);
@@ -233,7 +246,7 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
         } else {
             state.make_current(work, report, version);
         }
-        message += &retire_others(state, dataset, &home, is_superseded);
+        message += &retire_others(state, dataset, &copy, is_superseded);
     }
     state.status.root = Some(version.root.clone());
     state.status.operation.progress = Progress {
@@ -249,30 +262,35 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
 /// Whether the copy `new` replaces the copy `old`. A Storage holds one version, so an older copy in the same Storage is
 /// replaced in either mode. Mirrors are never replaced, because programs rely on their paths. A copy of an earlier
 /// version replaces only copies of that same version.
-fn is_replaced(state: &State<'_>, dataset: &Dataset, old: &Home, new: &Home) -> bool {
+fn is_replaced(state: &State<'_>, dataset: &Dataset, old: &DatasetCopy, new: &DatasetCopy) -> bool {
     let operation = state.inputs.operation;
     let is_left = operation.spec.mode == MigrateMode::Move && operation.targets().all(|target| target != old.storage);
     let is_chosen = is_left || old.storage == new.storage;
     is_chosen
         && (old.root == new.root || !state.copies_other_version())
         && old.uri != new.uri
-        && old.state != HomeState::Removing
+        && old.state != CopyState::Removing
         && !old.mirror
         && !dataset.has_source_in(old)
 }
 
 /// Whether `new` has so many fewer files than `old` that their deletion at the source may have been a mistake.
-fn has_shrunk(state: &State<'_>, old: &Home, new: &Home) -> bool {
+fn has_shrunk(state: &State<'_>, old: &DatasetCopy, new: &DatasetCopy) -> bool {
     let changes =
         Changes { removed: old.files.saturating_sub(new.files), previous_files: old.files, ..Changes::default() };
     changes.removes_too_many(state.inputs.operation.spec.max_delete)
 }
 
 /// Retires the copies that `new` replaces. Returns the remarks on the other copies for the result message.
-pub(super) fn retire_others(state: &mut State<'_>, dataset: &Dataset, new: &Home, is_superseded: bool) -> String {
+pub(super) fn retire_others(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    new: &DatasetCopy,
+    is_superseded: bool,
+) -> String {
     let mut text = String::new();
     // The copy `new` may itself have been marked for replacement. Clear that mark.
-    state.known.homes.iter_mut().filter(|home| home.id() == new.id()).for_each(|home| home.keeping.replaced_by = None);
+    state.known.homes.iter_mut().filter(|copy| copy.id() == new.id()).for_each(|copy| copy.keeping.replaced_by = None);
     for old in state.known.homes.clone().iter().filter(|old| !old.mirror) {
         let is_needed = is_superseded && (state.known.is_current(old) || new.files == 0);
         let uri = &old.uri;
@@ -288,7 +306,7 @@ pub(super) fn retire_others(state: &mut State<'_>, dataset: &Dataset, new: &Home
         if !waiting.is_empty() {
             let versions = kept::describe(&state.known, &waiting);
             text += &format!("; the previous copy at {uri} stays until Storage {} has {versions}", new.storage);
-        } else if leaves || old.state == HomeState::Removing {
+        } else if leaves || old.state == CopyState::Removing {
             text += &format!("; the previous copy at {uri} is being removed");
         } else if old.root != new.root && !is_superseded && !state.copies_other_version() {
             text += &format!("; an older version stays in Storage {} at {uri}", old.storage);
