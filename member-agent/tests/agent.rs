@@ -431,7 +431,7 @@ async fn a_full_sync_leaves_assignments_that_could_not_be_sent() {
     bed.hub.revive().await;
     bed.hub.report(&other, "a report after the sync", |_| true).await;
 
-    // Had the sync unassigned it, the same generation would now be refused.
+    // Send the same generation again. It would be refused if the full sync had unassigned it.
     bed.hub.with(|memory| {
         memory.acks.clear();
         memory.revision += 1;
@@ -681,7 +681,7 @@ async fn joining_creates_a_private_data_directory() {
 async fn hanging_scans_of_one_namespace_do_not_hold_up_another() {
     let bed = Bed::new().await;
     bed.write("file", b"1");
-    // This server never answers, so each of its scans keeps its place for longer than the test waits.
+    // This server never answers, so each scan of it holds its permit for longer than the test waits.
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = silent.local_addr().unwrap();
     for number in 0..40 {

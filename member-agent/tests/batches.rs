@@ -190,7 +190,7 @@ async fn only_the_changed_chunks_are_read() {
 
 #[tokio::test]
 async fn an_old_version_that_is_damaged_after_the_comparison_does_no_harm() {
-    // With a single connection, the first batch follows the comparison.
+    // Overwrite the old file at the first batch. With a single connection, that batch comes after the comparison.
     let damage = |folder: &Path, call: &str| {
         if call == "ReadBatch" && fs::create_dir(folder.join("damaged")).is_ok() {
             fs::write(folder.join("target/file"), vec![0; 15 * MIB]).unwrap();
@@ -198,7 +198,7 @@ async fn an_old_version_that_is_damaged_after_the_comparison_does_no_harm() {
         true
     };
     Bed::run(damage, async |bed| {
-        // More pieces than are read at once, so some of the old ones wait for the first batch.
+        // The file has more pieces than are read at once, so some of the old ones are read only after the damage.
         let old = noise(15 * MIB);
         let new = old.chunks(200_000).collect::<Vec<_>>().join(&0);
         assert!(bed.replace(&old, &new).await > 8 * MIB);

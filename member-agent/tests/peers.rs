@@ -28,7 +28,7 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-/// The dataset's one large file: several fetches, the last of them not a whole one.
+/// The name of the dataset's only file. It is large enough to need several fetches, of which the last is a short one.
 const FILE: &str = "file";
 
 fn contents() -> Vec<u8> {

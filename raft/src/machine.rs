@@ -93,7 +93,8 @@ impl Catalog {
     pub fn reuse(dir: &Path, projection: Projection, space: &Space) -> Result<Option<Self>, MachineError> {
         let Some(generation) = generations(dir)?.into_iter().max() else { return Ok(None) };
         let path = dir.join(file_name(generation));
-        // A simulation can inject this bug. It shows only if the catalog is also reused without a check.
+        // A simulation can inject the bug `AppliedApart`, which commits the applied index before the data. That bug
+        // shows only if the catalog is reused unchecked, so injecting it also skips the check.
         let is_trusted = known_bug!(AppliedApart);
         let sums = if is_trusted { None } else { PageSums::recover(&path) };
         let is_intact = sums.is_some()
@@ -182,7 +183,7 @@ impl Catalog {
         let _working = health.machine.begin();
         // While there is room, a few free pages are kept for the next writes.
         let kept = if volume.room().is_low() { 128 << 10 } else { (volume.catalog / 8).max(2 << 20) };
-        // Moved pages pass through the write-ahead log, which must not grow while readers hold it.
+        // Shrinking moves pages through the write-ahead log. So skip it while readers keep that log above its limit.
         let has_shrunk = !self.checkpoints.is_overdue()
             && vacuum::unused_bytes(&self.db).is_ok_and(|unused| unused > kept)
             && vacuum::shrink(&self.db, SHRINK_PAGES).unwrap_or(false);

@@ -138,7 +138,8 @@ async fn remove_excess(inner: &Inner, mut retention: Retention) -> Result<Retent
 }
 
 /// Whether all nodes prune the audit log on request. A node of an earlier release would keep the records, and could
-/// later prune them by age with a checkpoint that the others lack. A silent node is waited for until space is low.
+/// later prune them by age with a checkpoint that the others lack. A node that does not answer may be of such a
+/// release, so it prevents pruning unless space is low.
 fn all_prune_audit(inner: &Inner) -> bool {
     let membership = inner.membership();
     let mut others = membership.membership().nodes().filter(|(id, _)| **id != inner.peers.self_id);

@@ -554,8 +554,9 @@ impl Store for RaftStore {
         self.inner.leadership.subscribe()
     }
 
-    /// Raft remembers a leader until the next term, which never begins without a majority. Heartbeats prove nothing
-    /// either: a leader in a minority keeps sending them.
+    /// Names a leader only if a majority confirms it now. Raft's own state is not enough, because a node remembers its
+    /// leader until a new one is elected, which needs a majority. Nor are heartbeats, which a leader in a minority
+    /// keeps sending.
     async fn confirmed_leadership(&self) -> Leadership {
         let known = *self.inner.leadership.borrow();
         if known.leader.is_some() && read::has_quorum(&self.inner).await {

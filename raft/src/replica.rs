@@ -537,7 +537,7 @@ mod tests {
     async fn the_history_is_bounded_by_changes() {
         let dir = tempfile::tempdir().unwrap();
         let replica = Replica::open(dir.path(), PROJECTION, 10).unwrap();
-        // Revisions with gaps: others write into the same history.
+        // The revisions have gaps, as they do when other clients write to the same etcd.
         let changes = (1..=1500).map(|number| put("a", "1", 3, number * 3)).collect();
         replica.apply(changes, vec![], Revision(4500), None).await.unwrap();
         let refused = replica.watch("", Revision(3)).await.err();

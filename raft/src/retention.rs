@@ -18,7 +18,8 @@ const STEP_BYTES: u64 = 16 << 20;
 const SHORTEST_HISTORY: Duration = Duration::from_secs(3);
 const LISTED_BYTES_PER_SECOND: u64 = 10 << 20;
 
-/// A row of over 1,000 bytes spills into whole pages, and its key is also in an index.
+/// Estimates the bytes that each revision takes in the history. A row of over 1,000 bytes counts as at least a page,
+/// because it spills into overflow pages. The key counts twice, because it is also in an index.
 const HISTORY_SIZES: &str = "
     SELECT revision, sum(64 + length(key) + CASE WHEN bytes > 1000 THEN max(bytes, 4600) ELSE bytes END)
     FROM (SELECT revision, key, length(key) + ifnull(length(previous), 0) AS bytes FROM fv_history WHERE revision > ?1)

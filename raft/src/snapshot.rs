@@ -99,7 +99,7 @@ pub struct Snapshots {
     damaged: Vec<PathBuf>,
     /// The snapshot that was accepted at the start without reading all of it.
     unverified: Option<RetainedSnapshot>,
-    /// Whether that snapshot has turned out to be damaged, and is still the current one.
+    /// Whether the `unverified` snapshot has turned out to be damaged, and is still the current one.
     is_damaged: AtomicBool,
 }
 
@@ -324,7 +324,7 @@ pub fn build(source: &Connection, snapshots: &Snapshots) -> io::Result<Snapshot>
             return Err(io::Error::other("the catalog could not be copied: it stayed locked"));
         }
         drop(copy);
-        // The copied header asks for a write-ahead log. Without one, the file can be opened read-only.
+        // The copy has inherited WAL mode from the catalog. Turn that off, so that the file can be opened read-only.
         let copy = database::open(file.path(), BUSY).map_err(io::Error::other)?;
         copy.pragma_update(None, "synchronous", "OFF").map_err(io::Error::other)?;
         copy.pragma_update(None, "journal_mode", "DELETE").map_err(io::Error::other)?;

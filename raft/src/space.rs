@@ -26,13 +26,15 @@ use crate::database::signed;
 const SMALL_BYTES: u64 = 16 << 10;
 /// How many copies of each stored byte a disk must hold: in the catalog, its snapshot and the next snapshot.
 const COPIES: i64 = 3;
-/// The weight of a byte that is being written. It passes through both logs, and other hubs accept writes too.
+/// A byte that is being written counts this many times against the room. It passes through the Raft log and the
+/// write-ahead log, and other hubs accept writes at the same time.
 const IN_FLIGHT_WEIGHT: i64 = 8;
-/// The weight of a byte that a namespace has added. Its objects also cause SQL rows, statuses and audit records.
+/// For each byte that a namespace has added, it must leave this many bytes of the margin free. Its objects also cause
+/// SQL rows, statuses and audit records.
 const ADDED_WEIGHT: i64 = 32;
 /// How much administrators may write through one hub after the room has run out.
 const REPAIR_BYTES: u64 = 2 << 20;
-/// A hub with less free space than this is about to stop, whatever is refused.
+/// A hub with less free space than this counts as full: it is about to stop even if all new data is refused.
 const FULL_BYTES: u64 = 2 << 20;
 /// How long a measurement is used.
 const FRESH: Duration = Duration::from_millis(20);

@@ -1,11 +1,11 @@
 //! ② Wakes only the watchers that a commit affects.
 //!
 //! A hub can have ten thousand sessions with a watch each, and most commits affect one. Watchers are indexed by key
-//! prefix, so a commit's cost does not depend on their number.
+//! prefix, so a commit's cost does not depend on their number. A commit *marks* each watcher that it affects with its
+//! revision. A watcher keeps its last two marks, so it can skip the revisions between them.
 //!
 //! Invariant: a watcher is marked before the revision is published, and woken afterwards. A watcher that reads the
-//! latest revision first, and then finds no mark beyond its cursor, has missed nothing up to that revision. It also knows its
-//! mark before the last, so it need not look through the events of others between the two.
+//! latest revision first, and then finds no mark beyond its cursor, has missed nothing up to that revision.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,7 +14,7 @@ use fluvial_base::poison::Locked as _;
 use fluvial_base::store::{Event, Revision};
 use tokio::sync::Notify;
 
-/// The last two revisions with an event for a watcher. It has none between them.
+/// The last two revisions that have an event for a watcher. No revision between them has one.
 #[derive(Debug, Clone, Copy)]
 pub struct Marks {
     earlier: Revision,

@@ -357,7 +357,7 @@ mod tests {
     fn a_watcher_that_registers_during_a_commit_is_marked_for_it() {
         let shared = Shared::new(Path::new("unused"), 0, Revision(0), 0, Arc::default());
         for revision in (1..=50).map(Revision) {
-            // A large commit takes long to publish.
+            // Use a large commit, so that watchers have time to register while it is being published.
             let event = Arc::new(Event { revision, key: "/a/b".to_owned(), value: None, previous: None });
             let events = vec![event; RING_EVENTS];
             std::thread::scope(|scope| {
@@ -365,7 +365,7 @@ mod tests {
                 while !commit.is_finished() {
                     let subscription = shared.subscribe("/a/");
                     std::thread::yield_now();
-                    // The order in which `LocalWatch::next` reads them.
+                    // Read the revision before the marks, as `LocalWatch::next` does.
                     let newest = shared.revision();
                     let due = subscription.marks().due;
                     assert!(due >= newest, "marked up to {due}, but {newest} is published");

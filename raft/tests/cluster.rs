@@ -153,11 +153,11 @@ async fn a_new_node_gets_a_snapshot_while_writes_go_on() {
     let expected = all(&store, Consistency::Linearizable).await;
     assert_eq!(expected.len(), 600 + written);
     assert_eq!(all(&node.store, Consistency::Linearizable).await, expected);
-    // The history came with it.
+    // The snapshot has also brought the history.
     let mut watch = node.store.watch("old/", Revision(0)).await.unwrap();
     assert_eq!(watch.next().await.unwrap()[0].revision, Revision(1));
     nodes.push(node);
-    // And it is still there after a restart.
+    // The snapshot's data survives a restart.
     let config = nodes.pop().unwrap().stop().await;
     let node = Node::restart(config).await;
     assert_eq!(all(&node.store, Consistency::Linearizable).await, expected);
@@ -173,7 +173,7 @@ async fn members_can_be_added_and_removed() {
     let mut nodes = cluster(1, dir.path(), steady).await;
     for id in 2..=3 {
         let node = Node::new(id, dir.path(), steady).await;
-        // Any member can be asked; the last one asks on behalf of the next.
+        // Any member can add a node, so ask the one that joined last.
         nodes.last().unwrap().store.add_member(id, &node.config.address).await.unwrap();
         leader_of(&node.store).await;
         nodes.push(node);
@@ -389,8 +389,8 @@ async fn the_leader_backs_off_from_a_stopped_follower() {
     for _ in 0..40 {
         drop(tokio::time::timeout(crate::common::LIMIT, listener.accept()).await.unwrap().unwrap());
     }
-    // They usually take three seconds, and without a back-off a few milliseconds. The bound is far from both, because
-    // heartbeats that a busy machine has delayed, and calls from other nodes, can arrive in a burst.
+    // The 40 connections usually take three seconds, and without a back-off a few milliseconds. The bound is far from
+    // both, because heartbeats that a busy machine has delayed, and calls from other nodes, can arrive in a burst.
     assert!(started.elapsed() > Duration::from_millis(200), "40 connections in {:?}", started.elapsed());
     for node in nodes {
         node.stop().await;

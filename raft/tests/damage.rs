@@ -8,7 +8,7 @@ use fluvial_raft::{Config, Consistency, ListRequest, MarkerError, OpenError, Raf
 
 use crate::common::{Node, cluster, commit, leader_of, put, within};
 
-/// Enough writes to purge the log, which takes 256 entries more than are retained.
+/// Enough writes to make Raft purge the log. It does so only once the log has 256 entries more than it must retain.
 const KEYS: usize = 500;
 const SNAPSHOT_AFTER: u64 = 100;
 

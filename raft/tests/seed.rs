@@ -26,7 +26,7 @@ async fn all(store: &RaftStore, consistency: Consistency) -> BTreeMap<String, Ve
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seeded_node_leads_and_replicates_its_data_to_new_members() {
     let dir = tempfile::tempdir().unwrap();
-    // More than one transaction of rows.
+    // Use more rows than seeding writes in one transaction.
     let content: BTreeMap<String, Vec<u8>> =
         (0..12_000).map(|number| (format!("/k/{number:05}"), format!("value {number}").into_bytes())).collect();
     // The address is known once the node listens, and unused until other nodes join.

@@ -37,7 +37,7 @@ use crate::state::locate;
 const OPEN_STORES: usize = 64;
 /// How many directory listings are kept while clients fetch them page by page.
 const OPEN_LISTINGS: usize = 8;
-/// Shorter than the hub's timeout, so that a slow store is reported as the cause.
+/// The timeout of one call. It is shorter than the hub's timeout, so that a slow store is reported as the cause.
 const CALL_TIMEOUT: Duration = Duration::from_secs(28);
 
 pub(crate) struct Writes {

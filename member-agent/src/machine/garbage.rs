@@ -32,7 +32,8 @@ pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
     loop {
         if !mounts.need_block_files() {
             let blocks = stores.blocks.clone();
-            // The files stay readable until a later try succeeds.
+            // Move the block files of an earlier release into the database. A failure is only logged, because the files
+            // stay readable and the next round tries again.
             if let Ok(Err(error)) = fluvial_runtime::spawn_blocking(move || blocks.take_over()).await {
                 tracing::warn!(error = chain(&error), "cannot move manifest blocks into the database");
             }

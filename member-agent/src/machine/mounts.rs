@@ -230,8 +230,9 @@ impl Mounts {
         let pid = hello.pid;
         let slot = self.entries().get(&id).map(|entry| entry.slot.clone());
         let Some(slot) = slot else {
-            // The assignment may be about to arrive, or still be waiting for its manifest or engine. A serving process
-            // will reconnect.
+            // The process serves a mount that this agent has not set up yet. Its assignment may be about to arrive, or
+            // be waiting for its manifest or engine, so wait before unmounting. If the mount is wanted, the process
+            // keeps serving and connects again.
             tokio::time::sleep(RECONNECT_GRACE).await;
             let is_known = self.entries().contains_key(&id);
             if !is_known && !is_assigned(&id) {

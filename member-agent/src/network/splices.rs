@@ -1,4 +1,4 @@
-//! What the agent needs for connections that a hub splices: which hub to dial, and which relays may use one.
+//! The state for connections that a hub splices together: which hub to dial, and which relays accept them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -7,13 +7,14 @@ use fluvial_model::poison::Locked as _;
 use fluvial_proto::v1::{SpliceRequest, SpliceTicket};
 use tokio::sync::mpsc;
 
-/// The most tickets that wait for one relay: more than a reader has connections.
+/// The most splice tickets that can be queued for one relay. It exceeds the number of connections that a reader opens.
 const MAX_QUEUED_TICKETS: usize = 64;
 
 #[derive(Debug, Default)]
 struct State {
     hub: Option<String>,
-    /// By the reading cluster and the operation. Several assignments may share connections; the oldest serves them.
+    /// The ticket channels of the relays, by reading cluster and operation. Several assignments may share connections;
+    /// the oldest of them gets the tickets.
     relays: HashMap<(String, String), Vec<mpsc::Sender<SpliceTicket>>>,
 }
 

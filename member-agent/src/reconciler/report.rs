@@ -160,8 +160,8 @@ impl From<blocks::Error> for WorkError {
 impl From<locate::Error> for WorkError {
     fn from(error: locate::Error) -> Self {
         match error {
-            // Work starts only where the hub lends the agent's cloud identity, so the hub has withdrawn it since.
-            // Retrying keeps what was copied, in case the identity is lent again.
+            // The hub assigns such work only while it lends the agent's cloud identity, so it must have revoked the
+            // identity since. Retrying keeps what was copied, in case the identity is lent again.
             locate::Error::NotLent(_) => Self::new(Reason::IdentityNotLent, &error, true),
             locate::Error::Refused { .. } => Self::new(Reason::AccessDenied, &error, false),
             _ => Self::new(Reason::Invalid, &error, false),

@@ -377,7 +377,8 @@ impl Dispatcher {
             Work::Remove(_) => Report::Remove(RemoveReport { removed: false, problem: Some(problem) }),
             Work::Keep(_) => Report::Keep(KeepReport { problem: Some(problem), ..KeepReport::default() }),
             Work::Claim(_) => {
-                // A claim is tried again after every failure but a refusal (see `is_polled`), and the report says so.
+                // Claim work is retried after every failure except a refusal (see `is_polled`), so set `retrying` to
+                // match.
                 let problem = Problem { retrying: !problem.is_refusal(), ..problem };
                 Report::Claim(ClaimReport { problem: Some(problem), ..ClaimReport::default() })
             }

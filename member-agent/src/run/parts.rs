@@ -42,7 +42,7 @@ use crate::uplink::{Logs, Uplink, UplinkState};
 /// The machine's external engines. Unless their host is configured, it is the host that `port` advertises.
 pub(super) fn external_engines(config: &AgentConfig, port: Option<&Port>) -> Engines {
     let advertised = match port {
-        // The members that `fluvial up` runs, recognized by `mounts_end`, have no other machines that need the address.
+        // `mounts_end` is set for sidecars and for the members of `fluvial up`. No other machine uses their engines.
         Some(port) if !config.mounts_end => port.address.rsplit_once(':'),
         _ => None,
     };

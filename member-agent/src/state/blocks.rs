@@ -301,8 +301,8 @@ async fn download(
     Ok(fetched)
 }
 
-/// Like [`pull_all`], for work on a few changed paths. Each version is checked only the first time. The store then
-/// holds it, which protects it from garbage collection.
+/// Like [`pull_all`], for work on a few changed paths. Each version is checked only the first time. It is then marked
+/// as held in the block store, which protects its blocks from garbage collection.
 pub async fn pull_once(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
     let new: Vec<Root> = roots.iter().copied().filter(|root| !blocks.holds(*root)).collect();
     pull_all(link, blocks, &new).await?;

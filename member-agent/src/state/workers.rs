@@ -201,7 +201,8 @@ impl Workers {
         if let Some(named) = &requirements.named {
             return named.contains(&self.own);
         }
-        // A partial list is safe: a node that ranks among the first overall also does in any subset.
+        // The node list may be incomplete. That never makes a worker take itself for a non-worker, because a node that
+        // ranks among the first of all nodes also does so in any subset.
         requirements.replicas != Some(0)
             && (!nodes.iter().any(is_own) || peer_cache::workers(&nodes, uid, &requirements).into_iter().any(is_own))
     }

@@ -145,7 +145,8 @@ impl Session<'_> {
         tokio::pin!(renewal);
         loop {
             tokio::select! {
-                // Messages come before the timer for silence, so that an agent that was held up does not blame the hub.
+                // Poll for messages before the idle timer. If this process was paused, both are ready, and the hub must
+                // not be taken for dead.
                 biased;
                 () = cancel.cancelled() => return Ok(Ended::Stop),
                 message = received.message() => {

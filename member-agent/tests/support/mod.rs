@@ -150,7 +150,7 @@ impl Hub {
         let server = self.server.take().unwrap();
         server.abort();
         let _ = server.await;
-        // Connections are tasks of their own: sessions end when they see this.
+        // Connections run in their own tasks and survive the abort. Setting `refuse` ends their sessions.
         self.with(|memory| memory.refuse = Some(Status::unavailable("dead")));
     }
 

@@ -70,7 +70,7 @@ async fn the_contract_suite_passes_as_a_user_limited_to_the_prefix() {
     for (wrong, seconds, expected) in [
         (user("hub", "guessed"), 20, "authentication failed"),
         (user("stranger", "stranger-password"), 20, "permission denied"),
-        // This looks like an expired token, so the hub tries until its deadline.
+        // Missing credentials give the same error as an expired token, so the hub retries until its deadline.
         (settings(&etcd), 5, "user name is empty"),
     ] {
         let error = EtcdStore::open(common_with(wrong, dir.path(), seconds)).await.err().unwrap();

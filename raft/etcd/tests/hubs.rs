@@ -34,7 +34,7 @@ async fn one_hub_leads_and_another_takes_over_when_it_stops() {
     assert_eq!(value(&three, "any").await, None);
     three.shutdown().await;
     assert!(one.members().iter().all(|member| member.id != 3));
-    // It transfers leadership and keeps running.
+    // Hub 1 transfers its leadership and keeps running.
     assert!(one.hand_over(Duration::from_secs(20)).await);
     let before = term;
     let term = led_by(&one, 2).await;
@@ -42,14 +42,14 @@ async fn one_hub_leads_and_another_takes_over_when_it_stops() {
     led_by(&two, 2).await;
     assert!(two.hand_over(Duration::from_secs(20)).await);
     let term = led_by(&two, 1).await.max(term);
-    // On shutdown it hands over leadership immediately, and the term increases.
+    // A leader that shuts down hands over immediately, and the term increases.
     let entries = || etcd.ctl(&["get", "--prefix", "--keys-only", "/fluvial/meta/hubs/"]).unwrap();
     assert!(entries().contains("hubs/1"));
     one.shutdown().await;
     assert!(!entries().contains("hubs/1"), "the lease should be revoked on shutdown");
     assert!(led_by(&two, 2).await > term);
     assert!(two.leadership().borrow().is_self);
-    // It comes back as another hub's follower, with what it missed.
+    // Hub 1 comes back as a follower, and gets the write that it missed.
     put(&two, "missed", "1").await;
     let one = open(&etcd, 1, dir.path()).await;
     assert_eq!(value(&one, "missed").await.as_deref(), Some("1"));
@@ -128,7 +128,7 @@ async fn pause(etcd: &Etcd) {
     wait_for_async(LIMIT, "all etcd threads to stop", async || {
         let threads = std::fs::read_dir(format!("/proc/{id}/task")).unwrap();
         let stats = threads.map(|thread| std::fs::read_to_string(thread.unwrap().path().join("stat")).unwrap());
-        // The state follows the name, which is in brackets.
+        // In `stat`, the thread's state follows its name, which is in parentheses. `T` means stopped.
         let running: Vec<String> = stats.filter(|stat| !stat.contains(") T ")).collect();
         if running.is_empty() { Ok(()) } else { Err(running) }
     })
@@ -214,13 +214,13 @@ async fn a_write_with_a_lost_response_is_unknown_and_not_retried() {
     );
     led_by(&store, 1).await;
     put(&store, "before", "1").await;
-    // etcd has the request and cannot answer: stopped, then killed.
+    // Pause etcd so that it receives the write but cannot answer, and then kill it.
     pause(&etcd).await;
     let writing = tokio::spawn({
         let store = Arc::clone(&store);
         async move { store.txn(Txn::create("lost", b"1".to_vec())).await }
     });
-    // Longer than it takes to send, shorter than the deadline.
+    // Wait long enough for the write to be sent, but not until its deadline.
     tokio::time::sleep(Duration::from_millis(500)).await;
     etcd.kill(0);
     let outcome = writing.await.unwrap();
@@ -303,7 +303,7 @@ async fn a_hub_resyncs_after_etcd_compacted_what_it_missed() {
     assert_eq!((value(&two, "/a/1").await, value(&two, "/a/2").await.as_deref()), (None, Some("new")));
     let listing = two.list(ListRequest { prefix: "/a/".into(), ..ListRequest::default() }).await.unwrap();
     assert_eq!(listing.items.len(), 29);
-    // It cannot serve the history that it missed.
+    // Hub 2 cannot serve a watch from the part of the history that it missed.
     let watch = two.watch("/a/", before).await.err();
     assert!(matches!(watch, Some(StoreError::Compacted { oldest }) if oldest >= newest), "{watch:?}");
     one.shutdown().await;

@@ -146,7 +146,8 @@ async fn a_torn_write_is_dropped_if_unacknowledged_and_detected_if_acknowledged(
         opened(&[after[0].clone(), log, counter.clone()])
     };
     for length in (start..end).step_by(61).chain([end - 1]) {
-        // The commit counter is written after the sync; here the crash came first.
+        // The commit counter is written after the sync. With the old counter, a cut log is a harmless torn write. With
+        // the new counter, it has lost a synced commit.
         assert_eq!(torn(length, &before[2]).unwrap(), entries[..3], "cut at {length}");
         assert!(matches!(torn(length, &after[2]), Err(LogError::Lost { .. })), "cut at {length}");
     }

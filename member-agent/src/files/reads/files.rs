@@ -47,9 +47,11 @@ const OPEN_PLACES: usize = 128;
 const KNOWN_PLACES: usize = 4096;
 /// How many checked files of copies are remembered.
 const KNOWN_FILES: usize = 65_536;
-/// A larger file of a copy is handed out without a check, which would make its reader wait too long.
+/// The largest file of a copy whose digest is checked before its descriptor is handed out. Hashing a larger file would
+/// make the reader wait too long.
 const MAX_CHECKED_BYTES: u64 = 256 << 20;
-/// Shorter than the hub's timeout, so that an unresponsive store is reported as the cause.
+/// The timeout for checking a Storage. It is shorter than the hub's timeout, so that an unresponsive store is reported
+/// as the cause.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Access to the files of all datasets. Callers have checked the reader's rights.
@@ -68,7 +70,8 @@ pub struct Files {
     health: Cache<blake3::Hash, Arc<Health>>,
     /// The places that have delivered wrong contents for a digest.
     wrong_files: Cache<(blake3::Hash, Option<Digest>), ()>,
-    /// The files of copies that were found to have a digest, with their inode numbers and change times.
+    /// The files of copies that have passed the digest check. The key is the digest, the inode number and the change
+    /// time, so a file that changes is checked again.
     intact_files: Cache<(Digest, u64, i64, i64), ()>,
     cache_bytes: AtomicU64,
     peer_bytes: AtomicU64,
@@ -345,8 +348,8 @@ impl View {
         if digest.is_none_or(|digest| digest == Digest::of(&data)) { Ok(data) } else { Err(ReadError::mismatch(path)) }
     }
 
-    /// Whether a file that was opened at a place has its digest, as far as that is checked. A file that has passed is
-    /// not read again while it stays unchanged.
+    /// Whether the contents of `opened` match the digest of `file`. Only a copy's files of up to `MAX_CHECKED_BYTES`
+    /// with a known digest are checked; all others pass. A file that has passed is not hashed again until it changes.
     async fn is_intact(&self, place: &Place, file: &File, opened: &fs::File) -> bool {
         let is_checked = !place.version.check_mtime && file.size <= MAX_CHECKED_BYTES;
         let Some(digest) = file.digest.filter(|_| is_checked) else { return true };

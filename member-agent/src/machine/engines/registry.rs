@@ -26,7 +26,7 @@ pub struct Serving {
     pub access: Access,
     /// The engine's mount, or the directory with its socket.
     pub directory: PathBuf,
-    /// Identifies the file systems mounted there, and changes when the client restarts.
+    /// Identifies the file systems that are mounted at `directory`. It changes when the engine's client restarts.
     pub devices: String,
     pub control_file: Option<&'static str>,
 }

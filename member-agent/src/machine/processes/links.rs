@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The search delays the job's start, so it covers only the topmost entries.
+/// The most entries that are searched, from the top down. The limit is low because the search delays the job's start.
 const MAX_ENTRIES: usize = 20_000;
 /// On a slow source, the search ends after this time even if it has covered fewer entries.
 const TIMEOUT: Duration = Duration::from_secs(2);

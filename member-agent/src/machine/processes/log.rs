@@ -55,7 +55,7 @@ mod tests {
         assert_eq!(read(&path, 7, 10).unwrap(), (7, Vec::new()));
         let log = File::create(&path).unwrap();
         let last = RETAINED_BYTES + 2 * STEP + 5;
-        // Whole steps of text at the beginning, in the middle, and at the end.
+        // Write a line at the start of each of the first three steps, and one far enough out to need trimming.
         for at in [0, STEP, 2 * STEP, last] {
             log.write_all_at(b"line\n", at).unwrap();
         }

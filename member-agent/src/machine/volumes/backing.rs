@@ -1,4 +1,4 @@
-//! ⑥ What a volume reads from.
+//! ⑥ The backing of a volume: the native cache, the dataset's sources or an external engine.
 
 use fluvial_model::engines::{self, Access};
 use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion};

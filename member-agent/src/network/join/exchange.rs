@@ -137,8 +137,8 @@ pub(super) fn persist_response(
     let agent = AgentFile { cluster, trust_domain, hubs, instance, node, member, reads, claims_of };
     let former_roots = dir.bundle().ok().map(|bundle| bundle.roots().to_vec());
     dir.set_certificate(&agent, &certificate, &ca).map_err(Error::Identity)?;
-    // A repeated join may be to another fleet, so the agent must forget its position. Pods join at every start, without
-    // a pin. For them, only a set of entirely new CAs means another fleet.
+    // A repeated join may be to another fleet, so leave a marker that makes the agent forget its position in the hubs'
+    // history. Pods join at every start, without a pin, so they leave the marker only if all CAs are new.
     if is_repeated
         && (pin.is_some() || former_roots.is_none_or(|former| !former.iter().any(|root| roots.contains(root))))
     {

@@ -188,7 +188,7 @@ impl AgentService for Nodes {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
     Changes,
-    /// Also all scans, because a different node may now be responsible for scanning a folder.
+    /// The changed assignments and all scans, because a different node may now be responsible for scanning a folder.
     ChangesAndScans,
     /// All assignments, because their Secrets may have changed.
     All,
@@ -528,8 +528,8 @@ impl Session {
                 tracing::warn!(node = self.node, id = ack.id, why = ack.refused, "a node refused an assignment");
             }
             Inbound::Reply(reply) => {
-                // Ignore a reply that is no description. An older node does not know the question, and answers with a
-                // problem.
+                // Ignore a reply that does not describe a machine. An older node does not know the query, and replies
+                // with a problem instead.
                 if let Ok(machine) = serde_json::from_slice::<Machine>(&reply.data) {
                     let machine = Machine { name: self.node.clone(), ..machine.received_at(jiff::Timestamp::now()) };
                     for asker in self.askers.drain(..) {
@@ -597,7 +597,8 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
     }
 }
 
-/// The assignment as a node gets it. It lacks what only the cluster's agent needs, which an older node would not store.
+/// The assignment as it is sent to a node. The fields that only the cluster's agent needs are cleared, because an older
+/// node would not store an assignment that has them.
 fn node_assignment(assignment: &Assignment) -> Assignment {
     let mut own = assignment.clone();
     if let Work::Cache(cache) = &mut own.work {

@@ -46,8 +46,9 @@ impl NodesBackend {
         Self { name, sharing, blocks, uid: dataset.uid.clone(), root, own: None, tag: Tag(String::new()) }
     }
 
-    /// Serves the version to another cluster, from this machine's cache `own` if it has one. The files get a tag that
-    /// no source accepts, so that a download which began here never goes on with a source's changed file.
+    /// Adapts the backend to serve another cluster, from this machine's cache `own` if it has one. The files get the
+    /// version's root as their tag. No source accepts that tag, so a download that began here cannot be resumed from a
+    /// source, where the file may have changed.
     #[must_use]
     pub fn for_another_cluster(self, own: Option<Arc<NodeCache>>) -> Self {
         Self { own, tag: Tag(self.root.to_string()), ..self }

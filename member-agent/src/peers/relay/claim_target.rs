@@ -235,7 +235,8 @@ impl StorageBackend for ClaimTarget {
             Err(error) => Err(error),
         };
         if written.is_err() {
-            // No journal knows this upload. If the abort fails too, the next pass removes the temporary file.
+            // Abort the upload now, because it is in no journal and so cannot be resumed. If the abort fails too, the
+            // next pass removes the temporary file.
             let _ = self.abort(path, &upload).await;
         }
         written
@@ -310,7 +311,8 @@ impl StorageBackend for ClaimTarget {
         file: &File,
         receipts: &[String],
     ) -> Result<Written, TransferError> {
-        // A directory gives the same receipt for every part, and a huge file has more parts than fit into a message.
+        // Drop repeated receipts, because those of a huge file would not fit into one message. Nothing is lost: a
+        // directory gives the same receipt for every part.
         let mut receipts = receipts.to_vec();
         receipts.dedup();
         self.ask(Call::Complete { upload: upload.to_owned(), receipts }, path, Some(file), Bytes::new()).await

@@ -167,8 +167,9 @@ impl Connections {
         }
     }
 
-    /// Makes a small call on each connection if that is due, and returns when it is due again. A serving agent that
-    /// hears nothing sends a ping, and on a slow line it would give up before that ping has got past its own data.
+    /// Sends a heartbeat on each connection if one is due, and returns when the next is due. Without heartbeats, the
+    /// serving agent would hear nothing and send a ping. On a slow line that ping would queue behind the agent's own
+    /// data and time out, which closes the connection.
     fn send_heartbeats(&self) -> Instant {
         let mut due = self.next_heartbeat.locked();
         if *due <= Instant::now() {

@@ -97,7 +97,7 @@ impl PeerConnector {
             Err(failure) if self.relay.through_hub => {
                 let spliced = self.through_hub().await;
                 let connection = spliced.map_err(|error| io::Error::other(format!("{failure}; {error}")))?;
-                // The other agent has answered, so it was the network that failed.
+                // The other agent answers through the hub, so it is running. Record that the direct route is at fault.
                 self.awaited.set_direct_failure(cluster, Some(failure.to_string()));
                 Ok(connection)
             }

@@ -103,8 +103,8 @@ impl ExportedBackend {
     fn request_for(&self, exporter: &str, is_listing: bool) -> Result<String, TransferError> {
         let mut request = self.request.clone().unwrap_or_default();
         let Some(selection) = &mut request.selection else { return Ok(self.path.clone()) };
-        // Send `folder_access` only if it limits the user to granted folders. An older exporter refuses a request with
-        // that field, and only in that case is the refusal wanted.
+        // Send `folder_access` only if it limits the user to granted folders. An older exporter refuses any request
+        // with that field, which is right only if there is a limit that it would fail to enforce.
         let is_limited = selection.folder_access.granted().is_some();
         if !is_limited {
             selection.folder_access = Default::default();

@@ -192,7 +192,7 @@ impl Relays {
         // Unauthorized callers get the same error, so they cannot tell whether the operation exists.
         let none = || Status::unavailable(format!("operation {operation} is not served to this caller (yet)"));
         let serving = serving.ok_or_else(none)?;
-        // The listener admits no nodes but this cluster's.
+        // A node passes only if its own cluster is the peer. The listener has already refused other clusters' nodes.
         if !matches!(caller, Some(Identity::Cluster { name } | Identity::Node { cluster: name, .. }) if *name == serving.peer)
         {
             return Err(none());

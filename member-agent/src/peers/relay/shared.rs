@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, Weak};
 
 use fluvial_model::poison::Locked as _;
 
-/// One value for each cluster and name of connections, which lives as long as any relay uses it.
+/// A map of values that relays share, keyed by the other cluster and the name of their shared connections. A value is
+/// dropped when the last relay stops using it.
 pub(crate) struct Shared<T>(Mutex<HashMap<(String, String), Weak<T>>>);
 
 impl<T> Default for Shared<T> {

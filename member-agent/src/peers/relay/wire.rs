@@ -190,7 +190,8 @@ pub(super) fn error_of(op: &'static str, backend: String, path: String, status: 
     let message = status.message().to_owned();
     match serde_json::from_slice(status.details()) {
         Ok(SourceError::Denied) => {
-            // The cause is only shown to people. It is not in the details, because older agents could not parse them then.
+            // Take the cause from the message's text; it is only shown to people. It is not sent in the details,
+            // because older agents could not parse details with an extra field.
             let cause = message.strip_suffix(')').and_then(|text| text.rsplit_once(" is denied ("));
             TransferError::Denied { op, backend, path, cause: cause.unwrap_or_default().1.to_owned() }
         }

@@ -28,7 +28,7 @@ use crate::peers::relay::{Connections, RelayBackend, Relays, ReverseConnections}
 use crate::state::locate;
 
 const FIRST_PROBE_DELAY: Duration = Duration::from_millis(250);
-/// The longest pause between the probes of a relay, which readers wait for.
+/// The longest pause between the probes of a relay. It is short because readers wait until a probe succeeds.
 const MAX_RELAY_DELAY: Duration = Duration::from_secs(10);
 /// The longest pause between the probes of a place for which a relay can stand in.
 const MAX_PLACE_DELAY: Duration = Duration::from_mins(5);
@@ -42,7 +42,8 @@ const NODE_LANES: usize = 4;
 pub(super) struct Place {
     /// The sources and their fallbacks. It is enough to reach one of them.
     pub alternatives: Vec<Vec<OpenMount>>,
-    /// Whether the assignment avoids these sources, which means that the hub last heard that they were not reached.
+    /// Whether the assignment reads through a relay instead, because the hub last heard that these sources were
+    /// unreachable.
     pub is_replaced: bool,
 }
 

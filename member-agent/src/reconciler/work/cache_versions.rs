@@ -122,7 +122,8 @@ impl CacheTasks {
         let id = work.probes.get(&place_id(&version.sources))?;
         let mounts = locate::mounts(&version.sources, secrets, &self.core.env.transfer).ok()?;
         let mut alternatives = vec![self.core.open(&work.dataset, &mounts).ok()?];
-        // The dataset's own sources have only the unchanged files of an earlier version, so reaching them is not enough.
+        // For an earlier version, only copies count as fallbacks. The dataset's own sources may have changed since, so
+        // reaching them does not show that the whole version can be read.
         let is_current = !work.only_pinned && version.root == work.root;
         let mut version = version.clone();
         version.fallbacks.retain(|fallback| fallback.is_copy || is_current);

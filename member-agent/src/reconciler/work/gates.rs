@@ -68,8 +68,8 @@ impl CopyTasks {
             Some(&work.preconditions),
             secrets,
         );
-        // Writing a description can take long, so it has permits of its own. Otherwise it would hold up scans, and the
-        // claims that passes wait for.
+        // Writing a copy's description can take long, so that work has its own permits. With the scans' permits it
+        // would hold up scans and other claim work, which passes wait for.
         let permits = if work.describe.is_some() { &self.description_permits } else { &self.core.scan_permits };
         let _permit = permits.take(&work.dataset.namespace).await;
         if work.checks_removal {

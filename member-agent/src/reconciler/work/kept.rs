@@ -28,8 +28,8 @@ impl CopyTasks {
         Ok(Some(Keep { area, roots: self.core.pulled_all(&keep.roots, is_partial).await? }))
     }
 
-    /// Writes the files of kept versions into a mirror's area. They are read from another copy, possibly through a
-    /// relay.
+    /// Writes the files of kept versions into the directory for old versions beside a mirror. They are read from
+    /// another copy, possibly through a relay.
     pub(super) async fn import_kept(&self, work: &MigrateWork, secrets: &Secrets) -> Result<Report, WorkError> {
         let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
         let keep = self.kept_by(work, &target, false).await?;
@@ -90,11 +90,11 @@ impl CopyTasks {
         if !imports.is_empty() {
             blocks::pull(&self.core.link, &self.core.blocks, root).await?;
         }
-        // Syncs wait while an area's garbage is collected, so a collection must not queue behind copies. Only
-        // maintenance that imports files takes a copy's permit.
+        // Syncs wait while the garbage of kept versions is collected, so a collection must not queue behind copies.
+        // Only maintenance that imports files takes a copy's permit.
         let permits = if imports.is_empty() { &self.core.scan_permits } else { &self.copy_permits };
         let _permit = permits.take(&work.dataset.namespace).await;
-        // An area has no claim of its own, so the gate checks the claim of the copy that the area belongs to.
+        // The directory of kept versions (`area`) has no claim of its own, so the gate checks the claim of its copy.
         let claim = work.preconditions.as_ref().and_then(|preconditions| preconditions.claim.as_ref());
         let copy = claim.and_then(|(storage, token)| storage.join(&token.claim.path).ok());
         let copy = Location { uri: copy.map_or_else(|| area.uri.clone(), |uri| uri.to_string()), ..area.clone() };

@@ -23,11 +23,13 @@ use super::tasks::Requests;
 use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
 
-/// Longer than a backend retries a refused connection, so that its error names the cause.
+/// The timeout of a probe. It outlasts a backend's retries of a refused connection, so that the user sees the backend's
+/// error instead of a timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A page ends once its entries have this many bytes.
 const PAGE_BYTES: usize = 768 << 10;
-/// How many listings wait for the request for their next page, and for how long. After that they are made again.
+/// How many listings are cached until their next page is requested, and for how long. If a listing is gone by then, the
+/// location is listed again.
 const KEPT_LISTINGS: usize = 16;
 const LISTING_LIFETIME: Duration = Duration::from_mins(5);
 /// Maximum concurrent comparisons; each holds up to 64 MiB.
@@ -35,7 +37,8 @@ const COMPARISONS: usize = 2;
 
 pub(super) struct Locations {
     requests: Arc<Requests>,
-    /// By the hash of the whole request for the next page, so that a page's token gives no access by itself.
+    /// The unfinished listings, keyed by the hash of the whole request for their next page. The hash includes the
+    /// secrets, so a page's token gives no access by itself.
     listings: Arc<Cache<blake3::Hash, Arc<Entries>>>,
     comparisons: Semaphore,
 }
@@ -118,7 +121,8 @@ impl Locations {
         self.requests.core.open_files(&DatasetKey::default(), &SourceMount { path: RelativePath::root(), location })
     }
 
-    /// One page of a listing. Its token has a random part, so that no two callers share a listing, and the last path.
+    /// Returns one page of a listing. The token for the next page consists of a random part, so that no two callers
+    /// share a listing, and the last path of this page.
     pub(super) async fn list(
         &self,
         mut source: Endpoint,

@@ -188,7 +188,8 @@ impl CopyTasks {
         let gate = self.gate_of_pass(work, secrets)?;
         let backups = if job.mode == Mode::Check { None } else { self.journal_backups.as_deref() };
         if backups.is_some() {
-            // A backup is restored only while the journal does not know the job, so this must precede the copy.
+            // Restore the journal's backup before the copy adds the job to the journal, because the backup of a job
+            // that the journal already knows is ignored.
             gate.restore_journal(&job.id).await?;
         }
         let queue = if work.is_dry_run() { None } else { backups };
@@ -226,12 +227,14 @@ impl CopyTasks {
             if copied.is_ok()
                 && let Some(limit) = own_limit
             {
-                // Each read waits only for those before it. Without this, a series of small syncs would not be limited.
+                // The rate limit delays each read only for the bytes read before it, so wait here for the last read's
+                // bytes. Otherwise a series of small syncs would not be limited at all.
                 cancel.run_until_cancelled(limit.take(0)).await;
             }
             copied.map_err(|error| self.copy_error(work, error))
         };
-        // The wait for a larger allowance is outermost, so that the copy has given back its permit by then.
+        // `await_allowance` is the outermost wrapper, so that the copy has released its permit before it waits for a
+        // larger quota allowance.
         let copy = Box::pin(failover::unless_unreadable(copy, &watched, changes.clone(), &stop));
         let copy = await_allowance(copy, work, cancel);
         let numbered = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });

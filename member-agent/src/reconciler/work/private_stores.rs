@@ -14,8 +14,8 @@ use super::tasks::CopyTasks;
 use crate::state::ledger::Secrets;
 use crate::state::locate;
 
-/// Fails if the store does not answer. Clusters reuse private addresses, so a server that knows neither the keys nor the
-/// bucket may be another one, and counts as not reached too.
+/// Fails if the store does not answer, refuses the credentials or lacks the bucket. The last two count as unreachable
+/// too: clusters reuse private addresses, so a different server may have answered.
 async fn probe(store: &dyn Reader, reason: Reason) -> Result<(), WorkError> {
     use TransferError::{CredentialsRefused, NoSuchBucket, Unreachable};
     match in_time(store.name(), store.probe(Access::Read)).await {

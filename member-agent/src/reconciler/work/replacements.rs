@@ -83,9 +83,9 @@ impl ActiveTables {
         }
     }
 
-    /// Returns the tables that have new commits, and those that have only cleaned up old commits. The latter must have
-    /// no new files, which encryption of the table would create, and must still have their log, which a deleted table
-    /// lacks.
+    /// Returns the tables that have new commits, and those that have only cleaned up old commits. A table counts as
+    /// cleaned up only if it has no new files and still has its log. New files without a commit could come from
+    /// ransomware that encrypts the table, and a missing log means that the table was deleted.
     fn finish(mut self, exists: impl Fn(&RelativePath) -> bool) -> HashSet<RelativePath> {
         self.with_removed_commits.retain(|table, log| !self.with_new_files.contains(table) && exists(log));
         self.with_new_commits.into_iter().chain(self.with_removed_commits.into_keys()).collect()

@@ -1,9 +1,9 @@
-//! Ends a one-time sync between locations that a fault keeps from making progress. Somebody is waiting for its command,
+//! Ends a one-time sync between locations if a fault keeps it from making progress. A user is waiting for the command,
 //! and later runs would queue behind it.
 //!
-//! Slowness alone ends nothing: attempts must fail, or a server must not answer. A pause or a restart begins a new task,
-//! and so starts the time again. A sync whose servers nobody has tried ends at their first failure, as its command would
-//! have after trying them.
+//! A sync is not ended merely for being slow: its attempts must fail, or a server must not answer. A pause or a restart
+//! begins a new task, which resets the timer. If the command did not probe the servers beforehand, the sync ends as
+//! soon as its first attempt finds one unreachable or is denied access, just as that probe would have failed.
 
 use std::time::Duration;
 

@@ -327,7 +327,7 @@ fn an_agent_in_a_pod_keeps_secret_values_off_its_disk() {
         let mut files = std::fs::read_dir(dir.path()).unwrap().map(|file| std::fs::read(file.unwrap().path()).unwrap());
         files.any(|bytes| String::from_utf8_lossy(&bytes).contains(VALUE))
     };
-    // As an earlier release wrote it.
+    // Store the secret's value on disk, as an earlier release did.
     ledger.assign(&assignment, true).unwrap();
     ledger.synced(Position { epoch: 7, cursor: 9 }, None).unwrap();
     drop(ledger);

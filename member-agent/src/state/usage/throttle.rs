@@ -14,8 +14,8 @@ pub(super) struct Throttle {
     busy: HashMap<Subject, Pace>,
 }
 
-/// The reports that share one throttle. A report that a dataset is mounted has another subject than the report of its
-/// first read, so that it does not delay that one.
+/// The key by which reports are throttled. Reports with and without reads are throttled separately, so that reporting
+/// that a dataset is mounted does not delay the report of its first read.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Subject {
     dataset_uid: String,

@@ -35,8 +35,8 @@ impl Kubernetes {
         };
         let datasets: Vec<Option<String>> = asking.filter_map(DataMigrate::dataset).map(hub_name).collect();
         let is_asked_here = datasets.iter().flatten().any(|name| *name == work.dataset.name);
-        // An agent that has just started may get the work before it knows the hub's name for the Dataset again. A
-        // refusal is then not final.
+        // An agent that has just started may not know the hub's name for a DataMigrate's Dataset yet. That DataMigrate
+        // may be the one that asks for this sync, so a refusal is retried.
         let may_be_asked = !is_asked_here && datasets.contains(&None);
         let waits = may_be_asked || work.pass.as_ref().is_some_and(|pass| pass.awaits_consent);
         match Box::pin(receiver::reconcile(&self.client, &pod, work, is_asked_here, is_connected)).await {
