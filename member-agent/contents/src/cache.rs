@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::formats::{Format, Header, Rows};
 use crate::layout::{self, Place};
 
-/// The cache's tables. In `files`, the column `key` sorts in the manifest's order. Files with the same `tree` are
-/// sampled together, in the order of `rank`.
+/// The cache's tables. In `files`, the column `key` sorts in the manifest's order. `tree` is a hash of a file's format
+/// and directory. Files with the same `tree` are sampled together, in the order of `rank`, a hash of the path.
 const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS files (
         key BLOB PRIMARY KEY, size INTEGER, mtime INTEGER, tree INTEGER, rank INTEGER, state TEXT,
@@ -73,8 +73,8 @@ fn file_of(row: &Row<'_>) -> Result<File> {
     Ok(File { size: row.get::<_, i64>(1)?.cast_unsigned(), mtime_ns: row.get(2)?, mode: 0, digest: None })
 }
 
-/// Files have the same shape if their columns have the same names, in any order. The shards of a model have different
-/// tensors, so they are recognised by their own names.
+/// A hash that is equal for files that may belong to one table: those whose columns have the same names, in any order.
+/// The shards of a model have different tensors, so their file names are compared instead, without the digits.
 fn shape(path: &RelativePath, format: Format, columns: &[Column]) -> i64 {
     if format == Format::Safetensors {
         return hash(&layout::name(path.as_str()).replace(|c: char| c.is_ascii_digit(), ""));
@@ -160,8 +160,8 @@ impl Cache {
         self.0.execute("UPDATE files SET state = 'waiting' WHERE state = 'unavailable'", []).map(drop)
     }
 
-    /// The first `limit` files that wait to be read: one of each tree, then another one of each, and so on. Any
-    /// beginning of this list is therefore a fair sample.
+    /// The first `limit` files that wait to be read: one of each directory and format, then a second of each, and so
+    /// on. The files read are therefore a fair sample even if the budget ends partway through the list.
     pub fn waiting(&self, limit: u64) -> Result<Vec<(RelativePath, File)>> {
         let mut select = self.0.prepare(
             "SELECT key, size, mtime, row_number() OVER (PARTITION BY tree ORDER BY rank) AS turn FROM files

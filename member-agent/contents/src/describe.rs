@@ -35,8 +35,8 @@ pub struct Request<'a> {
     pub blocks: &'a BlockStore,
     /// The file in which the results for the dataset are kept.
     pub cache: &'a Path,
-    /// Results are used again only while this text stays the same. It changes when a file may have changed although its
-    /// size and time have not.
+    /// A validity key for the cache: cached results are reused only while it stays the same. The caller changes it when
+    /// a file may have changed although its size and time have not.
     pub basis: &'a str,
 }
 
@@ -68,7 +68,7 @@ pub fn describe(request: &Request<'_>, attempt: &str, sources: &Sources) -> Resu
             cache.put_result("attempt", attempt, &())?;
         }
         let mut description = Description { request, sources, cache, grouping: Grouping::default() };
-        // The README and the logs come first, because they say the most for their share of the budget.
+        // Read the README and the table logs first, because they give the most information per request.
         let (logs, readme) = description.survey()?;
         let readme = description.read_readme(readme)?;
         let logged_tables = description.read_logs(&logs)?;
@@ -233,7 +233,7 @@ impl Description<'_> {
 
     /// The directory of a Parquet table, if a reader that is given it finds only the table's files.
     fn loadable_directory(&self, group: &Group, table: &Table) -> Result<Option<String>, Error> {
-        // pandas takes the columns of the first file, and drops those that only others have.
+        // Require a single schema: when pandas loads a directory, it keeps only the columns of the first file.
         let is_uniform = table.format == Format::Parquet.name() && group.has_one_schema();
         let Some(directory) = group.own_directory().filter(|_| is_uniform) else {
             return Ok(None);

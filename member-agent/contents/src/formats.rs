@@ -32,7 +32,8 @@ pub(crate) enum Format {
     /// A file named `.json`, which is a table only if it has several lines with an object each.
     Json,
     Safetensors,
-    /// A format for tables that is not read. Its files are named as skipped, so that nobody takes a list for complete.
+    /// A table format that cannot be read. Its files are reported as skipped, so that users can see that the list of
+    /// tables is incomplete.
     Unsupported,
 }
 

@@ -229,8 +229,8 @@ impl Grouping {
                 group.part.merge(part);
             }
         }
-        // A directory with only skipped files does not move a table's root. It joins the table only if it lies below
-        // it.
+        // A directory with only skipped files must not widen a table to a higher directory. So it joins a table only if
+        // it lies within the directory that the table already has.
         for (key, path, part) in only_skipped {
             let around = groups.get_mut(&key).filter(|group| ancestors(&path).any(|above| above == group.directory));
             if let Some(group) = around {
@@ -279,7 +279,7 @@ impl Directory {
 }
 
 impl Group {
-    /// The directory that the table has to itself among the files of its format.
+    /// The table's directory, if the table is more than one plain file and no other table of its format is there.
     pub fn own_directory(&self) -> Option<&str> {
         (!self.is_shared && (self.part.files > 1 || self.part.partitions > 0)).then_some(&self.directory)
     }
@@ -380,7 +380,7 @@ impl Columns {
         }
     }
 
-    /// Adds the partition columns. In delimited text, a column without values is one of text.
+    /// Adds the partition columns. In CSV and TSV, a column that has no values gets the type `string`.
     fn finish(mut self, partition_columns: &[Column], is_delimited: bool) -> Vec<Column> {
         for column in self.all.iter_mut().filter(|column| is_delimited && column.data_type == NULL) {
             "string".clone_into(&mut column.data_type);

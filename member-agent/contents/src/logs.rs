@@ -15,7 +15,8 @@ use crate::formats::without_panic;
 use crate::layout::{ancestors, name, parent};
 use crate::source::Sources;
 
-/// The most tables with a log that are kept in memory. The files of further ones are described without a count.
+/// The maximum number of tables whose logs are tracked in memory. Further tables are described from their data files,
+/// without counts of files, bytes or rows.
 const MAX_LOGS: usize = 10_000;
 
 /// The files of a log that are needed for the table's latest state.

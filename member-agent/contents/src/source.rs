@@ -102,7 +102,7 @@ impl Sources {
                 Err(Unread::Unavailable(CHANGED.to_owned()))
             }
             Some(Err(error)) if error.is_transient() || matches!(error, TransferError::CredentialsRefused { .. }) => {
-                // The other threads would each wait for the same failure.
+                // Empty the budget to stop the other threads, which would each run into the same failure.
                 *self.left.locked() = Budget { requests: 0, bytes: 0 };
                 Err(Unread::Failed(error.into()))
             }

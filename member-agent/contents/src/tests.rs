@@ -168,7 +168,7 @@ fn json_lines_are_read_also_compressed() {
         ("t.json.gz", gzip(TEXT)),
         ("t.ndjson.zst", zstd::encode_all(TEXT.as_bytes(), 0).unwrap()),
         ("t.jsonl.bz2", bzip2.finish().unwrap()),
-        // A browser decompresses a download, and keeps its name.
+        // Plain text named `.gz`, as a browser leaves it when it decompresses a download.
         ("t.jsonl.gz", TEXT.into()),
     ] {
         assert_eq!(found_in(name, bytes), "2: z double, a list, day date", "{name}");

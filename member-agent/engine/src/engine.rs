@@ -96,7 +96,7 @@ pub struct OpenFile {
     pub size: u64,
     /// How the file's contents are read.
     pub contents: Contents,
-    /// Reads a complete file and checks what it reads. `None` unless the contents are complete.
+    /// A reader that checks the data against the file's checksums. `None` unless the file is fully cached.
     pub checked: Option<Arc<dyn CheckedFile>>,
     /// Protects the file from eviction until dropped.
     pub lease: Option<Arc<dyn Any + Send + Sync>>,

@@ -28,7 +28,8 @@ pub(crate) type Positions = BTreeMap<String, Vec<i64>>;
 
 /// Rewrites the paths in a position delete file. Returns the new file, and the first and last data file path in it.
 pub(crate) fn rewrite(data: Bytes, mapping: &Mapping<'_>) -> Parsed<(Vec<u8>, [String; 2])> {
-    // A row may outlive its data file, which may have been anywhere. A path that cannot be mapped is kept as it is.
+    // Keep a path that cannot be mapped as it is: the row may name a data file that is no longer in the table, and that
+    // was stored outside the dataset.
     let moved = |uri: String| mapping.moved(&uri).unwrap_or(uri);
     if data.starts_with(avro::MAGIC) {
         let mut file = AvroFile::parse(&data)?;

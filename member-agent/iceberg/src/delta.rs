@@ -45,8 +45,8 @@ pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<Delt
             is_managed |= column == FEATURES && BY_CATALOG.contains(&value);
             let has_scheme =
                 value.split_once(":/").is_some_and(|(scheme, _)| scheme.chars().all(|c| c.is_ascii_alphanumeric()));
-            // An inline deletion vector is Z85 text, which can contain colons and slashes like a path, but never an
-            // underscore.
+            // Do not mistake an inline deletion vector for a path. Its Z85 text can contain colons and slashes, but
+            // never an underscore, so a value in that column counts as a path only with an underscore or `.bin`.
             let is_absolute = (has_scheme || value.starts_with('/'))
                 && (column != VECTOR || value.contains('_') || value.ends_with(".bin"));
             if is_absolute && below(root, value).is_none() {

@@ -45,9 +45,9 @@ impl<'a> Rewriter<'a> {
         Self { files, mapping, done: HashMap::new() }
     }
 
-    /// Rewrites a file, after the files that it refers to. Unless `is_needed` is true, any of these files may be
-    /// missing, as they already were at the source. Results are remembered, so the needed files must be rewritten
-    /// first.
+    /// Rewrites a file, after the files that it refers to. If `is_needed` is false, missing files are tolerated,
+    /// because they were missing at the source too. Results are cached, so make the calls with `is_needed` first:
+    /// otherwise a cached result could hide that a needed file is missing.
     pub(crate) fn rewrite(&mut self, kind: Kind, uri: &str, is_needed: bool) -> Result<Rewritten, Error> {
         let path = self.mapping.path(uri)?;
         if let Some(done) = self.done.get(&path) {

@@ -86,8 +86,8 @@ fn version(path: &str) -> u64 {
     split_version(split_name(path).1).1
 }
 
-/// Identifies the table in a directory of metadata files. It shows whether the table has since moved its metadata to
-/// another directory, with the property `write.metadata.path`.
+/// Identifies the table that a directory of metadata files belongs to. Comparing the identities of two directories
+/// shows whether a table has moved its metadata from one to the other (with the property `write.metadata.path`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     uuid: String,
@@ -192,8 +192,8 @@ fn find_candidates<'a>(
         }
     }
     candidates.retain(|candidate| !superseded.contains(split_name(candidate.path).1));
-    // After an undone cutover, the source may have newer commits on top of a relocated file, which make that relocation
-    // outdated.
+    // Discard a relocation if the file that it was made from has been superseded. That happens when a cutover is undone
+    // and the table at the source gets further commits.
     relocated.retain(|done| !superseded.contains(&done.from));
     // If the original of a relocated file has been cleaned up, do not mistake older files for the current one.
     let is_gone = |done: &&Relocated| paths.iter().all(|path| split_name(path).1 != done.from);

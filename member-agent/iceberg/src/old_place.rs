@@ -63,7 +63,7 @@ impl OldPlace {
         let is_unpacked = data.starts_with(&[0x1f, 0x8b])
             && MultiGzDecoder::new(data).take(MAX_UNPACKED_BYTES).read_to_end(&mut unpacked).is_ok();
         let data = if is_unpacked { &unpacked } else { data };
-        // Some JSON writers escape slashes, and URIs escape further characters.
+        // Also search an unescaped copy, because some JSON writers write `/` as `\/`, and URIs are percent-encoded.
         let escapes = |at: usize| data[at] == b'\\' && data.get(at + 1) == Some(&b'/');
         let plain: Vec<u8> = (0..data.len()).filter(|at| !escapes(*at)).map(|at| data[at]).collect();
         if self.0.is_match(data) || self.0.is_match(&Cow::from(percent_decode(&plain))) {

@@ -1,4 +1,4 @@
-//! Tables in memory. `tests/table_readers.py` has the formats' own libraries judge real ones.
+//! Tests on tables in memory. `tests/table_readers.py` checks real tables with the formats' own libraries.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -225,7 +225,8 @@ impl Client {
         }
     }
 
-    /// Opens a file of a version. If the cache has gone on to a version with the same file, it is opened there.
+    /// Opens a file of a version. If the cache has switched to a newer version in which the file is unchanged, opens it
+    /// in that version instead.
     async fn open(&self, mut root: Root, path: &RelativePath) -> io::Result<AgentFileHandle> {
         loop {
             let error = match self.open_in(root, path).await {

@@ -236,7 +236,8 @@ impl Shared {
         self.opens().close(open.inode, open.passthrough, Instant::now());
     }
 
-    /// Releases the handle recorded for a resent open: the kernel never received it.
+    /// If the kernel has resent this open request, releases the handle that the previous process recorded for it. The
+    /// kernel never received that handle, so it would never close it.
     fn release_resent_open(&self, number: u64) {
         if table::is_resent(number) {
             let request = table::original_id(number);
@@ -305,10 +306,11 @@ impl DatasetFs {
         }
     }
 
-    /// The file to open for an inode, which is that of the current version if it is unchanged there.
+    /// Resolves the inode to open. A file that is unchanged in the current version is opened in that version.
     ///
-    /// For a file that has changed, the first open fails with `ESTALE`, which makes the kernel look the name up again. If
-    /// the kernel retries with the same inode, a bind mount or a descriptor holds that inode, and the open is allowed.
+    /// For a file that has changed, the first open fails with `ESTALE`, which makes the kernel look the name up again.
+    /// If the kernel retries with the same inode, a bind mount or a descriptor holds that inode, and the open is
+    /// allowed.
     fn to_open(&self, ino: INodeNo) -> Result<(Inode, u64), Errno> {
         let (inode, size) = self.file(ino)?;
         if let Some(current) = self.shared.versions.unchanged(&inode) {
@@ -569,7 +571,7 @@ impl Filesystem for DatasetFs {
             Ok((inode, _)) => inode,
             Err(error) => return reply.error(error),
         };
-        // The root's listing is invalidated by a version switch.
+        // The root needs no check here, because a version switch invalidates its cached listing explicitly.
         let is_cache_valid = !directories::follows(ino.0) || self.shared.directories.open(ino.0, inode.version);
         let mut flags = FopenFlags::FOPEN_CACHE_DIR;
         flags.set(FopenFlags::FOPEN_KEEP_CACHE, is_cache_valid);
@@ -589,7 +591,8 @@ impl Filesystem for DatasetFs {
     fn readdirplus(&self, _req: &Request, ino: INodeNo, _fh: FileHandle, offset: u64, mut reply: ReplyDirectoryPlus) {
         let current = self.shared.versions.current().map(|(version, _)| version);
         let listed = self.list(ino, offset, true, |child, after, name, attributes| {
-            // The names in a directory that follows the dataset must lead to the current version.
+            // If the version has changed since this listing began, the kernel must not cache the entries: later lookups
+            // in the directory must find those of the current version.
             let is_outdated = follows(ino) && Some(version_of(after)) != current;
             let ttl = if is_outdated { Duration::ZERO } else { TTL };
             reply.add(INodeNo(child), after, name, &ttl, attributes, Generation(0))

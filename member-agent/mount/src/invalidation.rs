@@ -25,7 +25,8 @@ pub(crate) struct Switch {
 }
 
 impl Switch {
-    /// Drops the names that have changed, and leaves all others to their readers. Blocking.
+    /// Invalidates the kernel's cached entries for the names that have changed. The other entries stay cached, unless
+    /// the changes are unknown or affect every entry. Blocking.
     pub(crate) fn invalidate(&self) {
         self.forget_attributes(ROOT);
         let changes_all = self.has_inherited_names || self.previous.owner != self.current.owner;
@@ -38,7 +39,7 @@ impl Switch {
 
     fn forget_change(&self, Difference { path, change }: &Difference) {
         match change {
-            // The kernel does not remember missing names, and reads a listing again for each version.
+            // Nothing to invalidate: the kernel caches no failed lookups here, and rereads listings for each version.
             Change::Added(_) => {}
             Change::Changed { before: Entry::Directory { .. }, after: Entry::Directory { .. }, .. } => {
                 self.probe.known_directory(path).into_iter().for_each(|ino| self.forget_attributes(ino));

@@ -110,7 +110,8 @@ struct Process {
     /// Whether the mount is a volume of pods. The kubelet does not request a volume again while pods use it, so the
     /// mount must survive any outage of the agent.
     is_volume: bool,
-    /// Whether the process has taken the mount over, and has not switched versions since.
+    /// Whether the kernel may still cache names that a previous process gave it. This is true from a takeover until the
+    /// next version switch.
     has_inherited_names: bool,
     nodes: Nodes,
     versions: Arc<Versions>,
@@ -384,8 +385,8 @@ fn begin_session<F: Filesystem>(
     let device = match inherited {
         Some(InheritedDevice { file, init }) => Device::inherit(file, init),
         None => {
-            // Create the placeholder only now, just before mounting, because scripts treat any entry in the mount table
-            // as the mount.
+            // Create the placeholder only just before mounting. Scripts that wait for the directory to appear in the
+            // mount table would mistake the placeholder for the real mount.
             if at.has_placeholder {
                 placeholder::place(&at.directory, &at.source)?;
             }
@@ -460,8 +461,9 @@ impl Process {
                 self.client.disconnected();
                 alone_since = Instant::now();
             }
-            // After an unmount, a user's mount is left to a successor process. The bind mounts of pods and jobs still
-            // need this process, unless the agent has forgotten the mount and would never answer.
+            // After an unmount, stop reconnecting if this is a user's mount (one with a placeholder), and release the
+            // lock for a successor. For pods and jobs, whose bind mounts still need this process, keep reconnecting
+            // unless the mount is no longer assigned.
             if self.unmounted && (self.has_placeholder || !self.is_assigned) {
                 drop(claim);
                 self.client.abandon();
@@ -633,7 +635,8 @@ impl Process {
 async fn spool_usage(served: Served, spool: Arc<Spool>) {
     loop {
         tokio::time::sleep(USAGE_INTERVAL).await;
-        // A file that stays open may be read by passthrough or from the page cache at any time.
+        // Count the mount as used while files are open, because this process does not see reads that use passthrough or
+        // the page cache.
         let is_read = match &served {
             Served::Versions(probe) => probe.open_files() > 0,
             Served::WriteTargets(probe, ..) => probe.has_passthrough_files(),

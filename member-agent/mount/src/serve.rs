@@ -124,7 +124,7 @@ pub struct SlotState {
     pub written: String,
     /// The first file that could not be read from the dataset's sources, and the reason.
     pub unreadable: String,
-    /// A read that has failed recently or is waiting, and when it is forgotten.
+    /// A read that has failed recently or is waiting. A failure is forgotten at `failure_expires`.
     pub failed_read: Option<FailedRead>,
     pub failure_expires: Option<Instant>,
     /// The last hold on writes that the mount process has confirmed.
@@ -525,8 +525,8 @@ impl Connection {
 
     async fn open(&self, request: u64, root: Root, path: &RelativePath) -> Result<(), EngineError> {
         let open = self.of_version(root, || self.engine.open(&self.slot.uid, root, path)).await?;
-        // Readers of a table can cope with a missing hint file, but not with a hint file that opens and then fails to
-        // read.
+        // If a table's hint file has changed at the source, report it as missing. Table readers can cope with a missing
+        // hint file, but not with one that opens and then fails to read.
         if is_hint(path)
             && let Contents::Filling(_, filling) = &open.contents
             && let Err(EngineError::SourceDiffers { path, .. }) = filling.fill(0, 1).await

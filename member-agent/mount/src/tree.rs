@@ -116,7 +116,7 @@ impl Versions {
     }
 }
 
-/// Whether two versions have the same entry. A file does not change by getting its digest.
+/// Whether two versions have the same entry. Digests are compared only if both files have one.
 fn is_same(one: &Item, other: &Item) -> bool {
     match (one, other) {
         (Item::File(one), Item::File(other)) if one.digest.is_none() || other.digest.is_none() => {
@@ -207,7 +207,7 @@ impl Tree {
         preorder::entries(directory, preorder, from, &|hash| self.nodes.get(hash), visit)
     }
 
-    /// Visits what differs in a later version. A file does not change by getting its digest.
+    /// Visits the differences from a later version. A file that has only gained a digest does not count as changed.
     pub(crate) fn differences(&self, later: &Self, mut visit: impl FnMut(Difference)) -> Result<(), ReadError> {
         let mut visit = |difference: Difference| {
             difference.ignoring_unknown_digests().into_iter().for_each(&mut visit);

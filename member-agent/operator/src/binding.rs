@@ -100,7 +100,8 @@ impl Context {
         let shown = spec.csi.as_ref().map_or("", |csi| dataset_of(&csi.volume_handle));
         let wanted = dataset_of(handle);
         if shown != wanted {
-            // A claim that is deleted under a pod would keep every new pod from starting.
+            // If only the version differs, keep the claim while pods use it. Deleting it would leave it terminating
+            // until they exit, and no new pod could start meanwhile.
             if split_reference(shown).0 == split_reference(wanted).0 && self.is_claim_in_use(dataset).await? {
                 return Ok(Binding::InUse { shown: shown.to_owned(), wanted: wanted.to_owned() });
             }

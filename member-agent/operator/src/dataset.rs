@@ -424,7 +424,7 @@ fn readiness(inputs: &Inputs<'_>, engine: Option<&EngineStatus>) -> Readiness {
         _ if inputs.is_served() => binding.claim_blocker(name).unwrap_or_else(|| with_bound_claim(inputs)),
         _ if runtime.is_none() && !inputs.is_from_hub() => {
             let message = format!("there is no runtime called \"{name}\", such as a NodeCacheRuntime");
-            // A Dataset that is only copied needs no runtime, so its failed scan matters more.
+            // Report a failed scan before the missing runtime, because a Dataset that is only copied needs no runtime.
             match inputs.dataset_state.and_then(|state| state.problem.as_ref()) {
                 Some(problem) => {
                     Readiness::new(NotBound, SCAN_FAILED, format!("{}; also, {message}", describe(problem)))

@@ -93,7 +93,7 @@ pub(crate) fn show_as_profile_would(dataset: &mut Dataset, runtime_kind: Option<
     let was_at_root = served.is_some_and(|status| status.mounts.first().is_some_and(|mount| mount.path == "/"));
     let had_thin = served.and_then(|status| status.runtimes.first()?.kind.as_deref()) == thin;
     let is_at_root = match runtime_kind {
-        // Pods keep their paths while the runtime is being replaced.
+        // The runtime may be missing only while it is replaced, so keep the current paths unless the spec has changed.
         None => was_at_root && served.is_some_and(|status| status.observed_generation == dataset.metadata.generation),
         kind => kind == thin && matches!(choice, Choice::Fallback(_)) && (was_at_root || !had_thin),
     };

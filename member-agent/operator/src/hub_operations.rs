@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 fn idle<O: HubOperation>(operation: &mut O, phase: OperationPhase, reason: Reason, message: &str, now: Timestamp) {
     let status = operation.operation_status_mut();
     if status.phase == phase && status.reason == reason && status.message == message {
-        // Repeating operations are reconciled again; keep their existing finish time.
+        // A repeating operation is reconciled again after it has finished, which must not reset its finish time.
         return;
     }
     if phase.is_final() {
@@ -148,7 +148,7 @@ impl Context {
             self.update_status(object, &own, next).await?;
             return Ok(Action::await_change());
         }
-        // The hub does not know the `runAfter` dependency, so preserve that field.
+        // Save `waiting_for`, which describes the `runAfter` dependency and so is missing from the hub's status.
         let waiting_for = next.operation_status_mut().waiting_for.take();
         let on_hub = self.hub_dataset(&own);
         if on_hub.is_ok() {

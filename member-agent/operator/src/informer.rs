@@ -23,9 +23,11 @@ use tokio::time::Instant;
 
 use crate::dataset::{MANAGED_BY, MANAGER};
 
-/// Seconds to pause per second of a full pass, which limits such passes to a tenth of a core.
+/// After a pass over all objects, a loop pauses this many times as long as the pass took. This limits it to about a
+/// tenth of a core.
 const PAUSE_FACTOR: u32 = 10;
-/// A pass that takes longer than a second has mostly waited, for example for a hub that was cut off.
+/// The longest pause. A pass that takes over a second has mostly been waiting, for example for an unreachable hub, so a
+/// longer pause would save little CPU time.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// The debounce delay after a full pass that started at `started`; at least `gather`.

@@ -256,8 +256,8 @@ async fn create_local_dataset(
     let mount = |source: &fluvial_model::protocol::desired::Endpoint| json!({ "mountPoint": source.uri.to_string(), "name": name, "path": format!("/{}", source.path) });
     let mounts: Vec<Value> = cache.sources.iter().map(mount).collect();
     let access = if cache.write_targets.is_empty() { "ReadOnlyMany" } else { "ReadWriteMany" };
-    // A dataset that is read through a relay lists no sources, because in this cluster their addresses would name other
-    // claims and stores.
+    // Omit `mounts` if there are no sources. That is the case for a dataset that is read through a relay, because its
+    // sources' addresses would name other claims and stores in this cluster.
     let mut spec = json!({ "accessModes": [access] });
     if !mounts.is_empty() {
         spec["mounts"] = mounts.into();

@@ -11,7 +11,8 @@ use crate::error::Error;
 /// OpenShift's annotation of the users that a namespace's pods may run as.
 const USER_RANGE: &str = "openshift.io/sa.scc.uid-range";
 const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
-/// The annotation with which an administrator lets syncs set owners. The chart's admission policy checks it too.
+/// The namespace annotation with which an administrator lets syncs preserve the owners of files. The chart's admission
+/// policy checks it too.
 pub(crate) const KEEP_OWNERS: &str = "fluvial.io/keep-owners";
 
 /// A namespace's security rules.

@@ -43,7 +43,8 @@ impl Context {
             return;
         }
         let dataset = self.datasets.get(&reference(&self.kind, &object.namespace().unwrap_or_default(), dataset));
-        // A hub Dataset is created and deleted with its Placement, which must not delete users' objects.
+        // A Dataset that the hub placed must not become an owner. It is deleted with its Placement, and Kubernetes
+        // would then delete the user's object too.
         let dataset = dataset.filter(|dataset| {
             dataset.metadata.deletion_timestamp.is_none() && !dataset.labels().contains_key(FROM_HUB)
         });

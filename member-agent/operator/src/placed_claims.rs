@@ -113,8 +113,8 @@ impl<'a> ClaimFinder<'a> {
             Err(problem) => return Some(problem),
         };
         let object = self.context.datasets.get(&reference(&self.context.kind, &cache.dataset.namespace, &claim))?;
-        // `Failed` is no problem of a bound claim: it refers to the last scan or to the cache, which reports its own
-        // failures.
+        // The phase `Failed` does not make a bound claim unusable. It refers to the last scan or to the cache, and the
+        // cache reports its failures separately.
         if matches!(object.data["status"]["phase"].as_str(), Some("Bound" | "Failed")) {
             return None;
         }

@@ -261,7 +261,8 @@ impl Context {
         let from_hub = process.metadata.labels.contains_key(FROM_HUB);
         let (_, name) = if from_hub { self.called().remove(&named).unwrap_or(named) } else { named };
         let claim = kube::runtime::reflector::ObjectRef::new(&name).within(namespace);
-        // `pin_volumes` checks the claims of the hub's datasets, and can say why one is missing.
+        // If the process lists datasets of the hub, do not wait for the claim here: `pin_volumes` checks those claims
+        // later, and can say why one is missing.
         (process.metadata.annotations.contains_key(DATASETS) || self.claims.get(&claim).is_some()).then_some(name)
     }
 

@@ -192,7 +192,8 @@ impl Context {
             && is_shared(source, &meta.namespace)
             && (awaits_hub(source, self.hub_name_of(&of.0, &of.1).is_some()) || self.awaits_versions(dataset, of))
         {
-            // Unbinding would delete a claim that pods use. The source's next reconcile wakes this reference.
+            // The source is only waiting for the hub, so keep the claim, which pods may be using. The source's next
+            // reconcile triggers this reference again.
             let reference = DatasetReference { of: of.clone(), is_served: true };
             self.record_reference((meta.namespace.clone(), meta.name.clone()), reference).await;
             return Ok(Action::requeue(RETRY));
@@ -232,7 +233,8 @@ impl Context {
         Ok(Action::requeue(check_again(&binding).min(RESYNC_INTERVAL)))
     }
 
-    /// What the users of a reference to a version of the Dataset `of` should know.
+    /// The notice for a Dataset that refers to one version of the Dataset `namespace/name`, if there is one: for
+    /// example, that reads are failing, or that the version is no longer placed in the cluster.
     fn notice_for(&self, dataset: &Dataset, (namespace, name): &NamespacedName) -> Option<Notice> {
         let version = version_of(dataset)?;
         let states = self.dataset_states();

@@ -26,7 +26,8 @@ fn damaged() -> Unread {
     Unread::invalid("its Arrow metadata is damaged, or it is in another format")
 }
 
-/// Parts of a message may be shared, so that a small message decodes to a huge schema.
+/// Limits the decoded size of a message. A message may refer to the same part many times, so without a limit a small
+/// one could decode to a huge schema.
 fn limits() -> VerifierOptions {
     VerifierOptions { max_apparent_size: 2 * MAX_HEADER_BYTES as usize, ..VerifierOptions::default() }
 }

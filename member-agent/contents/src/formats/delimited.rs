@@ -22,7 +22,8 @@ struct Body<'a> {
     text: &'a str,
     /// The delimiter, if a spreadsheet's line `sep=` names it.
     delimiter: Option<u8>,
-    /// There were comments, so a later line that begins with `#` is one too. Otherwise it may be a value, such as a colour.
+    /// Whether the file begins with comment lines. If so, later lines that begin with `#` are comments too. If not,
+    /// such a line may begin with a value, such as the colour `#ff0000`.
     has_comments: bool,
 }
 

@@ -12,7 +12,8 @@ use crate::error::Unread;
 
 /// How many rows decide the columns and their types.
 const TYPE_ROWS: u64 = 20_480;
-/// Objects with more keys than this are maps, and the keys of a map are values. DuckDB has the same limit.
+/// If a file has more distinct keys than this and most rows lack most of them, its objects are treated as maps, whose
+/// keys are data rather than column names. DuckDB has the same limit.
 const MAX_KEYS: usize = 200;
 
 /// The reason for skipping a table that is one array, as pandas writes it with `orient="records"`.
@@ -56,7 +57,8 @@ pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
     Ok(Some(Header { columns, rows: Rows::Exact(count), dialect: None }))
 }
 
-/// Python writes `NaN` and `Infinity`, which JSON lacks. Replacing them inside a string as well changes no type.
+/// Replaces `NaN` and `Infinity`, which Python writes but JSON does not allow, with an ordinary float. Matches inside
+/// strings are replaced too, which is harmless because only the values' types are used.
 fn without_python_numbers(line: &str) -> String {
     [": NaN", ":NaN", ", NaN", "[NaN", ": Infinity", ": -Infinity"].into_iter().fold(line.to_owned(), |line, word| {
         if line.contains(word) { line.replace(word, &format!("{}0.5", &word[..1])) } else { line }

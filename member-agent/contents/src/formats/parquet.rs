@@ -31,7 +31,7 @@ pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
 
 fn decode(footer: &[u8]) -> Result<Header, Unread> {
     check_schema(footer)?;
-    // Some writers leave the file's own count at zero. Readers return the rows of the groups.
+    // Sum the rows of the row groups, because some writers leave the footer's total at zero.
     let (footer, rows) = without_row_groups(footer).ok_or_else(|| Unread::invalid(DAMAGED))?;
     let metadata = ParquetMetaDataReader::decode_metadata(&footer).map_err(|_| Unread::invalid(DAMAGED))?;
     let file = metadata.file_metadata();
@@ -42,7 +42,7 @@ fn decode(footer: &[u8]) -> Result<Header, Unread> {
         .map_err(|_| Unread::invalid("its Parquet schema has a type that cannot be read"))?;
     let mut columns = arrow_types::columns(&schema);
     for column in &mut columns {
-        // Parquet has only dates in days, and PyArrow returns those whatever the stored schema says.
+        // Parquet stores dates only as days, so PyArrow returns `date32` even if the Arrow schema says `date64`.
         column.data_type = column.data_type.replace("date64[ms]", "date32[day]");
     }
     Ok(Header { columns, rows: Rows::Exact(rows), dialect: None })

@@ -89,7 +89,8 @@ fn decompress(head: &[u8], is_whole: bool) -> Result<(Cow<'_, [u8]>, u64), Unrea
     }
 }
 
-/// Like `read_to_end`. A decoder drops the output of the call in which its input ends, so each call asks for little.
+/// Like `read_to_end`, but in small reads. When truncated input ends, a decoder discards the output of the current
+/// read, so small reads lose little text.
 fn read_in_steps(mut decoder: impl Read, text: &mut Vec<u8>) -> io::Result<()> {
     let mut buffer = [0; 8192];
     loop {

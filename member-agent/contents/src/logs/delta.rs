@@ -72,7 +72,8 @@ fn damaged<E>(_: E) -> Unread {
 }
 
 impl Log {
-    /// Notes a file of the log. Their names sort by version, and a checkpoint before the commit of its version.
+    /// Records a file of the log. Call this in the order of the names, which sorts the files by version and puts a
+    /// checkpoint before the commit of the same version.
     pub fn add(&mut self, path: &RelativePath, file: File) {
         let Some((version, kind)) = path.name().and_then(|name| name.split_once('.')) else { return };
         let Ok(version) = version.parse::<u64>() else { return };

@@ -183,7 +183,7 @@ impl Fetch {
 
     async fn fetch(&self, sources: &Sources) -> Result<Fetched, EngineError> {
         if self.file.listed.is_none() && self.file.digest.is_none() {
-            // The preceding listing did not contain the file.
+            // Files without a digest were just looked up in a listing of the source, and this one was not in it.
             let dataset = self.dataset.clone();
             let path = self.file.path.clone();
             return Err(EngineError::SourceDiffers { dataset, path, why: "it is gone" });

@@ -122,7 +122,8 @@ async fn check(shared: &Arc<Shared>, object: Object, pause: fn(u64) -> Duration)
     let shared = shared.clone();
     let open = move || {
         let was_cached = shared.store.lock().index.tier_of(&object.id)?.is_some();
-        // An open time in the future keeps the check from counting as a use.
+        // Claim that the file was last opened in the far future, so that its open time is not updated. A check must not
+        // change the eviction order.
         let opened = shared.store.open_object(&object, i64::MAX)?;
         Ok((
             opened.map(|(file, lease)| (Arc::new(OpenObject { shared, object, file: file.into() }), lease)),

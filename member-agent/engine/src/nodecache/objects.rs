@@ -57,7 +57,8 @@ fn has_tag(shared: &Shared, object: &str, open: &OpenFile, tag: &str) -> Result<
     Ok(own == tag)
 }
 
-/// A tag is an ETag and a size. The ETag of an object that was uploaded in parts ends with their number.
+/// Whether the ETag in a tag (`ETAG-SIZE`) has the form of an MD5 digest. The ETag of a multipart upload does not,
+/// because it ends with the number of parts.
 fn could_be_md5(tag: &str) -> bool {
     tag.rsplit_once('-').is_some_and(|(etag, _)| etag.len() == 32 && etag.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }

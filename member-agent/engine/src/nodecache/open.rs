@@ -80,7 +80,7 @@ pub(super) async fn open_as(
         }
         Download::Partial(partial) => {
             if size == 0 {
-                // An empty file is never read, so complete it now.
+                // No read will ever trigger the download of an empty file, so complete it now.
                 partial.fill_all().await?;
             }
             tag = partial.tag();

@@ -38,7 +38,8 @@ pub(super) struct Origin {
     is_suspect: AtomicBool,
     /// The source version to read, if there is no digest to verify against.
     tag: Option<Tag>,
-    /// The source version is unknown, and is checked during the file's single read.
+    /// Whether the file's version at the source is still unknown. Such a file is fetched in a single request, and is
+    /// checked using that response.
     unseen: bool,
     deliveries: Mutex<Deliveries>,
 }
@@ -63,8 +64,8 @@ struct Place {
     /// See [`Sources::may_change`].
     may_change: bool,
     health: Arc<Health>,
-    /// The version of a file that may change before its digest is checked. It is looked up on the first read, so that
-    /// peers can supply the file without the source.
+    /// The source version to read, if the file may change here before its digest is checked. It is looked up only on
+    /// the first read from this place, so the source is not contacted if peers supply the whole file.
     tag: OnceCell<Tag>,
 }
 
@@ -312,8 +313,8 @@ impl Origin {
         if data.len() as u64 != length {
             return Err(self.differs("it is shorter than expected"));
         }
-        // Check the source file now. The digest check of the complete file comes too late to switch to another place,
-        // and an uncached file never gets that check.
+        // If this read returned the whole file, check its digest now. The check at the end of the download comes too
+        // late to switch to another place, and an uncached file never gets that check.
         let is_unchecked = (place.may_change || has_others) && !place.tag.initialized() && length == self.file.bytes;
         if is_unchecked && self.file.digest.is_some_and(|digest| digest != Digest::of(&data)) {
             return Err(self.mismatch());

@@ -90,7 +90,8 @@ pub(super) async fn prefetch(
         pattern_prefetch::everything(shared, uid, root);
     }
     let run = Run { shared: shared.clone(), dataset, of: version, mounts, budget, in_flight: Mutex::default() };
-    // A load that must fail anyway takes only free space, so that it evicts nothing of other datasets.
+    // A load that is larger than the whole cache cannot succeed. Limit it to the free space, so that it does not evict
+    // other datasets' files in vain.
     let room = shared.store.room_if_exceeded(most_bytes.map_or(done.bytes_total, |most| most.min(done.bytes_total)));
     let mut allowance = Allowance { most_bytes: *most_bytes, taken: 0, room };
     let mut first_fault = None;

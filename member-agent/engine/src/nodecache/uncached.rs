@@ -126,7 +126,7 @@ impl Window {
         let mut begun = Vec::new();
         for wanted in self.next.max(number)..=last.min(number + READAHEAD_DEPTH) {
             if self.kept.len() >= PIECES {
-                // Find the pieces behind the reader, which were skipped or read ahead needlessly.
+                // Make room by dropping the piece furthest behind the reader, which has probably skipped it.
                 let behind = self.kept.iter().enumerate().filter(|(_, piece)| piece.number < number);
                 let Some((furthest, _)) = behind.min_by_key(|(_, piece)| piece.number) else { break };
                 self.kept.remove(furthest);

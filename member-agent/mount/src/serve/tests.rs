@@ -21,7 +21,7 @@ fn version_numbers_survive_agent_restart() {
 #[tokio::test]
 async fn process_reconnects_after_a_thousand_versions() {
     let mut seen: Vec<_> = (1..=1000).map(|number| version(number, &number.to_string())).collect();
-    // A volume has an owner, and other mounts a top mode, which is shorter.
+    // Make the message as long as possible: a version has an owner or a top directory's mode, and an owner is longer.
     seen.iter_mut()
         .for_each(|seen| seen.shown.owner = Some(fluvial_base::owner::Owner { uid: u32::MAX, gid: u32::MAX }));
     let (process, agent) = UnixSeqpacket::pair().unwrap();

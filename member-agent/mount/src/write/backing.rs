@@ -21,7 +21,7 @@ pub(super) const MIN_BYTES: u64 = 128 << 10;
 /// Whether a writable mount may use passthrough to this type of file system. The kernel also opens the backing file for
 /// a writer, but never writes to it. A file system that uploads on close might then store an empty file.
 pub(super) fn tolerates_idle_writers(fs_type: &str) -> bool {
-    // Alluxio admits no writer while a file has readers.
+    // Alluxio is safe because it refuses to open a file for writing while the file has readers.
     matches!(fs_type, "fuse.juicefs" | "fuse.alluxio-fuse") || !fs_type.starts_with("fuse")
 }
 

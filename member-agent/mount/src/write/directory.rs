@@ -440,7 +440,7 @@ impl OpenFile for Open {
     fn change(&self, changes: &Changes) -> io::Result<()> {
         if let Some(size) = changes.size {
             match self.file.set_len(size) {
-                // The handle is read-only, but the caller has write permission.
+                // The descriptor is read-only, but the caller may write to the file, so reopen it for writing.
                 Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
                     File::options().write(true).open(by_number(&self.file))?.set_len(size)?;
                 }
@@ -512,7 +512,8 @@ mod tests {
         let source = tempfile::tempdir().unwrap();
         std::fs::set_permissions(source.path(), Permissions::from_mode(0o777)).unwrap();
         let directory = Directory::open(source.path()).unwrap();
-        // As on such an export: the process is root, but its files are nobody's and it cannot give them away.
+        // Simulate an NFS export with `root_squash`: the process is root, but its files belong to `nobody`, and it
+        // cannot change their owner.
         nix::unistd::setfsuid(Uid::from_raw(65534));
         let path = |name| RelativePath::parse(name).unwrap();
         let attrs = CreateAttrs { mode: 0o755, owner: (1234, 1234) };

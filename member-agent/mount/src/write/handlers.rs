@@ -238,8 +238,9 @@ impl Shared {
         Ok(file_attr(ino.0, &attr?))
     }
 
-    /// Accepts the attributes of a file that has replaced an inode since the kernel looked it up. The kernel repeats a
-    /// call only once after `ESTALE`, which is not enough for a file that is replaced again and again.
+    /// For an inode whose file is gone, returns `attr`, the attributes of the entry now at its path, if that entry is
+    /// of the same kind. Otherwise fails with `ESTALE`. Always failing would not do: the kernel retries only once after
+    /// `ESTALE`, so programs would see errors for a file that is replaced often.
     fn as_replacement(&self, ino: INodeNo, attr: Done<Attr>) -> Done<Attr> {
         attr.ok().filter(|attr| Some(attr.kind) == self.nodes().kind(ino.0)).ok_or_else(|| errno(libc::ESTALE))
     }

@@ -10,7 +10,8 @@ use nix::libc;
 use crate::write::backend::{Kind, WritableBackend, errno};
 use crate::write::nodes::bad_path;
 
-/// How many entries are searched for links before a directory is moved. The kernel blocks its parents meanwhile.
+/// The maximum number of entries searched for links before a directory is moved. The search is limited because the
+/// kernel keeps the parent directories locked meanwhile.
 const MAX_SEARCHED: usize = 100_000;
 
 /// The target to store for a new link. An absolute path below `mount_point` becomes a relative one.

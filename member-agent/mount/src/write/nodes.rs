@@ -34,8 +34,8 @@ struct Node {
     detached: bool,
     /// The inode's open handles.
     handles: Vec<(u64, Arc<dyn OpenFile>)>,
-    /// The file of an unlinked or replaced inode, kept after its last close because the kernel may still open an inode
-    /// that it looked up earlier. The kernel soon forgets such an inode otherwise, which drops the file.
+    /// The file of an unlinked or replaced inode. It is kept after its last close, because the kernel may still open an
+    /// inode that it looked up earlier. It is dropped when the kernel forgets the inode, which happens soon.
     last_file: Option<Arc<dyn OpenFile>>,
 }
 

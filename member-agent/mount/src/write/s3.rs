@@ -165,8 +165,8 @@ impl S3Target {
         let Some(staged) = self.staged(path) else { return stat(self, path).map(Current::Stored) };
         let Some(before) = staged.stored() else { return Ok(Current::Open(staged)) };
         let found = stat(self, path);
-        // A different tag proves no outside change if this mount has written the file meanwhile: it may be our own
-        // upload.
+        // The open file is still current if the store has the same tag. It also is if this mount has written the file
+        // during the `stat`, because a different tag may then come from our own upload.
         if found.as_ref().is_ok_and(|found| found.tag == before.tag) || staged.stored().as_ref() != Some(&before) {
             return Ok(Current::Open(staged));
         }
@@ -361,7 +361,7 @@ impl WritableBackend for S3Target {
     fn change(&self, path: &RelativePath, changes: &Changes) -> io::Result<()> {
         let (entry, tag) = match self.current(path, Self::stat_uncached)? {
             Current::Open(staged) => {
-                // A file that is being written is stored when it is closed.
+                // Store the new attributes now only if the file has no other changes. Otherwise its close stores them.
                 let was_stored = staged.stored().is_some();
                 staged.change(changes)?;
                 return if was_stored { staged.flush() } else { Ok(()) };

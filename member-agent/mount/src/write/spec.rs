@@ -61,7 +61,7 @@ pub struct WriteTargetSpec {
 }
 
 impl WriteTargetSpec {
-    /// Whether both name the same files at the same path, perhaps with other keys.
+    /// Whether both specs put the same location at the same path of the dataset. Their credentials may differ.
     fn is_same_place(&self, other: &Self) -> bool {
         let is_same_store =
             self.options == other.options && self.secrets.get("endpoint") == other.secrets.get("endpoint");

@@ -340,7 +340,8 @@ impl Held<'_> {
             if size < content.size {
                 self.staged.cut(&mut content, size)?;
             }
-            // Lock files are truncated for each attempt to lock them, which is not worth an upload.
+            // A truncation to the same size is no change. Otherwise lock files, which programs truncate on every
+            // attempt to lock them, would be uploaded each time.
             if size != content.size {
                 content.size = size;
                 content.modified = SystemTime::now();

@@ -86,7 +86,7 @@ impl Exporter<'_> {
             labels[RECEIVER] = self.id.into();
             arguments.push("--writable".to_owned());
         }
-        // Without root, only this group lets a pod write to a new volume.
+        // A pod that does not run as root can write to a new volume only if the volume is given to the pod's group.
         let volume_group = self.group.filter(|_| !only_reads && self.user != Some(0));
         if volume_group.is_some() {
             security["fsGroupChangePolicy"] = "OnRootMismatch".into();

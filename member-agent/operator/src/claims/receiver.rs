@@ -99,7 +99,8 @@ pub async fn reconcile(
     let is_root = work.keeps_owners() || (!security.is_restricted && security.default_user.is_some());
     let id = id(&work.operation);
     let users = claim_sharing::users(client, namespace).await?;
-    // An application keeps its files open, so whatever it writes to a file that was replaced under it is lost.
+    // Do not sync into a claim that an application uses. If the sync replaced a file that the application has open, the
+    // application's later writes to it would be lost.
     let application = claim_sharing::applications_of(work.target.uri.authority(), &users).next();
     if let Some(application) = application.filter(|_| !work.is_dry_run()) {
         let why = format!(

@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn embedded_schemas_are_those_of_kubernetes() {
         let mut generator = SchemaSettings::openapi3().into_generator();
-        // All others are parts of these.
+        // These two types contain all the other embedded types, whose schemas are generated along with them.
         generator.subschema_for::<PodTemplateSpec>();
         generator.subschema_for::<PersistentVolumeClaim>();
         let mut types: BTreeMap<String, Value> = generator.take_definitions(false).into_iter().collect();

@@ -347,7 +347,8 @@ impl Renderer<'_> {
         if spec["terminationGracePeriodSeconds"].is_null() {
             spec["terminationGracePeriodSeconds"] = GRACE_SECONDS.into();
         }
-        // A Dataset names the Services of its own namespace by their short names.
+        // The pod runs in the agent's namespace, but a Dataset may refer to Services of its own namespace by their
+        // short names. So add that namespace to the DNS search path.
         let search = format!("{}.{}", self.work.dataset.namespace, self.service_domain);
         prepend(&mut spec["dnsConfig"]["searches"], [search.into()]);
     }

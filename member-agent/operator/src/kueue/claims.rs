@@ -106,7 +106,8 @@ fn need_of(context: &Context, source: NamespacedName, version: Option<&str>, cla
     let are_cached = report.is_some_and(|report| admission::is_cached(cache, version.as_ref(), report, state.workers));
     let target = admission::targets(paths);
     let root = version.as_ref().map_or(&cache.root, |version| &version.root);
-    // Only the size of a whole version is known beforehand, and an external engine has its own space.
+    // Work out the space needed only for a whole version in the native cache. The size of a subset is not known in
+    // advance, and an external engine does not use the native cache's space.
     let is_whole = target.is_empty() && cache.external.is_none() && cache.paths.is_empty();
     let demand = report.and_then(|report| report.of_root(root)).filter(|_| is_whole).map(|held| Demand {
         root: root.clone(),

@@ -133,7 +133,7 @@ impl Workloads {
         let note = Some(message[..message.floor_char_boundary(EVENT_BYTES)].to_owned());
         let event = Event { type_, reason: reason.to_owned(), note, action: "Admit".to_owned(), secondary: None };
         let workload = waiting.object.object_ref(&kind("Workload"));
-        // People look at their Job, and seldom at its Workload.
+        // Record the event on the Workload's owner too, because people look at their Job and seldom at its Workload.
         let owners = waiting.object.owner_references().iter().map(|owner| ObjectReference {
             api_version: Some(owner.api_version.clone()),
             kind: Some(owner.kind.clone()),

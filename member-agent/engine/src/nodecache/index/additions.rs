@@ -1,4 +1,4 @@
-//! The columns and tables that were added to the index without a change of its shape. Releases without them ignore them.
+//! The columns and tables that were added to the index without raising its schema version. Older releases ignore them.
 
 use rusqlite::Connection;
 

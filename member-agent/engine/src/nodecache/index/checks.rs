@@ -58,7 +58,8 @@ impl Index {
         self.rows("list objects", "UPDATE objects SET checked = 1 WHERE checked = 0 RETURNING id, tier, bytes")
     }
 
-    /// Looks at `limit` objects after the id `after`. Returns the id of the last one, and those that are due.
+    /// Examines the next `limit` objects after the id `after`. Returns the id of the last one examined, and the objects
+    /// among them that are due for verification.
     pub(in super::super) fn due_for_check(
         &self,
         due: &Due,

@@ -179,7 +179,8 @@ impl Store {
         (0..self.tiers.len()).any(|tier| !is_backing_off(&inner.tier_failure[tier]) && fits(tier))
     }
 
-    /// If `bytes` cannot fit even into an empty cache, how many fit without eviction.
+    /// If `bytes` exceeds the capacity of the whole cache, returns how many bytes can be added without causing
+    /// eviction. Otherwise returns `None`.
     pub(in crate::nodecache) fn room_if_exceeded(&self, bytes: u64) -> Option<u64> {
         let inner = self.lock();
         let capacity = self.tiers.iter().map(|tier| tier.quota_bytes).fold(0, u64::saturating_add);

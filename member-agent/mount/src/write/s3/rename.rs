@@ -47,7 +47,7 @@ impl S3Target {
             Current::Stored(Found { entry: Entry::Directory { mode }, .. }) => self.rename_directory(from, to, mode),
             Current::Stored(found) => {
                 self.copy_file(from, to, found.entry.totals().bytes)?;
-                // A reader may still have an earlier object of this name open.
+                // The table of open files may still have an earlier object of this name, which a reader holds.
                 self.table().remove(from);
                 self.remove(from)
             }
@@ -83,7 +83,7 @@ impl S3Target {
             let inside = path.strip_prefix(from).ok_or_else(|| errno(libc::EINVAL))?;
             to.join_path(&inside).map_err(|error| bad_path(&error))
         };
-        // No open file may be uploaded between the listing and the deletion.
+        // Lock the open files below the directory, so that none is uploaded between the listing and the deletion.
         let open = self.all_staged(|path| path.strip_prefix(from).is_some());
         let held: Vec<_> =
             open.iter().map(|(path, staged)| Ok((staged.hold(), new_path(path)?))).collect::<io::Result<_>>()?;
