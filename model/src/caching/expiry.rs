@@ -78,7 +78,8 @@ pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timest
             }
         } else {
             status.conditions.retain(|condition| condition.kind != EXPIRED);
-            // While the time for deletions lags behind, an expiry that is due by `now` is looked at again after a while.
+            // After a clock jump, an expiry may be due by `now` but not yet by `deletion_time`. It is then checked
+            // again after a short delay.
             let due = status.expires_at.map(|at| if at <= now { after(now, REPORT_DELAY) } else { at });
             return due.into_iter().chain(idle_end.map(|_| after(now, REFRESH_INTERVAL))).min();
         };

@@ -34,8 +34,8 @@ pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCo
         predecessor: registry.deleted_namespaces.get(&dataset.metadata.namespace).cloned().unwrap_or_default(),
         namespace: dataset.metadata.namespace.clone(),
         dataset: dataset.metadata.name.clone(),
-        // A copy that is not a mirror is identified by its path, which is unique, because another operation may
-        // continue it.
+        // A copy that is not a mirror is identified by its unique path and not by its operation, because another
+        // operation may continue the copy.
         copy: if copy.mirror { copy.operation.clone() } else { short_hash(&copy.uri, 16) },
         is_source: dataset.has_source_in(copy),
         tags,
@@ -137,7 +137,8 @@ pub(crate) fn lose(copy: &mut DatasetCopy, message: &str, has_known_files: bool)
 /// Why nothing may be written to a copy or removed from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Hold {
-    /// A restored hub has not compared the claim yet. This hold may end without a user.
+    /// A restored hub has not yet compared the claim with its own record. Unlike a conflict, this can end without a
+    /// user's action.
     Unconfirmed(String),
     Conflict(String),
 }

@@ -35,8 +35,8 @@ pub(crate) fn reserved_in(storage: &Storage, uri: &str) -> &'static [&'static st
     if contains(uri, &storage.spec.uri) { &RESERVED } else { &[] }
 }
 
-/// Makes the dataset read the sources of its spec again. The mirror remembers which of its files were not the
-/// dataset's.
+/// Ends the cutover, so that the dataset reads the sources of its spec again. The paths that the cutover excluded from
+/// the dataset are saved in the mirror's record.
 pub(crate) fn end(status: &mut DatasetStatus) {
     let Some(ended) = status.cutover.take() else { return };
     for copy in status.homes.iter_mut().filter(|copy| is_mirror(&ended, copy)) {

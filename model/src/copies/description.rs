@@ -232,8 +232,8 @@ impl Description {
                 files: copy.files,
                 bytes: copy.bytes,
                 verified_time: copy.verified_time,
-                // The copy's own root is left out: every pass adds a tagged version to `kept` when it starts, even if
-                // it then changes nothing.
+                // The root of a Ready copy is left out. If its version is tagged, a pass adds that root to `kept` when
+                // it starts, so the description would change even with a pass that changes no file.
                 kept: copy.kept.iter().filter(|root| !copy.is_ready_with(root)).cloned().collect(),
                 damaged: copy.keeping.damaged.clone(),
                 is_source: active.is_some_and(|cutover| cutover::is_mirror(cutover, copy)),

@@ -54,7 +54,8 @@ pub fn make_current(status: &mut DatasetStatus, found: &Found<'_>) {
     if status.version != previous
         && let Some(scanned) = &mut status.scanned_root
     {
-        // Without this, a scan that finds the sources unchanged would leave the copied or restored version current.
+        // A scan records a version only if its result differs from `scanned_root`. Changing that root lets the next
+        // scan make the sources' version current again, even if the sources are unchanged.
         scanned.clone_from(&found.manifest.root);
     }
 }
@@ -128,7 +129,8 @@ pub fn remove(
     let Some(first) = chosen.first() else { return Ok(chosen) };
     let earlier = status.removal.take();
     let pending = earlier.as_deref().filter(|earlier| earlier.refusal.is_none() && earlier.approved_time.is_none());
-    // A real request is merged with a real one that is still pending, so that the checks see all copies that will go.
+    // If this request and a pending one both remove copies (neither is `check_only`), they are merged, so that the
+    // checks see all copies that will be removed.
     let is_leaving = |copy: &&DatasetCopy| {
         let is_pending =
             pending.is_some_and(|pending| !pending.check_only && !check_only && pending.copies.contains(&copy.id()));

@@ -244,7 +244,8 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
 /// dataset's source.
 fn follow_claim(description: &mut Description, claim: &Claim, uri: &Uri, notes: &mut Vec<String>) {
     history::add_claimed_tags(description, claim, notes);
-    // A claim also says `is_source` without a cutover, if one of the sources in the spec lies inside the copy.
+    // `claim.is_source` does not prove a cutover: it is also set if one of the sources in the spec lies inside the
+    // copy.
     let has_source = description
         .sources
         .iter()
@@ -391,8 +392,8 @@ fn new_copy_record(
     }
     dataset_copy.keeping.written_for.clone_from(&dataset_copy.kept);
     if dataset_copy.kept_bytes > 0 && dataset_copy.kept.is_empty() {
-        // The area holds files that no version needs any more. A root in `written_for` makes the next maintenance
-        // remove them.
+        // The copy has set-aside files that no version needs any more. Adding a root to `written_for` makes the next
+        // maintenance task remove them.
         dataset_copy.keeping.written_for.push(dataset_copy.root.clone());
     }
     let adopted = DescriptionStatus { adopted_from: Some(description.time), ..DescriptionStatus::default() };

@@ -137,7 +137,8 @@ pub fn ends(request: &LocationRequest, uris: &[(Side, Uri)], is_own_fleet: bool)
     };
     let mut ends: Vec<_> = uris.iter().map(bare).collect();
     let mut options = Given::all(request);
-    // The first value for an end wins. Whether an end is anonymous decides which other options it takes.
+    // The first value that an end gets for an option wins, so the options are sorted by precedence. `ANONYMOUS` comes
+    // first, because it decides which other options an end takes.
     options.sort_by_key(|given| {
         let is_native = backends::ALL.iter().any(|backend| backend.option(given.name).is_some());
         (given.name != ANONYMOUS, given.side.is_none(), !is_native, !given.is_secret)
@@ -147,7 +148,8 @@ pub fn ends(request: &LocationRequest, uris: &[(Side, Uri)], is_own_fleet: bool)
     }
     for end in &mut ends {
         environment::complete(end, &request.environment.0, is_own_fleet)?;
-        // Requests without credentials are unsigned anyway, and only the S3 backend tolerates the option.
+        // Remove `ANONYMOUS` unless the end is an anonymous S3 end. Other backends reject the option, and do not need
+        // it because requests without credentials are unsigned anyway.
         if !(end.is_anonymous() && matches!(end.api(), Some(Api::S3 { .. }))) {
             end.options.remove(ANONYMOUS);
         }

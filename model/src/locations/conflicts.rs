@@ -1,4 +1,4 @@
-//! What stands in the way of writing to a target: the copy of another source, or work that uses the same places.
+//! Finds the conflicts that prevent writing to a target: a copy of another source, or work that uses the same places.
 
 use fluvial_kinds::locations::is_registered;
 use jiff::Timestamp;
@@ -54,7 +54,7 @@ fn explain_switch(inputs: &Inputs<'_>, owner: &Dataset, target: &Location, has_s
     }
 }
 
-/// The copy at a target that the command goes on with, and the dataset that has it now.
+/// The existing copy at a target that the command will update, and the dataset that owns this copy now.
 pub(super) fn copy_to_continue<'a>(
     inputs: &Inputs<'a>,
     dataset: &Dataset,
@@ -222,8 +222,9 @@ pub(super) fn check_other_work(
     })
 }
 
-/// Refuses a new copy that overlaps its own source, or a place that does not give way. Each pass checks this again,
-/// for all namespaces; here it keeps a mistake from registering anything.
+/// Refuses a new copy that overlaps its own source, or a place of another dataset that commands may not write to. Each
+/// pass checks this again, for all namespaces. Checking early keeps a mistaken command from creating datasets and
+/// Storages.
 pub(super) fn check_overlaps(
     inputs: &Inputs<'_>,
     dataset: &Dataset,

@@ -131,7 +131,7 @@ pub struct Resolved {
     pub secrets: Vec<PlannedSecret>,
 }
 
-/// The record of a copy passes to the command's dataset, in the command's Storage. No file is touched.
+/// The transfer of a copy's record to the command's dataset and Storage. No file is touched.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Handover {
     /// The dataset that has the copy now, which may be the command's own.
@@ -143,7 +143,8 @@ pub struct Handover {
     pub is_absorbed: bool,
 }
 
-/// What the hub is to do. It stores the objects in `resolved` that differ from the known ones.
+/// The changes that the hub must make for a command. It stores the objects in `resolved` that differ from the known
+/// ones.
 #[derive(Debug, Clone, Default)]
 pub struct Plan {
     pub resolved: Resolved,

@@ -1,5 +1,5 @@
-//! Checks the patterns of a request, which come as two lists, against the habits of rsync and the AWS CLI. The command
-//! line also knows their order, and has applied it with [`filter_flags`].
+//! Adapts a request's `include` and `exclude` lists to what users of rsync and the AWS CLI expect. The order of the
+//! flags is known only to the command line, which has already applied it with [`filter_flags`].
 
 use fluvial_kinds::filter_flags::{self, Flag, is_anchored, with_deep_stars};
 use fluvial_kinds::locations::LocationRequest;
@@ -38,8 +38,8 @@ pub fn settle_filter(request: &mut LocationRequest) -> Result<Vec<String>, Strin
     refuse_exceptions(request).map(|()| warnings)
 }
 
-/// An `exclude` pattern that also matches wherever rsync and the AWS CLI agree that it does, as `*/cache/*` does at any
-/// depth.
+/// Widens an `exclude` pattern so that it matches the paths that both rsync and the AWS CLI would match. For example,
+/// `*/cache/*` then matches at any depth.
 fn widened(pattern: &str) -> String {
     if pattern.starts_with('!') {
         return pattern.to_owned();
@@ -76,7 +76,8 @@ fn refuse_exceptions(request: &LocationRequest) -> Result<(), String> {
         return Ok(());
     }
     let is_covered = |pattern: &&String| {
-        // The most general path that the pattern matches has a rare character in place of each wildcard.
+        // Build a sample path for the pattern by replacing each wildcard with a character that no other pattern is
+        // likely to name. If even this path is excluded, the `include` pattern is taken to select nothing.
         let path = pattern.trim_start_matches('/').replace(['*', '?'], "\u{1}");
         let path = if path.ends_with('/') { path + "\u{1}" } else { path };
         excluded.skips(&path, false) && (is_anchored(pattern) || excluded.skips(&format!("\u{1}/{path}"), false))

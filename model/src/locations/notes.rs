@@ -22,7 +22,7 @@ pub fn require_usable(request: &LocationRequest, location: &Location) -> Result<
     let end = &location.end;
     let verb = if end.side == Side::Source { "read" } else { "written" };
     let how = if fluvial_kinds::lending::is_agent(&end.options) && !end.options.contains_key("endpoint") {
-        // The profile could not be read, or is the agent's own, so the server is not known.
+        // The server is not known, because the profile could not be read or is the agent's own. Name only the identity.
         format!(" with {}", end.identity())
     } else if end.uri.is_object_store() {
         format!(" at {} with {}", address(&end.uri, &end.options), end.identity())
@@ -76,8 +76,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Warns if other work goes on syncing to a copy without the limits of the command, or beside its new follower or
-    /// schedule.
+    /// Warns if a rule or a recurring operation also syncs to the copy at `uri` with other flags. That matters if the
+    /// command forbids deletions, or itself starts a follower or a schedule.
     pub(super) fn warn_of_other_work(&mut self, inputs: &Inputs<'_>, work: Option<OtherWork<'_>>, uri: &Uri) {
         let Some((spec, work)) = inputs.sync.zip(work.filter(|work| work.is_standing())) else { return };
         let goes_on = spec.follow.is_some() || !spec.common.schedule.is_empty();
@@ -104,7 +104,8 @@ impl Plan {
         self.note(Topic::Registration, format!("{verb} {what}"));
     }
 
-    /// The notes that a person needs only on request. The servers matter when a place is used for the first time.
+    /// The notes that are shown only on request. If the command has registered a new location, these are the notes on
+    /// the registration, and the notes on servers stay visible. Otherwise they are the notes on servers.
     pub fn minor_notes(&self) -> Vec<String> {
         let is_repeat = self.notes.iter().all(|(topic, _)| *topic != Topic::Registration);
         let minor = if is_repeat { Topic::Server } else { Topic::Registration };

@@ -24,8 +24,9 @@ impl OtherWork<'_> {
         }
     }
 
-    /// Refuses a command. `does` says what this work does that is in the way. A rule is not simply stopped, because it
-    /// keeps restore points, so `instead` says what to do then.
+    /// The refusal of a command that conflicts with this work. `does` describes the conflicting activity. For an
+    /// operation, the advice is to cancel or await it. For a rule the advice is `instead`, because stopping a rule
+    /// would affect its restore points.
     pub(super) fn refuse(self, inputs: &Inputs<'_>, does: &str, instead: &str) -> Refusal {
         let message = match self {
             Self::Rule(name) => format!("rule {name} {does}; {instead}"),
@@ -107,7 +108,8 @@ pub(super) fn uses(inputs: &Inputs<'_>, storage: &Storage, own_copies: u64) -> b
         || known.rules.iter().any(|rule| rule.spec.storages.names.contains(name))
 }
 
-/// Whether a one-time sync reads a dataset, which would not try again if new keys interrupted it.
+/// Whether a one-time sync is reading a dataset. Such a sync would not be retried if a change of the dataset's keys
+/// interrupted it.
 pub(super) fn is_being_copied_once(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     let runs_once = |operation: &DataMigrate| !OtherWork::Operation(operation).is_standing() && !is_derived(operation);
     operations_of(inputs, dataset).into_iter().any(runs_once)

@@ -220,7 +220,8 @@ pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Datas
     copy.cluster.clone_from(&storage.spec.cluster);
     copy.server = storage.server();
     if changes_dataset {
-        // The root still says which files are the copy's own, but is no version of its new dataset.
+        // The copy's root is kept because it still identifies the files that belong to the copy. It names no version of
+        // the new dataset, so the copy no longer counts as Ready.
         copy_state::may_have_changed(&mut copy);
         copy.kept.clear();
         copy.rule.clear();
@@ -265,7 +266,7 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
     plan.resolved.datasets.push(dataset.clone());
     match copy.and_then(|dataset_copy| Some((dataset_copy, inputs.known.storages.get(&dataset_copy.storage)?))) {
         Some((dataset_copy, storage)) => {
-            // The command brings its keys, but has no say in how the copy is written.
+            // Use the command's keys, but keep the Storage's own options for how the copy is read and written.
             let mut location = location.clone();
             location.end.uri = Uri::parse(&dataset_copy.uri).unwrap_or(location.end.uri);
             if let Some(stored) = Stored::storage(inputs, storage) {
@@ -302,7 +303,7 @@ pub fn operation(inputs: &Inputs<'_>, plan: &Plan, mut operation: DataMigrate) -
     }
     let spec = &mut operation.spec;
     spec.common.dry_run = inputs.request.dry_run;
-    // The copy of one file is the directory above it, whose other files are none of the command's business.
+    // When one file is synced, the copy is the directory that contains it. The other files there must not be deleted.
     spec.delete_foreign &= !inputs.is_one_file();
     spec.from.dataset = Some(DatasetRef { name: dataset, ..DatasetRef::default() });
     spec.to.storages = storage_references(plan);

@@ -1,4 +1,4 @@
-//! ④ How an agent is given a location that no stored object names yet, and what it finds there.
+//! ④ Probing a location that no stored object names yet: the endpoint that an agent is given, and the agent's findings.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What the locations of a command mean for its CopyRule, and which places a rule cannot use.
+//! Fills in a CopyRule from the locations of a command, and refuses the places that a rule cannot use.
 
 use fluvial_kinds::locations::{LocationRequest, is_registered};
 

@@ -60,7 +60,8 @@ fn keeps_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
 fn has_wanted_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     let stored = filter_of(dataset);
     let mut asked = asked_filter(inputs.request);
-    // Earlier releases stored the same flags without this pattern, and repeating their followers and rules must work.
+    // Earlier releases stored the same flags without the pattern `ONLY_FILES`. Ignore it while other work reads the
+    // dataset, so that repeating the command of an existing follower or rule still matches its dataset.
     if stored != asked && other_work::reads(inputs, dataset) {
         asked.include.pop_if(|pattern| pattern == ONLY_FILES);
     }

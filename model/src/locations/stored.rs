@@ -155,7 +155,8 @@ impl<'a> Stored<'a> {
         if end.uri.is_folder() {
             return folders::share_machine(self.cluster, &location.cluster, &inputs.known.clusters);
         }
-        // On a shared fleet, users need not know the endpoints of their Storages.
+        // On a shared fleet, a command that gives no endpoint matches a Storage on any server, because users need not
+        // know the endpoints of the Storages.
         if !inputs.is_own_fleet && self.meta.namespace.is_empty() && !end.options.contains_key("endpoint") {
             return true;
         }

@@ -98,8 +98,8 @@ pub(super) fn for_new_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut 
     }
 }
 
-/// The Storage for a target that is a copy of `owner`. Another Storage than the copy's has the same root, so
-/// that the copy's claim and kept versions stay where they are.
+/// The Storage for a target that is already a copy of `owner`. If the copy's present Storage cannot be used, another
+/// one with the same root URI is chosen, so that the copy's claim and kept versions stay where they are.
 pub(super) fn for_copy<'a>(
     inputs: &Inputs<'a>,
     owner: &'a Dataset,
@@ -191,7 +191,8 @@ fn at_root(inputs: &Inputs<'_>, root: &Uri, location: &Location, plan: &mut Plan
     candidates
         .retain(|(storage, stored)| stored.uri == *root && is_changeable(inputs, storage) && !storage.spec.draining);
     let equal = candidates.iter().find(|(_, stored)| stored.difference(&location.end).is_empty());
-    // A rule for several datasets names the Storage itself, and gets new keys in this way.
+    // A rule for several datasets names the Storage itself as its target. Repeating its command with new keys must
+    // update that Storage, even though it is in use.
     let is_renewed = |stored: &Stored<'_>| {
         !inputs.is_single() && stored.difference(&location.end).behaviour.is_empty() && !stored.outlasts(&location.end)
     };

@@ -123,7 +123,8 @@ fn cutover_to(dataset: &Dataset, storage: &str, copy: &Uri) -> Cutover {
     }
 }
 
-/// The outcome of the last of some commands. The hash in a second name reads `2`.
+/// Runs commands that are separated by `; `, and returns the outcome of the last one. The hash suffix that makes a name
+/// unique is replaced by `2`.
 fn last(commands: &str) -> Result<String, String> {
     let mut known = Known::default();
     let (earlier, command) = commands.rsplit_once("; ").unwrap_or(("", commands));

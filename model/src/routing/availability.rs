@@ -22,8 +22,8 @@ use crate::tenancy::{detached, lending};
 /// store.
 const SEEN_PRECISION: SignedDuration = SignedDuration::from_hours(1);
 
-/// If a rule's scans are further apart than this, the rule has thousands of datasets or a long interval, and no extra
-/// scan is requested.
+/// If a rule's scans are further apart than this, the rule has thousands of datasets or a long interval. Its datasets
+/// then get no extra scan when the cluster that scanned them becomes unreachable.
 const PACED_SCANS: SignedDuration = SignedDuration::from_mins(11);
 
 /// Which agent can run a Storage's health check.

@@ -115,7 +115,7 @@ pub fn shares(
 ) -> Vec<Option<u64>> {
     let cap = |link: &Link| match link.spec.capacity_at(now) {
         LinkCapacity::Upto(cap) => cap,
-        // Transfers still on a closed Link are about to be paused.
+        // Transfers that are still on a closed Link are about to be paused, and share the minimum rate until then.
         LinkCapacity::NothingUntil(_) => Some(MIN_BANDWIDTH),
     };
     let caps = |transfer: &Transfer| -> Vec<(String, u64)> {

@@ -1,7 +1,7 @@
 //! ③ Ranks clusters for a job that reads a dataset, best first, with reasons.
 //!
-//! Criteria in order: the cluster accepts new work and reaches the dataset; it needs no relay; its cache has space; lowest cost to fetch
-//! the missing data; shortest time; fewest missing bytes.
+//! Criteria in order: the cluster accepts new work and reaches the dataset; it needs no relay; its cache has space;
+//! lowest cost to fetch the missing data; shortest time; fewest missing bytes.
 //!
 //! Deliberately absent: CPU and memory, whose availability only the cluster knows ([`ClusterChoice`] restricts the
 //! candidates).

@@ -236,7 +236,8 @@ pub fn candidates(
     caches: &BTreeMap<String, u64>,
     client: Client<'_>,
 ) -> Vec<Candidate> {
-    // Only the boot ID counts: sandboxed programs have their own mount namespace, but share loopback and sockets.
+    // Machines are compared by boot ID alone. A sandboxed client has its own mount namespace, but still shares the
+    // loopback interface and sockets with an agent on its machine.
     let boot = client.machine.split_whitespace().next();
     let mut ranked = Vec::new();
     for cluster in clusters {

@@ -42,8 +42,9 @@ impl Path {
         let through_hub = hub_refusal(owner, reader, clusters, scope).is_none();
         let address = |name: &str, caller: &str| {
             let address = status(name).map_or("", advertised);
-            // In another Kubernetes cluster, the name of a Service leads to that cluster's own agent. A plain machine
-            // may resolve it, which is worth a try if nothing else is left.
+            // If the caller is in another Kubernetes cluster, a Service name leads to the caller's own agent and is
+            // useless. A caller outside Kubernetes may resolve it, so the name is tried if there is no path through a
+            // hub.
             let is_in_vain = is_service_name(address)
                 && (through_hub || status(caller).is_some_and(|status| is_service_name(&status.address)));
             if is_in_vain { String::new() } else { address.to_owned() }
@@ -79,7 +80,8 @@ impl Path {
         self.through_hub && (!self.has_address() || self.direct_failure.is_some())
     }
 
-    /// Names the path in a priced plan, and makes the plan last at least as long as the hubs' limit demands.
+    /// Adds the path's description to a priced plan. If the path goes through a hub, the estimated duration is raised
+    /// to the time that the hubs' bandwidth limit requires.
     pub(crate) fn add_to(&self, plan: &mut MigratePlan) {
         plan.connection = self.describe();
         if !self.uses_hub() {

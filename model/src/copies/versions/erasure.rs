@@ -76,7 +76,8 @@ pub fn erase(
         let directories = totals.dirs;
         let bytes = totals.bytes;
         let listing = listing_hash(&root);
-        // The description may have the erased file's name, its columns or its text.
+        // `contents_root` is dropped because the description of the version's tables and README may contain the erased
+        // file's name, columns or text.
         let old = Version { aliases: Vec::new(), known_digests: None, contents_root: None, compared_with: None, ..old };
         let version = Version { root, listing, files, directories, bytes, ..old };
         status.versions.insert(at, version);
@@ -116,7 +117,8 @@ fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<
 /// Makes a copy keep the manifest `new` in place of `old`.
 fn replace_root(copy: &mut DatasetCopy, path: &RelativePath, old: &String, new: &str) {
     copy.keeping.lacking.remove(old);
-    // If the erased file is the one that is known to be lost, the next pass or verification finds any others.
+    // A damaged version records only one of its lost files. If that file is being erased, the damage is cleared; the
+    // next pass or verification finds any other lost files.
     if let Some(lost) = copy.keeping.damaged.remove(old)
         && !RelativePath::parse(&lost).is_ok_and(|lost| lost.strip_prefix(path).is_some())
     {

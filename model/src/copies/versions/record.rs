@@ -48,11 +48,11 @@ pub fn start_history(status: &mut DatasetStatus, now: Timestamp) {
 fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version> {
     let report::Version { root, totals, digested } = found.manifest;
     if !digested && found.cause == Cause::Sync {
-        // A copy that the store made by itself has no digests. `share_root` has already matched its root to a version.
+        // The manifest of a server-side copy has no digests. `share_root` has already matched its root to a version.
         return status.version_of(root);
     } else if !digested {
-        // A scan adds digests only where a listing would hide a change. Such a root matches no listing, so it is looked
-        // up as a root.
+        // A scan's root is normally a listing. But a scan adds the digests of files whose change would not show in size
+        // and time, and the resulting root matches no listing. It is then looked up among the versions' roots.
         return status.version_listed_as(root).or_else(|| status.version_of(root));
     }
     let similar = match found.listed_as {
@@ -140,8 +140,8 @@ pub fn record_rewrite(status: &mut DatasetStatus) {
 /// is read.
 pub fn record(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
     let number = add_alias(status, found);
-    // Digests that were carried over hold only for the files that their scan saw. An equal listing does not prove that
-    // these are the same files.
+    // Drop the digests that a scan carried over from the previous version. They are valid only for the files that this
+    // scan saw, and an equal listing does not prove that the new manifest describes the same files.
     status
         .versions
         .iter_mut()

@@ -21,7 +21,8 @@ fn removable(status: &DatasetStatus) -> impl Iterator<Item = &Version> {
     let kept = status.kept_versions().chain(status.restore_points());
     let mut needed: BTreeSet<u64> = kept.chain(in_copies).chain(latest).map(|version| version.number).collect();
     if status.versions.iter().any(|version| !version.made_by.is_empty()) {
-        // The record of a job is in the version that it made.
+        // A job is recorded in the version that it wrote. Those earlier versions must stay too, or the needed versions
+        // would lose their lineage.
         let heirs = status.versions.iter().filter(|version| needed.contains(&version.number));
         let ancestors: Vec<u64> = heirs.flat_map(|version| unchanged_files::ancestors(status, version)).collect();
         needed.extend(ancestors);

@@ -24,8 +24,9 @@ pub(crate) fn share_root(status: &mut DatasetStatus, found: &Found<'_>, pass: Pa
     let manifest = found.manifest;
     let same = pass.source_root.and_then(|root| status.version_of(root)).or_else(|| {
         let listed = status.version_listed_as(found.listed_as?);
-        // After a rewrite, the same listing means the same version only if the version comes from a scan and no copy
-        // has it, because that scan saw the rewritten file first.
+        // If the pass has rewritten a file without changing its size and time, an equal listing may belong to the old
+        // contents. The listed version then counts only if it has no digests and no copy has it: such a version comes
+        // from a scan that already saw the rewritten file.
         let listed = listed.filter(|version| !pass.has_rewrites || !(version.digested || is_held(status, version)));
         // A root without any digest is shared by all versions with the same listing, so it cannot identify a version by
         // itself.

@@ -1,4 +1,4 @@
-//! Tests of the history, with roots that say what they are.
+//! Tests of the version history. Descriptive names such as `listed-a` stand in for the root hashes.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! ⑧ What follows from the files that versions share: a version inherits the makers of its unchanged files, and a tagged
+//! ⑧ Finds the files that versions share. A version inherits the jobs that wrote its unchanged files, and a tagged
 //! version stays readable while the sources have all of its files.
 //!
 //! These decisions compare manifests, which the planner does not have. A controller of the hub makes them a moment after
@@ -13,8 +13,8 @@ use crate::kinds::dataset::history::{Comparison, Inheritance, Version};
 use crate::manifest::diff::Differences;
 use crate::manifest::{Aspect, BlockHash, Change, Entry, ReadError, RelativePath, Root, empty_tree};
 
-/// The most earlier versions whose makers a version inherits. A dataset to which a job adds files every hour would
-/// otherwise keep all of its versions.
+/// The most earlier versions from which a version inherits jobs. Those versions stay in the history, so without a limit
+/// a dataset to which a job adds files every hour would keep all of its versions.
 const MAX_INHERITED: usize = 32;
 
 /// Whether [`compare`] has anything to decide.
@@ -42,8 +42,9 @@ fn makers_before<'a>(status: &'a DatasetStatus, version: &Version) -> impl Itera
     status.versions.iter().rev().filter(move |earlier| earlier.number < number && !earlier.made_by.is_empty())
 }
 
-/// The versions from which a version can inherit, the newest first, and whether older ones have been dropped. A file
-/// that an earlier version has lost counts as gone for good.
+/// The earlier versions whose jobs `version` may inherit, newest first, and whether the list was truncated at an
+/// earlier comparison. A job that the last compared version did not inherit is left out, even if its files have come
+/// back since.
 fn candidates<'a>(status: &'a DatasetStatus, version: &Version) -> (Vec<&'a Version>, bool) {
     let decided = status.versions.iter().rfind(|earlier| earlier.number < version.number && earlier.inherits.is_some());
     let is_alive = |made: &&Version| {

@@ -113,8 +113,8 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
     number
 }
 
-/// Makes the described restore points that the copy keeps restore points of the dataset, and starts their time again.
-/// Nobody could look after them while there was no fleet.
+/// Adds the description's restore points to the dataset, as far as the copy has their versions. Their retention time
+/// starts again, because no user could go back to them while the copy belonged to no fleet.
 pub(super) fn renew_restore_points(status: &mut DatasetStatus, description: &Description, now: Timestamp) {
     let held = description.roots();
     for described in description.versions.iter().filter(|version| held.contains(&version.root)) {

@@ -18,7 +18,7 @@ use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{Inventory, KeepReport, Report};
 use crate::routing::route;
 
-/// The types of the conditions, which are in the dataset's status only while they are false.
+/// The names of this module's conditions. Each appears in the dataset's status only while it is false.
 const VERSIONS_KEPT: &str = "VersionsKept";
 const AREAS_MAINTAINED: &str = "KeptFilesMaintained";
 const ATTRIBUTES_KEPT: &str = "AttributesKept";
@@ -150,7 +150,7 @@ fn fingerprint(copy: &DatasetCopy, storage: &Storage, task: &Maintenance) -> Str
     let mut roots = task.roots.clone();
     roots.sort();
     let recovered = storage.status.as_ref().and_then(|status| status.recovered_time);
-    // Deleting files costs little, so it is also tried again whenever an agent has seen the copy.
+    // A task that only deletes files is cheap, so it is also retried whenever the copy's `seen_time` advances.
     let seen = copy.seen_time.filter(|_| task.imports.is_empty() && task.candidates.is_empty());
     let verified = copy.verified_time;
     let generation = storage.metadata.generation;

@@ -42,8 +42,9 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         } else {
             Default::default()
         };
-        // Find the version that follows the dataset. It is also looked up for a pin of the current version, but such a
-        // cache has no use for an older substitute, and does not fail if there is none.
+        // Find the version to serve as the current one, which is an older version if the cluster cannot get the current
+        // one. The lookup is also made for a cache that only pins the current version, but that cache ignores an older
+        // substitute and a failed lookup.
         let is_wanted = desired.follows || desired.versions.contains_key(&next.status.version);
         let objects = if is_wanted { objects_version(next, &cluster) } else { None };
         let found =
@@ -131,7 +132,7 @@ fn objects_version(next: &Plan, cluster: &str) -> Option<CacheWork> {
     Some(CacheWork { root, sources_may_change: next.status.digested, ..CacheWork::default() })
 }
 
-/// A partial cache assignment with the root and sources of the version that follows the dataset.
+/// A partial cache assignment with the root and sources of the version that the cluster serves as the current one.
 fn followed_version(followed: &Followed) -> CacheWork {
     let route = &followed.route;
     let is_mirror = route.source.as_ref().is_some_and(|source| source.is_mirror);

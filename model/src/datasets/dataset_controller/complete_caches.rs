@@ -42,7 +42,8 @@ impl Placed<'_> {
     }
 }
 
-/// Notes which versions only caches have. This must precede the choice of what the caches keep.
+/// Sets `only_cached` on each version that is in caches but in no source or copy. Call it before deciding which
+/// versions the caches keep.
 pub(super) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
     for version in &mut next.status.versions {
         let has_other_place = || {
@@ -52,8 +53,8 @@ pub(super) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &
     }
 }
 
-/// Asks for a scan before a tagged version loses its last cache, if nothing but the sources has it. They may have changed
-/// since they were listed, and the cache would then be the last copy.
+/// Requests a scan before a tagged version loses its last cache, if only the sources would have the version afterwards.
+/// The sources may have changed since they were listed, and the cache would then be the last copy.
 pub(super) fn confirm_sources(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
     let status = &mut next.status;
     let placed = Placed { current: status.version, pinned: &status.placed_versions };

@@ -32,8 +32,8 @@ pub struct Inputs<'a> {
     pub syncs: &'a [String],
     /// The syncs that keep running and follow the dataset's sources.
     pub followers: &'a [&'a DataMigrate],
-    /// The uids of the unfinished operations that are not paused, cancelled or being deleted. Only these may hold the
-    /// dataset's writers.
+    /// The uids of the unfinished operations that are not paused, cancelled or being deleted. Only these may make the
+    /// dataset's writers pause for a cutover.
     pub active: &'a [&'a str],
     /// The uids of the unfinished operations that are paused.
     pub paused: &'a [&'a str],
@@ -115,7 +115,8 @@ impl Limits {
     pub(super) fn of(dataset: &DatasetSpec) -> Self {
         let replicas = dataset.runtimes.iter().find_map(|runtime| runtime.replicas);
         let required = dataset.node_affinity.as_ref().and_then(|nodes| nodes.required.clone());
-        // If every node caches what its pods read, the pods' own tolerations decide the nodes.
+        // The Dataset's tolerations apply only if it selects its cache nodes by a replica count or a node affinity.
+        // Otherwise the data is cached on whichever nodes the reading pods run.
         let chosen = replicas.is_some() || required.is_some();
         let exclusive = replicas.is_some() && dataset.placement == "Exclusive";
         let worker_nodes =

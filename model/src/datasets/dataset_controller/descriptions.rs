@@ -24,9 +24,10 @@ use crate::protocol::report::Report;
 use crate::routing::route;
 use crate::uri::Uri;
 
-/// The type of a condition that is in the dataset's status only while it is false.
+/// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "CopiesDescribed";
-/// The most entries in one series of a description. An adoption has to read all of them.
+/// A description is stored as a series of entries, one for each write. This limits the length of a series, because an
+/// adoption has to read all of its entries.
 const SERIES_LENGTH: u32 = 64;
 const WRITE_TIMEOUT: SignedDuration = SignedDuration::from_hours(6);
 /// The pause after a failed write. It doubles with each further failure.
@@ -98,7 +99,8 @@ fn basis(inputs: &Inputs<'_>, copy: &DatasetCopy) -> String {
     short_hash(&format!("{} {} {uid} {:?}{privacy}", fleet.id, fleet.epoch, copy.keeping.verified_time), 16)
 }
 
-/// Whether either end was registered for a location. Nobody has then chosen the Storage as a place for private records.
+/// Whether the copy's Storage may be readable by the public. That is assumed if the hub created the dataset or the
+/// Storage for a folder or URI in a command, because nobody has then chosen the Storage for private records.
 fn may_be_public(inputs: &Inputs<'_>, copy: &DatasetCopy) -> bool {
     is_registered(&inputs.dataset.metadata)
         || inputs.storages.get(&copy.storage).is_some_and(|storage| is_registered(&storage.metadata))

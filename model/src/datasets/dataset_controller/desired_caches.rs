@@ -52,7 +52,8 @@ impl DesiredVersion<'_> {
 }
 
 impl<'a> DesiredCache<'a> {
-    /// Like [`Self::version`], for a version that stays although nothing may ask for it.
+    /// Like [`Self::version`], but a new entry is marked as released: the cache keeps the version although no mount,
+    /// Placement or job asks for it.
     fn kept_version(&mut self, pin: &PinnedVersion) -> &mut DesiredVersion<'a> {
         let released = || DesiredVersion { pin: pin.clone(), is_released: true, ..DesiredVersion::default() };
         self.versions.entry(pin.number).or_insert_with(released)
@@ -108,8 +109,8 @@ pub(super) fn collect<'a>(
     for (cluster, pin) in &pins.jobs {
         desired.entry((*cluster).to_owned()).or_default().version(pin).references.insert(pin.number.to_string());
     }
-    // This follows the mounts, Placements and jobs, so that a version counts as released only if none of them asks for
-    // it.
+    // This loop must run after the mounts, Placements and jobs were added, so that a version counts as released only if
+    // none of them asks for it.
     for (cluster, pin) in &pins.claimed {
         let version = desired.entry((*cluster).to_owned()).or_default().kept_version(pin);
         if version.references.insert(pin.number.to_string()) {
@@ -150,7 +151,7 @@ fn add_pinned_placements<'a>(
                 cache.refused.push(refused(CachePhase::Failed.as_str(), why));
             }
             Ok(pin) => {
-                // A Kubernetes cluster also gets the claim that follows the dataset.
+                // A Kubernetes cluster also gets the PersistentVolumeClaim for the dataset's current version.
                 cache.follows |= inputs.clusters.get(*cluster).is_some_and(|known| !mountable::can_mount(known));
                 let version = cache.version(pin);
                 version.placements.push(placement);

@@ -28,8 +28,8 @@ pub(crate) fn has_stopped_early(dataset: &Dataset) -> bool {
         && dataset.status.as_ref().is_some_and(|status| status.files >= FIRST_PAGE)
 }
 
-/// Whether the sync with this uid still keeps the scan from reading the objects. During a pause, that is worthwhile only
-/// if the scan has more to list.
+/// Whether the scan should go on leaving the objects to the sync with this uid. It does while the sync is active. For a
+/// paused sync, it does only if the scan has stopped before the end of its listing.
 pub(super) fn is_under_way(inputs: &Inputs<'_>, sync: &str) -> bool {
     inputs.active.contains(&sync) || (inputs.paused.contains(&sync) && has_stopped_early(inputs.dataset))
 }
@@ -42,7 +42,8 @@ pub(super) fn leaves_objects(inputs: &Inputs<'_>, status: &DatasetStatus) -> boo
         || !inputs.migrations.is_empty()
         || registration::cluster_of(inputs.dataset).is_some()
         || rescan::is_requested_by_user(inputs.dataset);
-    // A dataset that was registered for a sync is stored a moment before that sync.
+    // A command that creates a dataset for a sync stores the dataset first. So a sync is expected for such a dataset
+    // until it has been listed, even if the sync does not exist yet.
     let is_unlisted = status.root.is_none() && rescan::reading_metadata_since(inputs.dataset).is_none();
     let expects_sync = is_registered(&inputs.dataset.metadata) && is_unlisted;
     (status.first_sync.is_some() || expects_sync) && !is_needed

@@ -64,9 +64,10 @@ pub(super) fn find(
         });
         Some(Followed { number, root: version.root.clone(), is_digested: version.digested, route, fallbacks, outdated })
     };
-    // Later versions exist after a rollback, and are not wanted.
+    // After a rollback, the history has versions later than the current one. They must not be served.
     let found = status.versions.iter().rev().filter(|version| version.number <= status.version).find_map(reachable);
-    // The pods of a dataset that loses its cluster or its sources keep what is cached, even if that is not everything.
+    // If the dataset has no sources left, or their cluster is leaving, pods that use the current version can still read
+    // the cached files, even if the cache is incomplete.
     let is_leaving = |source: &Source| source.cluster.as_ref().is_some_and(|owner| !routes.stays(owner));
     let in_pods = || {
         let is_claimed = routes.claimed().any(|(name, claimed)| name == cluster && claimed.current);

@@ -184,7 +184,8 @@ fn outside(inputs: &Inputs<'_>, next: &Plan) -> Vec<OutsidePlace> {
         reason,
         ..OutsidePlace::default()
     };
-    // The old source of a dataset that was cut over still has its files.
+    // The sources in the spec still have their files after a cutover, so they are checked in the cluster that listed
+    // them before the cutover.
     let lister = next.status.cutover.as_ref().map_or(&next.status.source_cluster, |cutover| &cutover.previous_cluster);
     for (_, uri) in inputs.dataset.spec.readable_mounts().into_iter().filter(|(_, uri)| uri.is_local()) {
         let Some(cluster) = lister else { break };

@@ -44,7 +44,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
             _ => writes::wants_to_write(inputs, mount).then(|| writes::write_targets(inputs, &next.status, mount)),
         };
         // The first arm that applies decides. Obstacles that affect any mount come first. Then come the three kinds of
-        // mount: of a named version, with write targets, and read-only of the version that follows the dataset.
+        // mount: one of a named version, one with write targets, and a read-only one that tracks the current version.
         let current = match (inputs.clusters.get(cluster), &followed) {
             _ if is_of_earlier_dataset(mount, inputs.dataset) => fails("its dataset was deleted".to_owned()),
             (None, ..) => waits(format!("cluster \"{cluster}\" is not registered")),

@@ -55,7 +55,8 @@ pub(super) fn settle_tags(status: &DatasetStatus, cache: &mut DesiredCache<'_>) 
     problems
 }
 
-/// The notices for the claims of one cluster, by the reference of their version.
+/// The messages that explain the state of a cluster's PersistentVolumeClaims to its users. The key is the version
+/// reference, such as a tag, for which the claim was made.
 pub(super) fn collect(
     status: &DatasetStatus,
     pins: &Pins<'_>,

@@ -9,7 +9,7 @@ use crate::protocol::features::{self};
 use crate::reason::Reason;
 use crate::routing::route;
 
-/// The type of a condition that is in the dataset's status only while it is false.
+/// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "AgentsCompatible";
 /// The most agents that the condition names. A dataset may be in thousands of clusters.
 const NAMED: usize = 5;

@@ -15,7 +15,7 @@ use crate::protocol::report::{ClaimReport, Report};
 use crate::reason::Reason;
 use crate::routing::route;
 
-/// The type of a condition that is in the dataset's status only while it is false.
+/// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "CopiesOwned";
 
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {

@@ -24,7 +24,7 @@ use crate::routing::fallbacks::{self, MAX_FALLBACKS};
 use crate::routing::reads;
 use crate::routing::route::{self, Source};
 
-/// The type of a condition that is in the dataset's status only while it is false.
+/// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "VersionsPlaced";
 
 /// The version that a cluster is to serve, or why it cannot.
@@ -99,7 +99,7 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
     };
     let wanted = complete_caches::Placed { current: next.status.version, pinned: &placed };
     for version in next.status.versions.iter().filter(may_be_last) {
-        // A cache that a Placement fills anyway is preferred, so that the others may go.
+        // Prefer a cache that a Placement keeps filled with this version anyway, so that no other cache has to keep it.
         let staying = version.cached_in.iter().filter(|cluster| routes.stays(cluster));
         if let Some(cluster) = staying.min_by_key(|cluster| !wanted.has_whole(inputs, version.number, cluster)) {
             in_use.insert(version.number);

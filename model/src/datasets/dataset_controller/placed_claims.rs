@@ -23,8 +23,8 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
         {
             let placed = inputs.placements.iter().filter(|(_, decision)| decision.clusters.contains(cluster));
             let mut versions: BTreeSet<&str> = placed.map(|(placement, _)| placement.spec.version.as_str()).collect();
-            // The claim that follows the dataset is always included. A new Placement for it would otherwise look ready
-            // until this status is written again.
+            // The empty reference stands for the claim of the current version, which is always included. A new
+            // Placement for that claim would otherwise look ready until this status is written again.
             versions.insert("");
             // If a tag has moved, the report may still describe the previous version's claim. So look the claim up
             // together with its version number, if the agent is new enough to report that.

@@ -15,7 +15,8 @@ pub(super) fn record(inputs: &Inputs<'_>, status: &mut DatasetStatus) {
     let mut requests = Vec::new();
     for ((cluster, _), stored) in inputs.reports {
         let Report::Cache(report) = &stored.report else { continue };
-        // An earlier version differs from the sources anyway, so its failed reads show nothing new.
+        // Only a failed read of the version last seen at the sources reveals a change. Other versions are already known
+        // to differ from the sources.
         let has_met_change = report.failed_read.as_ref().is_some_and(|read| {
             read.problem.reason == Reason::SourceChanged
                 && status.version_at_sources().is_some_and(|version| version.has_root(&read.root))

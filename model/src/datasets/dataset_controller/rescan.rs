@@ -119,13 +119,14 @@ pub(super) fn is_requested_by_user_of(dataset: &Dataset, status: &DatasetStatus)
     status.scan.rescan_handled != request && ![BY_LOAD, BY_HUB_RESTORE].iter().any(|prefix| request.starts_with(prefix))
 }
 
-/// Whether a value of [`REQUESTED`] is a user's request for the scan itself.
+/// Whether a value of [`REQUESTED`] comes from a user's explicit rescan, and not from a load, a hub restore or a
+/// command that needs the current version.
 pub(super) fn is_by_user(request: &str) -> bool {
     ![BY_LOAD, BY_HUB_RESTORE, BY_READER].iter().any(|prefix| request.starts_with(prefix))
 }
 
-/// Whether a user has asked for the scan itself, and so accepts a source that is now empty or on another file system. A
-/// user who only tags or compares a version has not looked at the source.
+/// Whether the scan may accept a source that is now empty or on another file system. Only a user's explicit rescan
+/// allows that, because a user who merely tags or compares a version has not looked at the source.
 pub(super) fn accepts_any_source(dataset: &Dataset) -> bool {
     is_requested_by_user(dataset) && is_by_user(&requested(dataset))
 }
@@ -317,7 +318,8 @@ pub enum Freshness {
     Unknown(String),
 }
 
-/// Whether a tag or a comparison of the current version has a scan to wait for.
+/// How the current version relates to the sources. A command that tags or compares this version uses the result to
+/// decide whether to wait for a scan.
 pub fn freshness(dataset: &Dataset) -> Freshness {
     let Some(status) = &dataset.status else { return Freshness::Fixed };
     let never = scanned_condition(status)

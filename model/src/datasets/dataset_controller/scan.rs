@@ -46,7 +46,8 @@ enum Outcome<'a> {
 /// Lists the sources if that has not been done for this generation of the spec, or if a rescan is requested or due.
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let dataset = inputs.dataset;
-    // A dataset of objects has an empty version, so that it can be mounted and placed like any other.
+    // A dataset of objects in an engine's memory has no files. It gets an empty version, so that it can be mounted and
+    // placed like any other.
     let holds_objects = runtimes::holds_objects(&next.status);
     let engine = next.status.engines.iter().find(|engine| engine.source || holds_objects).cloned();
     if engine.is_none()
@@ -180,8 +181,8 @@ fn record(inputs: &Inputs<'_>, next: &mut Plan, scan: &ScanWork, outcome: Outcom
     let has_ended = matches!(outcome, Outcome::Scanned { .. } | Outcome::UnexpectedlyEmpty);
     match outcome {
         Outcome::Scanned { cluster, version, report } => {
-            // The time of the first listing is recorded, so that a sync that has begun since counts as the newer
-            // listing.
+            // Record the time at which the scan listed the sources, not the time at which it finished reading their
+            // metadata. A sync that began in between then counts as having the newer listing.
             let listed_time = rescan::reading_metadata_since(dataset).unwrap_or(inputs.now);
             record_version(inputs, status, cluster, version, report);
             finish(dataset, status, scan, listed_time);

@@ -69,7 +69,7 @@ pub(super) fn read_only_reason(
 ) -> Option<String> {
     let spec = &inputs.dataset.spec;
     if engine.is_some_and(|(_, access)| access == Access::Socket) {
-        // Clients write to the socket, not to files.
+        // This mount only contains the engine's socket. Clients write through the socket, so it is never read-only.
         None
     } else if !mount.spec.version.is_empty() {
         Some("the mount is pinned to a version".to_owned())

@@ -6,13 +6,13 @@ use crate::kinds::dataset::history::Version;
 use crate::kinds::{CopyState, DatasetCopy};
 
 /// Chooses and records the accepted version. It is the latest version in a chosen copy, in a copy that a rule made, or
-/// in a copy that is being drained. A version that is only at the sources or in other copies has not passed the alarm
-/// yet. Returns `None` if no copy can supply a version.
+/// in a copy that is being drained. A version that is only at the sources or in other copies does not count, because no
+/// sync of a rule has checked it for signs of damage (see `alarm`). Returns `None` if no copy can supply a version.
 pub(super) fn update(state: &mut State<'_>, chosen: &[String]) -> Option<Version> {
     let accepted = choose(state, chosen)?;
     if accepted.number != state.protection.version {
-        // The list of busy files describes one pass from the sources. It is dropped if the new version came another
-        // way.
+        // `busy_files` describes the last sync from the sources. It is outdated if the new version did not come from
+        // such a sync.
         state.protection.busy_files.take_if(|_| !state.has_read_source);
         alarm::note_new_version(state, chosen, &accepted);
         state.protection.version = accepted.number;
@@ -33,8 +33,8 @@ fn choose(state: &State<'_>, chosen: &[String]) -> Option<Version> {
     }
     candidates.retain(|version| state.is_readable(version));
     if candidates.is_empty() && !state.can_read_sources() {
-        // For a new copy, an earlier version is better than none. A copy that has a later version is not synced back to
-        // it.
+        // The sources cannot be read, so fall back to any readable version: a new copy is better off with an earlier
+        // version than with none. A copy that already has a later version is not synced back to the earlier one.
         candidates.extend(status.versions.iter().filter(|version| state.is_readable(version)));
     }
     candidates.into_iter().max_by_key(|version| status.recency(version)).cloned()

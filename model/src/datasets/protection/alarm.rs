@@ -35,7 +35,8 @@ pub(super) fn note_new_version(state: &mut State<'_>, chosen: &[String], version
     if peak.files == protection.files {
         peak.time = now;
     }
-    // The peak is reset if more than half of the files are gone, because only a user can have allowed that.
+    // The peak is the file count against which removals are measured. It is reset if the dataset has not shrunk, if the
+    // window has ended, or if more than half of the files are gone, which only a user can have allowed.
     let is_shrinking = (peak.files / 2..peak.files).contains(&version.files);
     if !is_shrinking || now.duration_since(peak.time) >= REMOVAL_WINDOW {
         peak = Peak { files: version.files, time: now };

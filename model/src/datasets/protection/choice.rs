@@ -342,8 +342,9 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
     Some(Rejection::Unfit(why.to_owned()))
 }
 
-/// Whether a Storage was registered for a location, and the rule neither asks for it nor uses it for this dataset
-/// already. Nobody has offered such a Storage for other data, and it may be a public bucket.
+/// Whether a rule must leave a Storage alone because the hub created it for a folder or URI in a command. Nobody has
+/// offered such a Storage for other data, and it may be a public bucket. It is allowed only if the rule asks for it, or
+/// if the dataset's rules already use it.
 fn is_reserved(state: &State<'_>, request: &Request, storage: &Storage) -> bool {
     let name = &storage.metadata.name;
     let is_used = state.protection.rules.iter().any(|known| known.storages.contains(name))

@@ -74,7 +74,8 @@ pub(super) enum Need {
     Source,
     /// A sync that makes this version the mirror's own files.
     Version(u64),
-    /// An import of this version: the files in which it differs from the mirror are written to the mirror's area.
+    /// An import of this version: the files in which it differs from the mirror are written to the mirror's directory
+    /// of set-aside files.
     Import(u64),
     Verification,
 }
@@ -196,8 +197,8 @@ impl<'a> State<'a> {
         homes.filter(move |copy| copy.mirror && copy.storage == storage && copy.state != CopyState::Removing)
     }
 
-    /// The mirror that the rules maintain in a Storage: the one at the path that they name. Without a path, a mirror
-    /// that a rule has made is preferred, and then the one that a rule took last.
+    /// The mirror that the rules maintain in a Storage: the one at the path that they name. If they name no path, a
+    /// mirror that a rule created is preferred, and then the one that came under a rule's protection most recently.
     pub(super) fn mirror(&self, storage: &str) -> Option<&DatasetCopy> {
         if let Some(named) = self.named_path(storage) {
             return self.mirrors(storage).find(|copy| copy.uri == named.uri);

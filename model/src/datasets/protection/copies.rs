@@ -99,7 +99,7 @@ fn update_restore_points(state: &mut State<'_>, requests: &[Request]) {
     }
 }
 
-/// Lets the restore points of a deleted rule, or of an adopted dataset, run out.
+/// Expires the restore points of a dataset that has no rule, because the rule was deleted or the dataset was adopted.
 pub(super) fn update_without_rule(inputs: &Inputs<'_>, status: &mut DatasetStatus) {
     restore_points::record(status, None, inputs.now);
     if restore_points::expire_after_scan(status, inputs.deletion_time) {
@@ -134,7 +134,7 @@ fn overdue_verification(state: &mut State<'_>, storage: &str, rules: &[&Request]
         .then(|| Unmet::for_now(format!("the verification of the copy in {storage} is overdue")))
 }
 
-/// Describes what a copy waits for. Raises the alarm if the copy's last sync has refused a change.
+/// Describes what a copy waits for. Raises the damage alarm if its last sync refused a change that looked like damage.
 fn describe(state: &mut State<'_>, storage: &str, need: Option<Need>) -> Unmet {
     let failed = state.task(storage).filter(|task| task.failures > 0);
     match (failed, need) {

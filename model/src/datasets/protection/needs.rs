@@ -33,6 +33,7 @@ pub(super) fn kept_versions(state: &State<'_>) -> Vec<Version> {
     all.filter(|version| state.is_readable(version)).cloned().collect()
 }
 
+/// Compares the copy in `storage` with the `accepted` and `kept` versions, and returns what the copy needs next.
 /// `protected_since` is when the oldest of the dataset's rules was created.
 pub(super) fn sync_state(
     state: &State<'_>,
@@ -53,8 +54,8 @@ pub(super) fn sync_state(
     let mut lacking: Vec<&Version> = kept.iter().filter(lacks).collect();
     let is_ahead_of = |version: &Version| copy.is_some_and(|copy| is_ahead(state, copy, version));
     if !can_import(state, storage) {
-        // An older agent cannot import into the area. It gets a tagged version only by syncing the mirror to that
-        // version, so the tagged versions are synced in order before the accepted one.
+        // An older agent cannot add an earlier version to a copy's set-aside files. It gets a tagged version only by
+        // syncing the mirror to that version, so the tagged versions are synced in order before the accepted one.
         lacking.retain(|version| !version.tags.is_empty());
         let on_the_way = lacking.iter().find(|version| !is_ahead_of(version));
         if !has_failed && let Some(version) = on_the_way {
@@ -109,8 +110,8 @@ pub(super) fn readers(
     let present: Vec<usize> = (0..chosen.len()).filter(|at| !state.is_away(&chosen[*at])).collect();
     let is_failing = |at: usize| task(at).is_some_and(|task| task.failures > 0);
     let is_reading = |at: &&usize| task(**at).is_some_and(|task| task.reads_source && !tasks::is_faulty(task));
-    // A copy whose sync from the sources raised the alarm takes the accepted version instead, as soon as another copy
-    // can supply it.
+    // If a copy's sync from the sources refused a change as likely damage, the copy stops reading the sources as soon
+    // as another copy can supply the accepted version.
     let has_better = |at: &usize| {
         matches!(sync_states[*at], SyncState::Needs(Need::Version(_))) && task(*at).is_some_and(alarm::has_refused)
     };
@@ -126,8 +127,8 @@ pub(super) fn readers(
     // A copy whose import of an earlier version keeps failing may still read the sources, so that new versions are not
     // blocked.
     let is_free = |at: &usize| !matches!(sync_states[*at], SyncState::Needs(Need::Version(_) | Need::Verification));
-    // The oldest copy is always preferred, because a copy that was filled from another copy would have all its files
-    // written again.
+    // Among otherwise equal copies, the one that has been protected longest reads the sources. The others were filled
+    // from another copy, and a sync from the sources would write all their files again.
     let since = |at: usize| state.mirror(&chosen[at]).and_then(|copy| copy.keeping.protected_time);
     let rank =
         |at: &usize| (is_failing(*at), loses_attributes(state, &chosen[*at]), since(*at).unwrap_or(Timestamp::MAX));

@@ -47,8 +47,8 @@ pub(super) fn forget_failures(task: &mut CopyTask) {
     *task = CopyTask { storage: task.storage.clone(), operation: task.operation.clone(), ..CopyTask::default() };
 }
 
-/// Forgets the failures of all tasks, because a user has changed a rule or asked for a retry. A task that has raised
-/// the alarm keeps its failure.
+/// Forgets the failures of all tasks, because a user has changed a rule or asked for a retry. A task that has refused a
+/// change as likely damage keeps its failure.
 pub(super) fn retry(state: &mut State<'_>) {
     for task in state.protection.tasks.iter_mut().filter(|task| task.failures > 0 && !alarm::has_refused(task)) {
         let CopyTask { running, reads_source, .. } = *task;
@@ -201,8 +201,8 @@ fn is_occupied(state: &State<'_>, storage: &str, need: Need) -> bool {
     is_cutting_over || is_left_to_follower || is_removing || is_asked || state.is_away(storage)
 }
 
-/// Whether a task is still in its pause after a failure. After an alarm, the pause ends early when there is something
-/// else to copy.
+/// Whether a task is still in its pause after a failure. If the task refused a change as likely damage, the pause ends
+/// early once there is another version to copy, or the copy needs another kind of operation.
 fn is_backing_off(state: &mut State<'_>, task: &CopyTask, need: Need) -> bool {
     let has_other_need = task.reads_source && need != Need::Source;
     let has_other_version = task.failed_version != state.status().version;

@@ -389,7 +389,8 @@ fn an_older_agent_takes_tags_in_order_and_never_goes_back_for_one() {
 // Promise: protection/interrupted
 #[test]
 fn a_copy_whose_pass_lost_the_source_is_left_alone() {
-    // A hub from before restore points has not had the last complete version kept.
+    // In the second case the copy has not kept the last complete version, `r2`, as with a hub from a release without
+    // restore points.
     for kept in [&["r1", "r2"][..], &["r1"]] {
         let mut world = World::new(&json!({ "copies": 1 }));
         world.settle();

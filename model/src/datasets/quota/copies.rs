@@ -38,8 +38,8 @@ pub struct Request {
 /// is neither granted nor refused, so its agent waits.
 pub fn allow(usage: &Usage<'_>, request: Request) -> Allowance {
     let Request { before, after, is_listed, keeps_versions } = request;
-    // A namespace that is over its quota must shrink the copy by the excess. Otherwise it could grow for ever by
-    // tagging and rewriting its files.
+    // If a namespace is over its quota and the replaced files stay for kept versions, the excess is deducted from the
+    // copy's allowance. Otherwise the namespace could grow for ever by tagging and rewriting its files.
     let excess = if keeps_versions { usage.stored.saturating_sub(usage.limit.bytes) } else { 0 };
     let own = before.saturating_sub(excess);
     let growth = after.saturating_sub(own);

@@ -33,7 +33,8 @@ pub(super) fn complete(end: &mut End, all: &Variables, is_own_fleet: bool) -> Re
     });
     add_settings(end, &variables);
 
-    // A user who asks for the agent's identity, and sets no variable of this cloud, means the agent's own variables.
+    // If the user asks for the agent's identity and sets no variable of this cloud, the agent's own environment applies
+    // instead of the command's.
     let means_agent = end.has(lending::OPTION) && !variables.keys().any(|name| is_cloud_variable(name));
     let uses_variables = is_own_fleet && !means_agent;
     if !(end.has_keys() || end.is_anonymous() || end.has(lending::OPTION)) {
@@ -53,7 +54,7 @@ pub(super) fn complete(end: &mut End, all: &Variables, is_own_fleet: bool) -> Re
                 end.identity()
             ));
         }
-        // The profile gives only the server and its settings.
+        // The end does not get its credentials from the profile, which only supplies the server and its settings.
         variables.insert("AWS_PROFILE".to_owned(), profile);
     }
     if uses_variables {

@@ -167,7 +167,8 @@ fn a_private_store_is_left_to_the_agent_of_its_cluster() {
         let probed = choose_around(private, &from, &to, &ready, Scope::of(&Default::default(), &Default::default()));
         assert_eq!(probed.unwrap().name, expected, "{private:?}");
 
-        // The name of a Service needs no probe, which the other cluster's own server might even pass.
+        // An endpoint at a Kubernetes Service name counts as private without a probe. A probe from another cluster
+        // could wrongly succeed against that cluster's own Service of the same name.
         let service = || ("endpoint".to_owned(), "http://minio.store.svc:9000".to_owned());
         from[0].endpoints[0].options.extend(private.source.then(service));
         to.spec.options.extend(private.target.then(service));

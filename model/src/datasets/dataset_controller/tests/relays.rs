@@ -246,7 +246,7 @@ fn no_pods() -> ClaimedVersions {
 #[test]
 fn a_cache_and_its_relay_outlast_the_placement_until_the_pods_have_ended() {
     let mut world = World::apart("pvc://claim", &["a", "b"]);
-    // What the agent has found out about pods counts only for what is released.
+    // The Placement still asks for the version, so the cache is not released even though no pod uses it.
     assert!(!world.settle_in_b(&no_pods()).unwrap().released);
 
     world.placements.clear();
