@@ -354,8 +354,9 @@ pub struct Verified {
 }
 
 impl Verified {
-    /// When the certificate's lifetime began. This is normally the time of issue. That time can be in the future, if it
-    /// had to follow a revocation by a hub whose clock was ahead; the start of validity is then used instead.
+    /// When the certificate's lifetime began, which is normally its time of issue. A certificate that follows a
+    /// revocation by a hub whose clock was ahead has a time of issue in the future. Its lifetime then counts from the
+    /// start of its validity.
     pub fn lifetime_start(&self) -> Timestamp {
         // The start of validity is backdated by a minute and truncated to whole seconds, so add 61 seconds.
         let latest = self.not_before.checked_add(jiff::SignedDuration::from_secs(61));

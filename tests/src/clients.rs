@@ -357,7 +357,8 @@ async fn watch(shared: Arc<Shared>, address: String, from: u64) -> Vec<Vec<Stret
             assert!(shared.has_short_history.load(Ordering::Relaxed), "the hubs had no reason to drop that history");
             if let Ok(Ok(list)) = timeout(TIMEOUT, list_registers(&shared, &address)).await {
                 for (number, name) in shared.registers.iter().enumerate() {
-                    // The stretch begins at the listed change, so a change that the list lacks counts as not delivered.
+                    // Expect the events from the revision that the list shows for this register. If the list is stale,
+                    // the changes that it lacks must then arrive through the watch.
                     let next =
                         Stretch::after(listed_revision(&list, name).expect("the list should have each register"));
                     ended[number].push(std::mem::replace(&mut current[number], next));

@@ -58,7 +58,7 @@ fn requests_runs_steps_and_parts_are_admitted_and_bound() {
     often["dataset"]["name"] = json!("other");
     assert!(apply(api, "DataLoad", "often", &often).unwrap_err().contains("spec.dataset"));
 
-    // Runs and steps wait for the quota.
+    // The runs of a schedule and the steps of a flow are not refused: they wait until the quota has room.
     let names_quota = |message: &Value| message.as_str().is_some_and(|text| text.contains("allows 1 dataloads"));
     api.wait_until("dataload", "often", "/status/message", names_quota);
     let steps = json!([{ "name": "load", "kind": "DataLoad", "spec": load, "retries": 3 }]);

@@ -60,7 +60,8 @@ fn every_link_of_a_folder_is_backed_up_and_restored() {
     links.iter().for_each(|(name, target)| std::os::unix::fs::symlink(target, source.join(name)).unwrap());
     path_repository(api, "vault", "a", &up.folder().join("vault"), &[]);
     api.path_storage("disk", "a", &up.folder().join("disk"));
-    // The copy of a dataset that skips such links lacks them, so its backup must read the folder.
+    // With `skip_unsupported`, the dataset's copy lacks these links. The backup must still contain them, so it has to
+    // read the source folder instead of the copy.
     for (name, skips) in [("whole", false), ("skipping", true)] {
         run(format!("dataset create {name} --mount {top}/source --option skip_unsupported={skips} --wait"));
         run(format!("sync {name} --to disk --wait"));
@@ -139,7 +140,7 @@ fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
     let listed: Value = serde_json::from_str(&listed).unwrap();
     assert_eq!((&listed[0]["dataset"], &listed[0]["root"]), (&"default/tree".into(), &root));
 
-    // To a disk of the other cluster, as a home of the same dataset.
+    // Restore to a disk of the other cluster, where the files become a copy of the same dataset.
     api.path_storage("far", "cloud", &up.folder().join("far"));
     let arguments = ["restore", "tree", "--repository", "vault", "--to", "far", "--wait", "--timeout", "120s"];
     api.fluvial(&arguments).unwrap();
@@ -405,7 +406,7 @@ fn volumes_that_are_not_mounted_replace_no_version_copy_or_backup() {
     api.path_storage("homes", "a", &homes);
     path_repository(api, "disk", "a", &repository, &["--keep-last", "1"]);
     backup(api, "tree", "disk", "good");
-    // What remains of a volume is its empty mount point.
+    // Simulates an unmounted volume, which leaves only its empty mount point.
     let unmount = |volume: &Path| {
         fs::rename(volume, volume.with_extension("away")).unwrap();
         fs::create_dir(volume).unwrap();
@@ -446,7 +447,8 @@ fn a_backup_records_its_version_without_a_sync() {
     backup(api, "tree", "disk", "first");
     snapshots_are(serde_json::json!([{ "version": 1, "current": 1 }]));
 
-    // A backup sees these files before a scan does.
+    // Back up a new file before any scan has seen it. The snapshot must be matched to the version that a later scan
+    // finds.
     fs::write(source.join("new"), "2").unwrap();
     backup(api, "tree", "disk", "second");
     api.kubectl(&["annotate", "dataset", "tree", "fluvial.io/rescan-requested=1"]).unwrap();

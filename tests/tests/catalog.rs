@@ -113,7 +113,8 @@ fn the_manual_answers_the_usual_questions() {
     run(api, "repository create vault --cluster a --password secret --uri", &[&file_uri(&up.folder().join("vault"))]);
     run(api, "backup images --repository vault --name safe --wait", &[]);
     let job = "process images --name train --mount-path /mnt --volume model=/media --wait --";
-    // A scan while the job runs would make a version of a half-written file, but leaves out this name.
+    // The job writes to a temporary name that scans ignore. Otherwise a scan during the job could record a version with
+    // a half-written file.
     let script = format!("cd /media; cp /mnt/train/cat.jpg .fluvial-tmp-{0:032}; mv .fluvial-tmp-{0:032} weights", 0);
     run(api, job, &["sh", "-c", &script]);
     run(api, "dataset cat model weights", &[]);
@@ -171,7 +172,8 @@ fn searches_find_what_the_user_may_see() {
     run(api, "dataset share images --with ann", &[]);
     answers(&ann, "select dataset, path from files", "images,train/cat.jpg");
     assert_eq!([search(&ann, &["of pets"]), search(&ann, &["cat.jpg"])], ["images", "train/cat.jpg"]);
-    // An error about the version would show that the dataset exists.
+    // Ann may not see `logs`, so she gets no rows. An error about the missing version would reveal that the dataset
+    // exists.
     answers(&ann, "select count(*) from main.files where dataset = 'logs' and version = 9", "0");
     api.kubectl(&["create", "role", "lister", "--verb=get,list", "--resource=datasets.data.fluid.io"]).unwrap();
     api.kubectl(&["create", "rolebinding", "lister", "--role=lister", "--user=bob"]).unwrap();

@@ -49,7 +49,7 @@ fn migrations_in_both_directions_survive_agent_kills() {
     }
     api.complete("there");
 
-    // The only home is in the bucket now: the source's folder does not count as one.
+    // Move the source folder away, so that the migration can only read the copy in the bucket.
     fs::rename(&source, source.with_extension("away")).unwrap();
     api.begin_migration("back", "tree", "disk");
     let copying = api.in_mid_copy("back");

@@ -60,7 +60,7 @@ fn manifest_survives_loss_of_the_hub_it_was_pushed_to() {
         wait_for(DEADLINE, name, || Some([1, 2, 3].map(has)).filter(|found| *found != [true; 3]).map_or(Ok(()), Err));
     };
     until_every_hub_has(&federation, "deepest.txt");
-    // Whichever hub received the push, only one copy remains.
+    // Delete the manifest blocks of two hubs, so that only the third has them, whichever hub the agent pushed them to.
     for hub in [1, 2] {
         federation.stop_hub(hub);
         fs::remove_dir_all(federation.hub_dir(hub).join("blocks")).unwrap();

@@ -41,7 +41,7 @@ fn helm_and_argo_cd_pass_what_is_ready_and_nothing_else() {
     for info in KINDS.iter().map(|kind| &kind.info).filter(|info| readiness::applies_to(info.kind)) {
         let list = api.read(&format!("/apis/{}/{}", info.api_version(), info.plural)).unwrap();
         let list: Value = serde_json::from_str(&list).unwrap();
-        // The mounts of jobs come and go.
+        // Ignore the DatasetMounts that are created for jobs, because they are temporary.
         let is_lasting = |object: &&Value| info.kind != "DatasetMount" || object["metadata"]["name"] == "here";
         let objects: Vec<_> = list["items"].as_array().unwrap().iter().filter(is_lasting).collect();
         kinds += usize::from(!objects.is_empty());
@@ -72,7 +72,7 @@ fn helm_and_argo_cd_pass_what_is_ready_and_nothing_else() {
     let paused = api.wait_until("dataload", "nightly", "/status/observedGeneration", |seen| seen == 2);
     assert_eq!(argo::health(&paused).0, "Suspended");
 
-    // The heartbeats of a deleted cluster say nothing about another of its name.
+    // A new Cluster must not become Ready from the heartbeats of a deleted cluster that had the same name.
     api.kubectl(&["delete", "datasetmount/here", "placement/near", "cluster/a"]).unwrap();
     api.apply(cluster).unwrap();
     let again = api.wait_until("cluster", "a", "/status/observedGeneration", |seen| seen == 1);
@@ -122,7 +122,7 @@ fn kubectl_owns_and_prunes_as_on_kubernetes() {
         [&Value::Null, &json!([]), &json!(false)]
     );
 
-    // A field is handed to the applier, which then removes it.
+    // Transfer the ownership of a label to the server-side applier. Its next apply omits the label, and so removes it.
     kubectl("label dataset/set by=hand", "");
     let owners: Value = serde_json::from_str(&kubectl("get dataset/set --show-managed-fields -o json", "")).unwrap();
     let mut owners = owners["metadata"]["managedFields"].clone();

@@ -61,7 +61,7 @@ fn a_new_leader_plans_without_listing_the_store_again() {
     });
     for hub in federation.running() {
         let log = federation.log(&format!("hub-{hub}"));
-        // Only a hub that stops planning gives up its cache.
+        // A hub fills its informer cache once at its start, and again only after it has stopped planning.
         let ends = log.matches("lost leadership").count() + log.matches("was interrupted").count();
         assert!(lists(&federation, hub) <= 1 + ends, "{log}");
     }

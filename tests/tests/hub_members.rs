@@ -79,7 +79,7 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
                 first => Err(first),
             });
         }
-        // Meanwhile the hub may snapshot its own, older log.
+        // The hub may take a snapshot of its own, older log meanwhile, so check only that it lacks the one being sent.
         let has_none = |federation: &Federation| {
             let has = snapshot(federation, away);
             assert!(
@@ -97,7 +97,7 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
             !files(federation, away, "incoming-").is_empty(),
             "the hub was killed too late, after the transfer had finished"
         );
-        // Ask first: during the transfer, the sender's link is saturated.
+        // Find the leader before the transfer begins, because the transfer saturates the leader's link.
         let sender = federation.leader_seen_by(other).unwrap_or(leader);
         start_receiving(federation, away);
         federation.kill_hub(sender);

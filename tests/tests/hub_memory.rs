@@ -138,7 +138,7 @@ async fn unread_responses_fill_only_their_users_share_and_are_given_up() {
     let metrics = admin.succeed(get("/metrics")).await.unwrap();
     assert!(!String::from_utf8_lossy(&metrics).contains("fluvial_hub_memory_refusals_total 0"));
 
-    // The connections stay open, and nobody reads them.
+    // The hub must release the memory of the unread responses by itself, although their connections stay open.
     wait_for_async(DEADLINE, "the user's share to be free again", async || ann.succeed(large_rows(100)).await).await;
     let deleted = ann.succeed(call(Method::DELETE, DATASETS, "application/json", String::new())).await.unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&deleted).unwrap()["items"].as_array().unwrap().len(), 39);

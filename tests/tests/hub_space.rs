@@ -38,7 +38,7 @@ async fn edits_of_a_large_object_never_fill_the_disk() {
     let federation = Federation::start_on_disks(1);
     let mut ann = editor(&federation).await;
     ann.succeed(create_large(0)).await.unwrap();
-    // Each edit used to keep two copies, so these took more than the whole disk.
+    // Regression test: each edit used to store two copies of the object, so 400 edits overflowed the disk.
     for number in 0..400 {
         let label = json!({ "metadata": { "labels": { "seen": number.to_string() } } });
         let edit = ann.succeed(call(Method::PATCH, &format!("{DATASETS}/large-0"), &label)).await;
@@ -56,7 +56,8 @@ async fn a_nearly_full_disk_refuses_new_data_and_a_deletion_frees_it() {
     let mut ann = editor(&federation).await;
     let is_warned = || api.run("status").contains("low on space");
     assert!(!is_warned());
-    // The hub answers the first refusals by shortening its history, which may end the warnings. Filling then goes on.
+    // After the first refusals the hub frees space by shortening its history, which may clear the warnings. So keep
+    // filling the disk until a refusal and the warnings coincide.
     let mut numbers = 0..;
     wait_for_async(DEADLINE, "a refusal and all three warnings", async || {
         for number in numbers.by_ref() {

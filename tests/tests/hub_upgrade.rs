@@ -116,7 +116,7 @@ fn a_removal_that_would_leave_no_majority_is_cancelled_at_its_deadline() {
         if cancelled[0]["name"] == leaving.as_str() { Ok(()) } else { Err(cancelled.to_string()) }
     });
 
-    // The removal would be possible now, but is not taken up again.
+    // With this hub back, the cancelled removal could succeed. It must not be resumed, so all three voters remain.
     federation.run_hub(followers[1]);
     wait_for(DEADLINE, "the hub to come back", || federation.serves(followers[1]));
     federation.until_voters(1, 3);

@@ -57,7 +57,8 @@ fn oidc_token_grants_its_users_roles() {
         .unwrap();
     wait_for(DEADLINE, "the role to take effect", || ann().kubectl(&["get", "datasets"]));
 
-    // A token that only points to its groups is valid, and a refusal says why they do not count.
+    // A token may refer to an external list of its groups (`_claim_names`). It is accepted without the groups, and a
+    // refusal then explains that they were left out.
     for (claim, is_warned) in [("groups", true), ("address", false)] {
         let token = issuer.token("one", &claims(json!({ "groups": null, "_claim_names": { claim: "src1" } })));
         let refusal = bearer(&up.api, &token).kubectl(&["get", "datasets"]).unwrap_err();

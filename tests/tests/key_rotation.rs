@@ -184,7 +184,7 @@ fn ca_rotation_can_be_undone_before_and_after_activation() {
     federation.api.fluvial(&["hub", "rotate", "authority", "--undo"]).unwrap();
     assert_eq!(keys(&federation.api).unwrap()["authority"]["inUse"], before);
     issued_by(&federation, &[1, 2], &["alpha"], before.as_str().unwrap());
-    // The administrator's certificate is from the CA that stays.
+    // After the undo, the administrator's certificate is from the CA that is kept, so `--finish` is not refused.
     federation.api.fluvial(&["hub", "rotate", "authority", "--finish", "--now"]).unwrap();
     let state = keys(&federation.api).unwrap();
     assert_eq!((&state["authority"]["phase"], &state["authority"]["inUse"]), (&"Steady".into(), &before));

@@ -118,7 +118,7 @@ fn restart_agents(bed: &Bed, cases: &[Case<'_>]) {
     for agents in ["deployment/fluvial-member", "daemonset/fluvial-node"] {
         bed.kubectl(&["rollout", "status", SYSTEM, agents, "--timeout=4m"]);
     }
-    // A new client shows that the new agents are at work.
+    // Start a pod on another node. It needs a new engine client, which shows that the restarted agents work.
     gateway.start_pod("two");
     for case in cases.iter().chain([&gateway]) {
         case.until_serving();

@@ -142,7 +142,8 @@ fn leaves_fluid(cluster: &Cluster) {
     let (succeeded, plan) = adopt(cluster, &["--allow-unserved"]);
     assert!(succeeded && plan.contains("nothing of Fluid is left"), "{plan}");
 
-    // Without the procedure, the agent explains the claim and releases the finalizer.
+    // For a Dataset of Fluid that `member adopt` has not handled, the agent says what to do about the claim, and
+    // removes Fluid's finalizer when the Dataset is deleted.
     let folder = cluster.kubeconfig.with_file_name("source");
     cluster.create(&include_str!("kubernetes_fluid/late.yaml").replace("FOLDER", folder.to_str().unwrap())).unwrap();
     cluster.wait_until("dataset", "late", "/status/conditions", |all| all.to_string().contains("delete Fluid's claim"));

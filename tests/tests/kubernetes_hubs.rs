@@ -59,7 +59,8 @@ impl Bed {
     fn lose(&self, pods: &[&str]) {
         for pod in pods {
             let volume = self.node.path(format!("/var/lib/kubelet/disks/data-{pod}"));
-            // The running hub keeps its open files, and the next pod finds none.
+            // Move the data away instead of deleting it: the running hub keeps its open files, and the next pod finds
+            // an empty volume.
             fs::rename(volume.join("hub"), tempfile::tempdir_in(&volume).unwrap().keep().join("lost")).unwrap();
         }
         self.cluster.kubectl(&[&["delete", "pod", "--grace-period=1"], pods].concat()).unwrap();

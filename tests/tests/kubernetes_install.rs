@@ -97,7 +97,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     let bed = Installation::prepare();
     let before = objects(&bed.cluster);
 
-    // As an earlier release installed it.
+    // Create the Quota CRD as an earlier release installed it.
     let quotas = json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": { "name": "quotas.fluvial.io", "labels": { "app.kubernetes.io/part-of": "fluvial" } },
@@ -151,7 +151,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     bed.until_read_again("reader", &expected);
     bed.cluster.wait_until("alluxioruntime", "set", "/status/fuseNumberReady", |ready| *ready == 1);
 
-    // A rotated key reaches the running cache of the node meanwhile.
+    // Rotate the store's key. The node's running cache must pick up the new key while the next steps run.
     store.rotate_key();
     bed.cluster.apply(&dataset("set", &store)).unwrap();
     reads_by_itself(&bed, &expected);

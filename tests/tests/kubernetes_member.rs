@@ -240,7 +240,8 @@ fn pods_keep_their_version(member: &Member, source: &Path) {
     api.fluvial(&["placement", "create", "old", "--dataset", "models@2", "--wait", "--timeout", "60s"]).unwrap();
     publish("the third\n");
     api.fluvial(&["placement", "create", "newer", "--dataset", "models@3", "--wait", "--timeout", "60s"]).unwrap();
-    // The job sees through a claim of its own when the dataset has moved on, and reads again.
+    // The job reads its file, waits until the claim `live` shows a newer version, and reads the file again. It must
+    // still get the version that it started with.
     let live = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: live}, spec: {mounts: [{mountPoint: 'dataset://default/models'}]}}";
     member.cluster.apply(live).unwrap();
     let claims = [("live", "live"), ("old", "models@2")];
@@ -268,7 +269,7 @@ fn pods_keep_their_version(member: &Member, source: &Path) {
     member.cluster.wait_long(DEADLINE, "dataprocess", "unpinned", "/status/reason", |now| now == "Running");
     publish("and a fourth\n");
     member.cluster.wait_long(2 * DEADLINE, "dataprocess", "unpinned", "/status/reason", |now| now == "DatasetChanged");
-    // Even a finished pod keeps its claim.
+    // Delete the job's pod, because even a finished pod prevents the deletion of its claim.
     member.cluster.kubectl(&["delete", "pod", "-l", "job-name=unpinned-processor-job"]).unwrap();
     api.fluvial(&["op", "wait", "job", "--timeout", "60s"]).unwrap();
     assert_eq!(api.fluvial(&["op", "logs", "job"]).unwrap(), "the third\nthe third\nsecond\n");
@@ -435,7 +436,7 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
     let output = cluster.wait_until("dataset", "foreign", "/status/phase", |phase| phase == "Failed");
     assert!(output["status"]["conditions"].to_string().contains("scheme \\\"juicefs\\\" is not supported"), "{output}");
 
-    // What Helm and Flux wait for.
+    // These are the conditions that Helm and Flux wait for.
     cluster.kubectl(&["wait", "--for=condition=Ready", "dataset/alluxio", "alluxioruntime/alluxio"]).unwrap();
     cluster.kubectl(&["wait", "--for=condition=Stalled", "dataset/foreign", "juicefsruntime/foreign"]).unwrap();
     assert_eq!(cluster.get("alluxioruntime", "alluxio").unwrap()["status"]["observedGeneration"], 1);
@@ -445,7 +446,7 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
     let status = until_reason(&cluster, "dataset", "misspelt", "SourceUnreadable");
     assert!(status["phase"] == "Failed" && status.to_string().contains("`regoin` is not known"), "{status}");
 
-    // A rotated key reaches the running cache meanwhile.
+    // Rotate the store's key. The running cache must pick up the new key, which the load below checks.
     minio.rotate_key();
     let patch = json!({ "stringData": { "secret": minio.secret_key } }).to_string();
     cluster.kubectl(&["patch", "secret", "keys", "--patch", &patch]).unwrap();
@@ -515,7 +516,7 @@ fn claims_and_runtimes_recover(cluster: &Cluster, federation: &Federation) {
         assert!(status.to_string().contains("vineyard is not enabled"), "{status}");
     }
 
-    // Its profile would show the only source at the root, so the native cache does too.
+    // A ThinRuntime would show a dataset's only source at the root, so the native cache that replaces it does too.
     let thin = cluster.get("dataset", "thin").unwrap();
     assert_eq!(thin["status"]["mounts"][0]["path"], "/", "{thin}");
     assert_eq!(federation.api.fluvial(&["dataset", "cat", "thin", "poem"]).unwrap(), "Tyger Tyger");

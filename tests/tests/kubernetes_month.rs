@@ -52,7 +52,8 @@ fn pods_read_and_write_through_a_platform_teams_month() {
 
     helm(&bed, &["upgrade", "fluvial", &deployed("chart"), "--reuse-values", &format!("--set=image={IMAGE}")]);
     if has_earlier_binary {
-        // The earlier release's writers have lost their network with its pod, so their mount process is replaced.
+        // The earlier release's mount process for the writers lost its network when the agent's pod was replaced. That
+        // process is therefore replaced too, and the writers need to recover.
         workloads.recover("the first upgrade");
     }
     workloads.add_the_demanding_ones();
@@ -171,7 +172,7 @@ fn install_the_release(bed: &Installation, two: &Node) -> bool {
         return true;
     }
     install(bed, &chart, IMAGE);
-    // The release's agent took this label from Helm.
+    // Imitate the agent of the earlier release, which overwrote Helm's `managed-by` label on the webhook.
     let webhook = json!({
         "apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration",
         "metadata": { "name": "fluvial-pods", "labels": { "app.kubernetes.io/managed-by": "fluvial" } },

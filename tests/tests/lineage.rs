@@ -116,7 +116,8 @@ fn results_are_readable_at_once_and_their_lineage_outlives_the_jobs() {
         fs::write(source.join("seed"), name).unwrap();
         run(api, &format!("dataset create {name} --mount {} --access-mode ReadWriteMany --wait", source.display()));
     }
-    // A scan while the job runs would make a version of a half-written file, but leaves out this name.
+    // The job writes to a temporary name that scans ignore. Otherwise a scan during the job could record a version with
+    // a half-written file.
     let publish =
         |from, to| format!("cd /srv; cat /mnt/{from} > .fluvial-tmp-{0:032}; mv .fluvial-tmp-{0:032} {to}", 0);
     job(api, "raw@1 --name wash --volume clean=/srv --wait", &publish("seed", "rows")).unwrap();

@@ -35,7 +35,8 @@ fn far_store_of(store: MemoryS3, files: usize) -> (Up, MemoryS3, Line) {
 fn parallelism_bounds_the_connections_and_a_change_costs_seven_requests() {
     let (up, store, line) = far_store(60);
     up.api.fluvial(&["sync", "d", "--to=far", "--parallelism=1", "--wait"]).unwrap();
-    // Four files, each of which may open a connection and then find another one free.
+    // Four files are in flight at a time. Each may open a new connection and then use another that has become free, so
+    // there can be more connections than files in flight.
     let connections = line.take_traffic().connections;
     assert!(connections <= 12, "{connections}");
 

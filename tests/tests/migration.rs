@@ -191,7 +191,7 @@ fn the_lowest_of_several_quotas_refuses_a_migration() {
     fs::write(source.join("file"), [1; 1000]).unwrap();
     api.path_dataset("set", &source);
     api.path_storage("disk", "a", &up.folder().join("disk"));
-    // The lowest is neither the first nor the last, by name or by age.
+    // The lowest quota must apply. It is in the middle by both name and age, so that it cannot be chosen by accident.
     for (name, bytes) in [("large", 1_000_000), ("narrow", 10), ("wide", 2_000_000)] {
         let quota = json!({
             "apiVersion": "fluvial.io/v1alpha1", "kind": "Quota", "metadata": { "name": name },

@@ -149,7 +149,7 @@ fn killed_readers_and_writers_exit_while_agent_and_store_are_down() {
             });
             signal(child.id(), fatal);
         }
-        // It takes 0.2 s; the rest is for a busy machine.
+        // The process exits in about 0.2 s. The longer deadline allows for a busy machine.
         let ended = wait_for(Duration::from_secs(10), call, || child.try_wait().unwrap().ok_or("it has not exited"));
         assert_eq!(ended.signal(), Some(fatal as i32), "{call}");
     }
@@ -356,7 +356,8 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
         });
         read_all(2..3);
         if round == 1 {
-            // Not during the mount handover, when no process would be left holding the mount.
+            // Kill the agent only now that the new mount process has taken over. During the handover, that would leave
+            // no process holding the mount.
             federation.kill_member("m");
             federation.run_member("m");
         }

@@ -61,7 +61,7 @@ fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
     let at = |name: &str| mount.directory.join(name);
 
     let read = |name: &str| {
-        // No version has it, so it is not read from the cache.
+        // The object is new and in no version of the dataset, so it is read from the bucket and not from the cache.
         bed.minio.put_object("data", name, &shard);
         let file = File::open(at(name)).unwrap();
         let mut contents = vec![0; shard.len()];

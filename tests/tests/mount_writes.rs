@@ -183,7 +183,8 @@ fn two_mounts_see_what_the_other_closed(kind: HomeKind) {
     let mut kept = Vec::new();
     for round in 0..20_usize {
         let (writer, reader) = if round % 2 == 0 { (&one, &two) } else { (&two, &one) };
-        // The size repeats every other round, and the reader has just read the file.
+        // In every other round the new contents have the same size as the old, which the reader has just cached. The
+        // reader must see the change all the same.
         let text = tree::bytes(round as u64, 100_000 + round / 2 % 2);
         let before = fs::read(reader.directory.join("file")).map(|before| before.len()).ok();
         fs::write(writer.directory.join("file"), &text).unwrap();
@@ -395,7 +396,8 @@ fn writers_survive_an_agent_kill_and_staging_is_bounded() {
     rewritten.write_all_at(b"half", 0).unwrap();
     assert_eq!(fs::read(at("over")).unwrap(), b"half");
     assert_eq!(minio.get_object("home", "set/over"), b"before, after", "a reader's close should store nothing");
-    // The mount process knows its open files also after it has reconnected, which its next report of a write shows.
+    // After reconnecting to its agent, the mount process must still know its open files. The scan of a newly written
+    // file shows that it has reconnected.
     federation.run_member("m");
     fs::write(at("reconnected"), "").unwrap();
     wait_for(DEADLINE, "a scan", || federation.api.fluvial(&["dataset", "cat", "set", "reconnected"]));
@@ -649,7 +651,8 @@ fn an_open_file_is_stored_with_a_rotated_key() {
     let up = Up::start(1, &["a"]);
     writable_dataset(&up.api, HomeKind::Bucket, "ReadWriteMany", up.folder(), Some(&minio));
     let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
-    // It is written only later, because every child process of the test would upload it.
+    // Open the file before the key changes, but write to it only at the end. Each child process of the test closes an
+    // inherited copy of the descriptor, which would upload any pending write.
     let mut open = File::options().append(true).open(mount.directory.join("first")).unwrap();
 
     minio.rotate_key();

@@ -468,7 +468,7 @@ fn a_new_version_disturbs_no_reader_of_unchanged_files() {
     }
     api.path_dataset("set", &source);
     let mount = Mounted::new(api, "set", up.folder().join("mount"));
-    // A descriptor holds a directory as a working directory does.
+    // Keep the directory open, like a process that has it as its working directory.
     let train = File::open(mount.directory.join("train")).unwrap();
     let held = PathBuf::from(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&train)));
     let read = |name: &str| fs::read_to_string(held.join(name)).unwrap();
@@ -606,7 +606,8 @@ const FILES: u32 = 200_000;
 /// Peak memory allowed per process, regardless of the file count.
 const PEAK: u64 = 64 << 20;
 
-/// A process's peak memory without the pages of its program, of which more are mapped if the file was just written.
+/// A process's peak memory without its mapped files. More of the program's pages are mapped just after it was built,
+/// which would distort the result.
 fn peak_of_data(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let mapped = status.lines().find_map(|line| line.strip_prefix("RssFile:")).unwrap();

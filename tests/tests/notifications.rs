@@ -156,7 +156,8 @@ fn a_quiet_follower_lists_both_ends_without_a_write_to_the_store() {
     api.fluvial(&["sync", "set", "--to=disk", "--name=follower", "--follow", "--interval=1s"]).unwrap();
     let quiet =
         || api.wait_until("datamigrate", "follower", "/status/follow/polls/replacePasses", |value| *value == true);
-    // On a machine that stalls, the agent counts as away for a moment.
+    // Retry, because on a stalled machine the hub may briefly consider the agent disconnected, which changes the
+    // status.
     wait_for(2 * DEADLINE, "three listings at one revision", || {
         let before = quiet();
         let mut listings = 0;

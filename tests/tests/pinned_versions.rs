@@ -152,7 +152,7 @@ fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
     let api = &fleet.api;
     let folder = fleet.folder();
     minio.create_bucket("mirror");
-    // In a Storage, the source is out of the other cluster's reach.
+    // Put the source inside a Storage of cluster `a`, so that cluster `b` cannot read it directly.
     fs::create_dir(folder.join("local")).unwrap();
     api.path_storage("local", "a", &folder.join("local"));
     api.s3_storage("cloud", "b", "mirror/data", &minio);

@@ -55,7 +55,7 @@ fn copies_and_restores_stay_within_the_quota() {
     set_quota(api, &json!({ "storageBytes": "1M", "maxPriority": 5 }));
     run(api, "sync d --to disk --priority 6", 1, "allows at most 5");
 
-    // Both wait for one operation, so they are planned together.
+    // Both syncs wait for the same backup, so they are planned together when it ends.
     let migration = |name: &str| {
         let from = json!({ "dataset": { "name": name } });
         let to = json!({ "storage": { "name": "disk" } });

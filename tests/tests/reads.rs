@@ -242,7 +242,7 @@ fn keys_have_their_users_permissions_and_are_revoked_with_them() {
         until_status(s3, "shared/file", 403);
     }
 
-    // Keys outlive the agent, which may no longer show the folder.
+    // The S3 keys stay valid when the agent restarts, but reads are refused if its new `--local` excludes the folder.
     federation.member_arguments[0] = format!("--local={}", folder.join("other").display());
     restart(&mut federation);
     let refused = request("GET", &admin.url("GET", "shared/file"), &[]).unwrap();

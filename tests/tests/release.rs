@@ -99,7 +99,7 @@ fn released_binary_runs_the_demo_without_rust() {
     stdout_of(python.env_clear().env("HOME", folder.path()).env("TMPDIR", folder.path()));
     assert_one_version(&environment, &files);
     let mut demo = Command::new(environment.join("bin/fluvial"));
-    // Like a minimal container, it has no CA certificates.
+    // Run the demo without any CA certificates, as in a minimal container.
     demo.env_clear().env("SSL_CERT_FILE", "/dev/null");
     assert_demo_completed(&stdout_of(demo.arg("demo").env("HOME", folder.path()).env("TMPDIR", folder.path())));
 

@@ -251,7 +251,8 @@ fn a_root_opens_only_versions_of_its_own_dataset() {
             guest.kubectl(&["get", "--raw", &format!("{dataset}/{}{root}", route.replace("FILE", file))])
         };
         get("readme", &first).expect(route);
-        // A root that exists elsewhere looks like one that does not exist.
+        // The root of another dataset must give the same error as a root that does not exist, so that nothing is
+        // revealed.
         for root in [&foreign, &"0".repeat(64)] {
             let error = get("salaries", root).expect_err(route);
             assert!(error.contains("NotFound") && error.contains("has no version"), "{route}: {error}");

@@ -66,7 +66,8 @@ fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
     let pointer = "/status/runs/nextScheduleTime";
     federation.api.wait_until("dataload", "licenses-often", pointer, |time| time.is_string());
     let listed = |federation: &Federation, hub: usize| federation.read_on(hub, LOADS);
-    // Sets the clocks to just before a run, and returns when that is due in real milliseconds.
+    // Shifts the clocks to three seconds before the run with this number. Returns the real time at which that run is
+    // due, in milliseconds.
     let approach = |federation: &Federation, hub: usize, run: i64| {
         let due = real_seconds() + 3;
         clock.shift(start + run * SECONDS - due);

@@ -52,7 +52,8 @@ fn a_command_on_locations_means_the_same_whatever_ran_before() {
     assert!(status.success(), "sequences: {status}");
 }
 
-/// Together, these seeds have every kind of step on verdicts but the upgrade, and copy in each direction.
+/// Seeds for the sequences of `--verdicts`. Together they cover every kind of step except the upgrade, and copies in
+/// each direction.
 const VERDICT_SEEDS: [&str; 8] = ["1", "2", "6", "7", "12", "15", "16", "24"];
 
 #[test]

@@ -192,7 +192,7 @@ impl Bed {
 fn files_and_parts_are_spread_while_one_node_joins_and_another_is_killed() {
     let mut bed = Bed::start(&["n1", "n2"], [1000; 300].into_iter().chain([(64 << 20) + 1]));
     bed.gate().holds_parts = true;
-    // With 64 files under way, the large one is not begun before all nodes are there.
+    // Only 64 files are in flight at a time, so the large file, which is last, starts after all nodes have joined.
     bed.run("sync set --to far --name copy --parallelism 16");
     bed.until_copying_on(3);
     bed.add_node("n3");

@@ -14,7 +14,7 @@ fn every_test_is_in_a_suite() {
     let mut list = cargo();
     list.args(["nextest", "list", "--workspace", "--locked", "--message-format=oneline", "--filterset"]);
     list.arg(format!("not ({})", filters.join(" | "))).current_dir(repo_root());
-    // Other features than those of this run would build the workspace again.
+    // Pass the cargo features of this test run, because any others would rebuild the workspace.
     list.args(std::env::var_os("FLUVIAL_FEATURES"));
 
     let without_suite = stdout_of(list.output().unwrap()).unwrap();

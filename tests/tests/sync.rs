@@ -325,7 +325,7 @@ fn a_follower_that_cannot_watch_says_why_and_lists_both_ends_until_it_is_paused(
     run(api, "dataset set-source d --follow-links --wait", 0, "");
     run(api, "sync d --to one --follow --interval 1s --name follower --wait", 0, "Following");
     api.wait_until("datamigrate", "follower", "/status/follow/watch", |why| why.to_string().contains("follows links"));
-    // In this state, only the agent's own listings start a pass.
+    // Waits until the follower only polls. From then on, a pass starts only if the agent's own listing finds a change.
     let until_idle = || {
         api.wait_until("datamigrate", "follower", "/status/follow", |follow| {
             follow["polls"]["replacePasses"] == true && follow["lagBoundSeconds"].is_u64()

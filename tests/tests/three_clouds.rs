@@ -65,7 +65,8 @@ impl Store {
             if !asked.is_download() {
                 return forward(asked);
             }
-            // The claim is read again when the copy is described.
+            // Do not count reads below `.fluvial-versions` as data: the claim is read again when the copy's description
+            // is written.
             let shared = shared.clone();
             let is_data = !asked.target.contains(".fluvial-versions");
             Act::EditAnswer(Box::new(move |line| {

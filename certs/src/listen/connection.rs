@@ -96,8 +96,8 @@ impl Connection {
                 () = renewal_due(&peer) => {}
             }
         });
-        // Leaving and being rejected both stop new requests. Only a rejection also sets `cut`, a deadline for the
-        // running ones.
+        // Both `leaving` (a shutdown or a due renewal) and `rejected` stop new requests. Only `rejected` also sets
+        // `cut`, the deadline for the requests that are still running.
         let mut finishing = false;
         let mut cut: Option<Pin<Box<tokio::time::Sleep>>> = None;
         loop {

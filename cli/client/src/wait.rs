@@ -18,7 +18,8 @@ use crate::output;
 
 /// Short waits print nothing, and long ones at most one line in this time.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause between two checks doubles from the first of these to the second, so that short waits end quickly.
+/// The pause between two checks starts at this value, so that short waits end quickly, and doubles up to
+/// `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 /// How long a request that is under way may go on after a deadline.

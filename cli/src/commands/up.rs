@@ -119,7 +119,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let federation = tokio::select! {
         started = Box::pin(Federation::start(config)) => started?,
         () = &mut stop => return Ok(()),
-        // Nobody waits for this start any more.
+        // The command that started this process has ended before the fleet was ready, so give up the start.
         () = background::orphaned(parent) => return Ok(()),
     };
     let _link = is_for_user.then(|| DefaultKubeconfig::link(federation.kubeconfig()));

@@ -385,7 +385,7 @@ fn the_catalog_guide_answers_its_fifteen_questions() {
     let mut blocks = blocks("docs/guides/catalog.md");
     let stop = blocks.pop().unwrap();
     let mut script = blocks.remove(0).replace("--detach", "--detach --listen 127.0.0.1:7461");
-    // A reader takes longer to begin than the agent takes to read the tables.
+    // Wait until the agent has read the tables. A person who follows the guide is slow enough not to need this.
     script +=
         "for name in customers events old-export; do until fluvial describe $name | grep 'Table:'; do :; done; done\n";
     assert_eq!(blocks.len(), answers.len());

@@ -32,7 +32,7 @@ pub use crate::table::Stored;
 
 /// The database's name in its directory.
 pub const FILE: &str = "blocks.db";
-/// A damaged database has the first name until its blocks have been copied, and the second afterwards.
+/// The name of a damaged database until its blocks have been copied. It is then renamed to `SALVAGED`.
 const DAMAGED: &str = "damaged.db";
 const SALVAGED: &str = "salvaged.db";
 /// The file that tests for space after an I/O error. It is larger than any single write of SQLite.
@@ -65,7 +65,8 @@ struct Opened {
 pub struct BlockDatabase {
     directory: PathBuf,
     access: Access,
-    /// A repair holds this exclusively, so that nobody takes the blocks that it has yet to copy for lost.
+    /// A repair holds this lock exclusively, so that readers do not conclude that the blocks it has yet to copy are
+    /// lost.
     repairing: RwLock<()>,
     readers: Mutex<Vec<Opened>>,
     writer: Mutex<Option<Opened>>,
@@ -251,13 +252,14 @@ impl BlockDatabase {
             (_, result) => return result.map_err(|error| self.failure(&error)),
         };
         let alone = self.repairing.write().ignore_poison();
-        // Another thread may have been first.
+        // If the inode has changed, another thread has already replaced the damaged file.
         if self.inode() == inode {
             tracing::warn!(%error, "{} is damaged and will be rebuilt", self.directory.join(FILE).display());
             self.damage.fetch_add(1, Ordering::Relaxed);
             self.readers.locked().clear();
             *self.writer.locked() = None;
-            // An earlier damaged database may still wait for room, and has far more blocks than this one.
+            // Do not overwrite an earlier damaged database that still waits for disk space to be salvaged: it has far
+            // more blocks than this one.
             let name = if self.directory.join(DAMAGED).exists() { SALVAGED } else { DAMAGED };
             self.rename(FILE, name)?;
             self.salvage(name)?;

@@ -28,7 +28,8 @@ pub(crate) fn copy(damaged: &Connection, put: &dyn Fn(&[Vec<u8>]) -> Result<()>)
         match next_row(damaged, after) {
             Ok(None) => break,
             Ok(Some((id, block))) => {
-                // A damaged id must neither repeat rows for ever nor skip all the rest.
+                // The row id itself may be damaged. Clamp it, so that a low id cannot cause an endless loop and a huge
+                // one cannot skip all remaining rows.
                 after = id.clamp(after + 1, after.saturating_add(1 << 20));
                 failures = 0;
                 count += usize::from(id == after);

@@ -121,7 +121,8 @@ pub(crate) fn adopt(connection: &mut Connection, hashes: &[BlockHash], owner: &s
     transaction.commit()
 }
 
-/// Blocks without an owner count for the empty name. Taking that name away starts a new count, and changes no block.
+/// Restarts the count of bytes without an owner. They are counted under the owner with the empty name, so clearing that
+/// name makes the next write create a new owner. No block's row changes.
 pub(crate) fn forget_unowned(connection: &Connection) -> Result<()> {
     connection.execute("UPDATE owners SET name = NULL WHERE name = ''", []).map(drop)
 }

@@ -211,8 +211,8 @@ mod tests {
     const MINUTE: i64 = 60_000_000;
     const DAY: i64 = 24 * 60;
 
-    /// Runs for so many minutes with each offset of the wall clock, and restarts every minute. Returns the offset of
-    /// the trusted time. Offsets are in minutes too.
+    /// Simulates `periods`, each a length and an offset of the wall clock, with a restart every minute. Returns the
+    /// final offset of the trusted time. All values are in minutes.
     fn trusted_after(periods: &[(i64, i64)]) -> i64 {
         let mut real = 20_000 * DAY;
         let mut state = State::at(real * MINUTE);

@@ -19,7 +19,7 @@ use crate::wait::wait_for;
 pub struct Machine {
     /// The machine's init process.
     first: Pid,
-    /// The parent of init, which outlives it. Init reads the test's pipe through this process's stdin.
+    /// The parent process of init; it exits after init does. Its stdin is a pipe from the test, which init reads.
     starter: Child,
 }
 

@@ -23,7 +23,8 @@ pub(super) fn page(bucket: &Bucket, query: &BTreeMap<String, String>) -> String 
         let (delimiter, rest) = delimiter.zip(key.strip_prefix(prefix))?;
         Some(format!("{prefix}{}{delimiter}", rest.split_once(delimiter)?.0))
     };
-    // A common prefix is listed only if it sorts after the starting point itself.
+    // The first possible key after `key`. If `key` lies under a common prefix, all keys with that prefix are skipped,
+    // so that the prefix is not listed twice.
     let after = |key: &str| common_prefix(key).map_or(format!("{key}\0"), |common| format!("{common}{}", char::MAX));
     let token = given("continuation-token").and_then(|token| String::from_utf8(hex::decode(token).ok()?).ok());
     let first = token.as_deref().or(given("start-after")).or(given("marker")).map(after).unwrap_or_default();

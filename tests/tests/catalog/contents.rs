@@ -96,7 +96,7 @@ fn a_search_ranks_its_hits_and_shows_contents_only_to_those_who_may_read_them() 
     .unwrap();
     api.kubectl(&["create", "rolebinding", "lister", "--role=lister", "--user=ann"]).unwrap();
 
-    // The answers are the same while the datasets are newer than the index, and once they are in it.
+    // Searches must give the same results before and after the datasets have been indexed.
     let check = || {
         let all = ["customers by name", "customers-copy-final by name", "orders by column", "notes by readme"];
         assert_eq!(search(api, "CUSTOMERS"), all);

@@ -112,7 +112,7 @@ fn an_editor_gets_neither_the_identity_nor_a_signature() {
     refused(try_run(user, "grant create mine --cluster a -n default --uri s3://raw"), "forbidden");
     refused(try_run(user, &format!("storage create mine --cluster a --uri s3://raw {AGENT}")), "forbidden");
     refused(try_run(user, "sync photos --to archive --path ../out --wait"), "..");
-    // The editor could change that Secret.
+    // A Storage that uses the agent's identity must not take its endpoint from a Secret, which an editor could change.
     let spec = json!({ "uri": "s3://raw", "cluster": "a", "options": { "credentials": "agent" }, "encryptOptions": from_secret("endpoint") });
     refused(create(admin, "Storage", "loose", &spec), "cannot come from a Secret");
 
@@ -162,7 +162,7 @@ fn work_goes_where_the_identity_is_lent_until_it_is_withdrawn() {
     wait_for(DEADLINE, "the mount to return", || read("b"));
     mounted.end(admin);
 
-    // Neither agent may open both ends.
+    // Neither agent may open both the source and the target, so the sync must be relayed.
     run(admin, &format!("storage create archive --cluster a --uri s3://archive/fluvial {AGENT}"));
     run(user, "sync photos --to archive --name relayed --wait");
     let plan = &admin.get("datamigrate", "relayed").unwrap()["status"]["plan"];

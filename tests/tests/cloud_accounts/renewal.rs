@@ -41,7 +41,8 @@ fn a_writable_mount_and_backups_outlast_their_role_session() {
     let mounted = Mounted::by(api, "photos", "a", up.folder().join("mount"));
     fs::write(mounted.directory.join("before"), "1").unwrap();
 
-    // This ends every session, which MinIO signs with its root key. The next key is there before anybody needs it.
+    // Rotating MinIO's root key invalidates all session credentials, which are signed with it. The new key is published
+    // first, so that it is available as soon as a client needs it.
     publish_keys(&account.minio, &format!("{}-next", account.minio.secret_key));
     account.minio.rotate_key();
     fs::write(mounted.directory.join("after"), "2").unwrap();

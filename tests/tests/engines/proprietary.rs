@@ -27,7 +27,7 @@ fn run(kind: &str, mount: &Value, property: &str) -> Result<String, String> {
     let file = format!("{}.yaml", engine.unwrap().replace("cache", "deploy/engines/proprietary"));
     let class: Value = serde_yaml_ng::from_str(&fs::read_to_string(repo_root().join(file)).unwrap()).unwrap();
     let (engine, mut template) = Template::read(&class).unwrap();
-    // These would loop in the background.
+    // Take the scripts for usage reports and source mounts out of the template, or they would loop in the background.
     let summary = std::mem::take(&mut template.report_summary);
     template.mount_sources.clear();
 

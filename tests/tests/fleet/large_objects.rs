@@ -34,7 +34,7 @@ fn create(api: &Api, object: &Value) {
 fn plan_that_is_too_large_does_not_stop_the_planner() {
     let (federation, uri) = start();
     let api = &federation.api;
-    // 800 KB each: two exceed the hub's own message limit, and three the store's.
+    // Each Placement has 800 KB of paths. Two together exceed the hub's message limit, and three exceed the store's.
     let place = |name: &str| {
         let paths = (0..4000).map(|number| format!("{name}/{number:0190}")).chain(["file".to_owned()]);
         let spec =
@@ -67,7 +67,7 @@ fn plan_that_is_too_large_does_not_stop_the_planner() {
     api.kubectl(&["delete", "placement", "second", "third"]).unwrap();
     is_ready(4001);
 
-    // The operation and its assignment each hold the script.
+    // The script is stored in both the operation and its assignment, which together are too large.
     let script = json!({ "command": ["sh"], "source": format!("#{}", "x".repeat(1_100_000)) });
     let spec = json!({ "dataset": { "name": "set", "mountPath": "/data" }, "processor": { "script": script } });
     create(api, &object("DataProcess", "long", &spec));
@@ -91,7 +91,7 @@ fn assignment_or_report_that_is_too_large_does_not_end_the_session() {
 
     let names = ["a", "b", "c", "d"];
     for name in names {
-        // The most that Kubernetes allows.
+        // 1 MiB is the largest Secret that Kubernetes allows.
         let data = json!({ "key": "x".repeat(1 << 20) });
         create(
             &api,

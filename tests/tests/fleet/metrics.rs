@@ -100,7 +100,7 @@ fn hubs_and_agents_serve_metrics_to_authorized_callers() {
         r#"fluvial_agent_connection_state{state="connected"} 1"#,
         r#"fluvial_agent_failing_assignments{kind="mount"} 1"#,
     ];
-    // Only an engine has restarts.
+    // This agent runs no engine, so it does not export the metrics of engine restarts.
     let mut families = [COMMON, AGENT].concat();
     families.retain(|family| family.labels != ["engine"]);
     wait_for_metrics(|| agent("first"), &families, &lines);

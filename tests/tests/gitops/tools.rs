@@ -101,7 +101,7 @@ fn opentofu_creates_waits_finds_no_drift_and_destroys() {
         assert!(output.status.success(), "{arguments:?}: {text}");
     };
 
-    // A type can be made of every kind's schema.
+    // Plan one resource of each kind, to check that OpenTofu can convert every kind's schema to one of its own types.
     let plans = KINDS.iter().map(|kind| &kind.info).filter(|info| info.writers == Writers::Users).map(|info| {
         let namespace = if info.scope == Scope::Namespaced { ", namespace = \"default\"" } else { "" };
         let version = info.api_version();

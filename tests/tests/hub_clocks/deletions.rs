@@ -70,7 +70,7 @@ fn a_clock_that_jumps_and_returns_deletes_nothing_and_locks_nobody_out() {
     let certificate = || fs::read(federation.member_dir("a").join("cert.pem")).unwrap();
     let before = certificate();
 
-    // The agent renews its certificate into the future, as the hub does.
+    // With the clocks 20 days ahead, the agent renews its certificate, which is then dated in the future.
     clock.shift(20 * DAY);
     wait_for(DEADLINE, "the agent to renew", || if certificate() == before { Err(()) } else { Ok(()) });
     federation.kill_member("a");
@@ -85,7 +85,8 @@ fn a_clock_that_jumps_and_returns_deletes_nothing_and_locks_nobody_out() {
     api.run("dataset rescan d --timeout 60s");
     assert_eq!(api.run("dataset cat d@1 file"), "1");
 
-    // The revocation must cover the certificate from the future, and the next certificate must work all the same.
+    // Deleting the cluster must revoke its certificate, although that is dated in the future. The certificate from the
+    // next join must still be accepted.
     federation.kill_member("a");
     api.kubectl(&["delete", "cluster", "a"]).unwrap();
     fs::remove_dir_all(federation.member_dir("a")).unwrap();
@@ -101,7 +102,7 @@ fn operations_of_commands_and_unowned_events_end_after_thirty_days() {
     for line in ["sync d --to disk --wait", "sync d --to disk --wait --name kept", "sync d --to disk --wait"] {
         api.run(line);
     }
-    // Times of completion have whole seconds.
+    // Completion times are whole seconds, so move the clock to make the next sync clearly the latest.
     clock.shift(5);
     api.run("sync d --to disk --wait");
     let event = json!({ "apiVersion": "v1", "kind": "Event", "metadata": { "name": "noted" }, "involvedObject": { "kind": "Dataset", "name": "d", "namespace": "default" } });

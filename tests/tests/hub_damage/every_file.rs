@@ -12,7 +12,8 @@ use serde_json::json;
 
 use super::copy;
 
-/// The name of the dataset's file. Where it is stored, the bit is flipped in it, so that a wrong answer would show.
+/// The name of the dataset's file. If a state file contains this name, the test flips a bit inside the name, so that
+/// undetected damage shows up as a wrong answer.
 const NEEDLE: &str = "needle.txt";
 const REMEDIES: [&str; 6] = ["copy this file", "new one join", "new id", "join again", "delete", "restore"];
 

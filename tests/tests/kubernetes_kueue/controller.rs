@@ -157,7 +157,7 @@ fn jobs_wait_for_their_data_and_run_where_it_is() {
     // A Job whose dataset is missing gives its quota back, and runs once the dataset is placed and loaded.
     let early = submit(&warm.cluster, "early", "texts", "");
     until_event(&warm.cluster, &early, "DatasetsNotCached", "there is no Dataset or claim");
-    // Kueue reserves the quota again at once, so only its count of evictions lasts.
+    // Kueue reserves the quota again at once, so the only lasting sign of the eviction is in its statistics.
     let is_evicted =
         |workload: &Value| workload["status"]["schedulingStats"]["evictions"][0]["reason"] == "AdmissionCheck";
     until(&warm.cluster, &workload_path(&early), is_evicted);

@@ -47,7 +47,7 @@ pub fn make_private_file(node: &Node, folder: &str) {
 pub fn a_folder_of_one_node_is_read_by_its_owner_and_by_an_fs_group(bed: &Installation, two: &Node) {
     let folder = "/var/lib/fluvial/local/own";
     make_private_file(two, folder);
-    // The node that comes first by name has an empty mount point.
+    // Node `one`, which sorts first, has the same folder but empty. The dataset must still be read from node `two`.
     fs::create_dir_all(bed.node.path(folder)).unwrap();
     let term =
         json!({ "matchExpressions": [{ "key": "kubernetes.io/hostname", "operator": "In", "values": ["two"] }] });

@@ -192,7 +192,7 @@ impl<'a> Workloads<'a> {
         let round = format!("{0} {0} {0}", self.round);
         for Workload { pod, key, .. } in &self.all {
             let before = self.log(pod).unwrap_or_default().lines().count();
-            // The next line may be of an attempt that began earlier.
+            // Skip the pod's next log line, which may come from an attempt that began before this call.
             let line = wait_for(LONG, &format!("{pod} to work after {after}"), || {
                 let log = self.log(pod)?;
                 let last = log.lines().skip(before + 1).last().unwrap_or_default();

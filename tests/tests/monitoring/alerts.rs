@@ -138,7 +138,7 @@ fn alerts_fire_for_a_lost_cluster_a_full_disk_and_two_stopped_hubs() {
             .map_err(|e| format!("{expression}: {e}"))?;
         Ok::<_, String>(serde_json::from_str::<Value>(&answer).unwrap()["data"]["result"].as_array().unwrap().clone())
     };
-    // The agent's disk is the one of this machine, which may be nearly full.
+    // Ignore the agent's disk alerts: it uses this machine's disk, which may really be nearly full.
     let firing = || {
         let alerts =
             query(r#"ALERTS{alertstate="firing"} unless ALERTS{alertname=~"FluvialDisk.*",job="fluvial-agents"}"#)?;

@@ -68,7 +68,7 @@ fn an_address_that_leads_nowhere_is_named_and_the_hub_takes_over() {
     let described = api.fluvial(&["describe", "datamigrate", "over"]).unwrap();
     assert!(described.contains("through a hub") && described.contains(&closed), "{described}");
 
-    // With an address that works, the bytes go there, and the finding ends.
+    // Once `a` has a reachable public address, the bytes go there directly, and `b` stops listing `a` as unreachable.
     let address = format!("127.0.0.1:{}", free_port());
     let line = Line::start(&address, Shape::new(1, 10_000));
     federation.kill_member("a");

@@ -109,7 +109,7 @@ fn a_cluster_joins_renews_syncs_and_reads_through_a_proxy_that_restarts() {
     api.path_dataset("inside", &inside);
     assert_eq!(api.fluvial(&["dataset", "cat", "inside", "file"]).unwrap(), "from inside");
 
-    // Without the firewall the agent does without its proxy, and can report on it.
+    // Lift the firewall and kill the proxy. The agent then connects directly, so `doctor` can report the dead proxy.
     company.network().heal();
     proxy.kill();
     wait_for(DEADLINE, "doctor to name the proxy", || {

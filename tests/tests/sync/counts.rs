@@ -68,8 +68,8 @@ fn one_more_file_costs_a_first_sync_one_request() {
         pulls.push(store.take_requests());
     }
     assert_eq!(pulls[1].get, pulls[0].get + FILES);
-    // The files travel at the same time, so the other requests bound the round trips. Those of a push include the check of the
-    // new Storage, which may run twice, and the copy's description.
+    // Files are transferred in parallel, so the number of round trips is bounded by the remaining requests. For a push,
+    // these include the check of the new Storage, which may run twice, and writing the copy's description.
     for (files, (push, pull)) in [FILES, 2 * FILES].into_iter().zip(pushes.iter().zip(&pulls)) {
         assert!(push.put >= files && push.total() <= files + 30, "{push:?}");
         assert!(pull.get >= files && pull.total() <= files + 15, "{pull:?}");
@@ -79,7 +79,8 @@ fn one_more_file_costs_a_first_sync_one_request() {
 // Promise: locations/repeats
 #[test]
 fn a_repeat_with_nothing_to_do_takes_one_round_trip() {
-    // While this is set, it says whether a listing and another request have arrived. Neither is answered without the other.
+    // While this is `Some`, it records whether a listing and a request of another kind have arrived. The store answers
+    // neither until both have, so the sync succeeds only if it sends them in parallel.
     let arrived = Arc::new(Mutex::new(None::<[bool; 2]>));
     let gate = arrived.clone();
     let store = MemoryS3::start_with_gate(move |request| {
@@ -172,7 +173,8 @@ fn a_storage_is_polled_only_while_something_depends_on_it() {
     run(api, "sync followed --to followed --follow", 0, "");
     idle.take_requests();
 
-    // Both Storages have the same pause, so the other one would have been checked between these checks.
+    // Both Storages have the same check interval. If the idle one were checked at all, that would happen between two
+    // checks of the followed one.
     let mut checks = 0;
     wait_for(DEADLINE, "two health checks", || {
         checks += followed.take_requests().head;

@@ -66,7 +66,7 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
     let said = run(api, "cutover d --to one", 0, "left out of the dataset: \"theirs\"");
     assert!(said.contains("the patterns still apply"), "{said}");
     ["2027/a", "new.tmp", "_catalog/all/audit", ".fluvial-versions/a/b"].into_iter().for_each(write);
-    // More than a cutover can exclude.
+    // Add more new files than a cutover could leave out by exclude patterns.
     (0..101).for_each(|n| write(&format!("new-{n}")));
     run(api, "dataset rescan d", 0, "112 files");
 

@@ -113,7 +113,7 @@ fn objects_of_another_tool_are_taken_over_and_served() {
     let source = super::small_dataset(&up.api, up.folder());
     minio.create_bucket("data");
     rclone(&minio, None, &["copy", source.to_str().unwrap(), "s3:data/train"]);
-    // Without the modification time that rclone records.
+    // Upload this file directly, so that it lacks the modification time that rclone stores in an object's metadata.
     let large = tree::bytes(1, 12 << 20);
     fs::write(source.join("large"), &large).unwrap();
     minio.put_object("data", "train/large", &large);

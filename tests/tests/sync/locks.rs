@@ -74,7 +74,8 @@ fn locks_and_classes_are_kept_once_the_copy_is_verified() {
     assert!(!said.contains("Object Lock"), "{said}");
     assert_eq!(shown(&new, &copied("free"))[0], "COMPLIANCE");
 
-    // A cutover that has forgotten the option is not mended by repeating it, but by the advice that this gives.
+    // After a cutover without --keep-locks, repeating it with the option fails and advises an undo. Undoing it and
+    // cutting over again does set the locks.
     run(api, "cutover d --undo", 0, "");
     old.put_with("old/d/late", &compliance, b"late");
     run(api, "cutover d --to locked", 0, "warning: s3://old/d has Object Lock");

@@ -58,7 +58,8 @@ fn sources_repositories_and_copies_are_spared_under_any_name() {
     assert_eq!((states(api), fs::read_dir(folder.join("sales")).unwrap().count()), (vec![], 4));
     assert_eq!(read(&folder.join("sales/0")), "production");
 
-    // The files have moved to the mirror, and a link stands in their place. One refusal keeps the other dataset's copy too.
+    // Replace the source of `d` by a link to its copy, so that removing the copy would destroy the source. That is
+    // refused, and the refusal also keeps the copy of `sales` in the same Storage.
     run(api, "sync d --to two --wait", 0, "");
     run(api, "sync sales --to two --wait", 0, "");
     fs::remove_dir_all(&source).unwrap();

@@ -172,7 +172,7 @@ fn a_copy_that_has_lost_its_files_unwatched_is_refilled_before_it_counts() {
     run(api, "sync d --to one --wait", 0, "");
     let copy = up.folder().join("one/d");
     (0..10).for_each(|number| fs::remove_file(copy.join(number.to_string())).unwrap());
-    // A rule's time of creation has whole seconds.
+    // A rule's creation time has only whole seconds, so wait until it is certain to be later than the sync.
     let synced = jiff::Timestamp::now().as_second();
     wait_for(DEADLINE, "the next second", || {
         (jiff::Timestamp::now().as_second() > synced).then_some(()).ok_or("not yet")

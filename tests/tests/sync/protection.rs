@@ -67,7 +67,8 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     until_file(&folder.join("cheap/d/1"), "third");
     until_file(&folder.join("dear/d/1"), "third");
 
-    // All files change at once. A scan that saw only a few of the changes would let one pass copy all of them.
+    // Replace all files in one atomic step. If a scan saw only a few of the changes, it would not block the next pass,
+    // which would then copy all of them.
     let encrypted = folder.join("encrypted");
     fs::create_dir(&encrypted).unwrap();
     (0..10).for_each(|n| fs::write(encrypted.join(n.to_string()), "ransom").unwrap());

@@ -55,7 +55,7 @@ fn a_follower_copies_new_commits_while_doubtful_removals_wait() {
     write(&source, "t/_delta_log/0.json", "{}");
     run(api, "sync d --to one --wait", 0, "up to date");
 
-    // No commit says that these files are no longer needed.
+    // Remove the data files without a Delta commit that records their removal.
     parts().for_each(|part| fs::remove_file(source.join(part)).unwrap());
     write(&source, "t/_delta_log/1.json", "{}");
     run(api, "sync d --to one --wait", 1, "40 of the copy's 51 files have left the source");

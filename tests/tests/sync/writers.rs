@@ -139,7 +139,8 @@ fn a_hold_delays_every_kind_of_change() {
         fs::create_dir(idle.directory.join(name)).unwrap();
         fs::write(idle.directory.join(name).join("file"), "").unwrap();
     }
-    // The open file keeps the cutover waiting, while the other mount has confirmed the hold.
+    // The open file on the mount `busy` keeps the cutover waiting. Meanwhile the mount `idle` has confirmed that it
+    // holds back writes.
     let open = File::create(busy.directory.join("open")).unwrap();
     run(api, "cutover set --to one --deadline 10m --no-wait --name held", 0, "");
     api.wait_until("dataset", "set", "/status/writeHold/waitingFor", |all| all[0].is_string() && all[1].is_null());
@@ -152,7 +153,8 @@ fn a_hold_delays_every_kind_of_change() {
     command.args(["dataset", "cp"]).arg(up.folder().join("home/first")).arg("set:sent");
     let mut upload = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut notes = BufReader::new(upload.stderr.take().unwrap()).lines();
-    // The upload says why it waits only after some time, in which the other calls would have ended.
+    // Wait until the upload prints why it is waiting. That takes long enough for the other calls to have ended, if they
+    // were not blocked.
     let note = notes.next().transpose().unwrap().unwrap_or_default();
     let was_sent = up.folder().join("home/sent").exists();
     let ended: Vec<&str> = calls.iter().filter(|(_, call)| call.is_finished()).map(|(name, _)| *name).collect();

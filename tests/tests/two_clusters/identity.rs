@@ -74,7 +74,7 @@ pub fn a_claim_of_b_does_not_replace_the_claim_of_a_removed_cluster(fleet: &Flee
     until("the outage", &|status| status["sourceAbsence"].is_object());
     assert_eq!(admin(&format!("dataset cat ledger file -n {TEAM}")).unwrap(), "of a");
 
-    // What is only partly cached keeps its claim, and its Dataset says what is missing.
+    // A dataset that is only partly cached keeps its claim, and its status says that the other files cannot be read.
     until_status(&fleet.b, "datasets", "scenes", |status| {
         status["conditions"].to_string().contains("not cached cannot be read")
     });

@@ -90,7 +90,7 @@ fn round(fleet: &Fleet, seed: u64) {
     database.stop(false);
     model.stop();
     samples.stop();
-    // The exporters of many rounds would request all of a node's CPU.
+    // Delete the datasets, or the PVC exporters of many rounds would together request all of a node's CPU.
     kubectl(&fleet.a, &format!("delete datasets db{seed}-of-a model{seed} samples{seed}"));
     kubectl(&fleet.b, &format!("delete datasets db{seed}-of-b"));
 }

@@ -47,7 +47,8 @@ pub fn a_tag_in_b_keeps_its_files_when_the_claim_changes(fleet: &Fleet) {
     fs::write(folder.join("file"), "the corrected labels").unwrap();
     assert_eq!(run_pod(&fleet.b, "labels.v1", "cat /data/file"), "the first labels");
 
-    // No scan has seen the change when the Placement ends.
+    // Delete the Placement before any scan has noticed that the source changed. The cache must still keep version 1, of
+    // which it has the last copy.
     fleet.team.fluvial(&["delete", "placement", "labels-v1"]).unwrap();
     let read = wait_for(DEADLINE, "the last copy", || fleet.team.fluvial(&["dataset", "cat", "labels@v1", "file"]));
     assert_eq!(read, "the first labels");

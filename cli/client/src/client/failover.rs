@@ -21,7 +21,8 @@ use super::known_hubs::KnownHubs;
 const HUBS_HEADER: &str = "fluvial-hubs";
 /// How long to wait for a connection at first. One address can be a load balancer for many hubs, some of them dead.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this time the line may simply be slow, so connections get [`SLOW_CONNECT_TIMEOUT`].
+/// If no hub has answered for this long, the network may just be slow, so further attempts to connect get
+/// [`SLOW_CONNECT_TIMEOUT`].
 const SLOW_AFTER: Duration = Duration::from_secs(20);
 const SLOW_CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// No attempt begins after this time, so that the last one ends before the caller's timeout.

@@ -322,7 +322,7 @@ mod tests {
         outcome(status).lines(0).into_iter().map(|line| line.text).collect()
     }
 
-    /// The status of a repeat that has left out a hundred entries, for five causes.
+    /// The status of a repeated sync that has left out a hundred entries, for five causes.
     fn repeat(target: &str, outcome: &str) -> Value {
         let cause = |n| json!({ "reason": "Unsupported", "count": 20, "outcome": outcome, "example": format!("{n}") });
         let report =

@@ -14,9 +14,9 @@ use crate::wait::WaitReason;
 
 /// The time between two progress lines, if the output is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(30);
-/// The time before the first such line, if the operation is waiting for something.
+/// The time before the first progress line, if the operation is waiting for something.
 const FIRST_REASON: Duration = Duration::from_secs(10);
-/// Every operation waits for a moment before it starts, and the reasons for that are not shown.
+/// Reasons for waiting are shown only after this time, because every operation waits briefly before it starts.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// What the statuses of all kinds have in common.

@@ -314,7 +314,7 @@ fn readiness(rule: &CopyRule) -> Option<&Condition> {
 async fn wait(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyRule> {
     let ObjectMeta { namespace, name, .. } = &rule.metadata;
     if readiness(rule).is_some_and(|ready| ready.status != ConditionStatus::True) {
-        // The user may have removed an obstacle since the hub last tried.
+        // Ask the hub to retry now, because the user may have fixed the problem since its last attempt.
         let patch = json!({ "metadata": { "annotations": { RETRY_REQUESTED: jiff::Timestamp::now().to_string() } } });
         let path = objects::path(&CopyRule::INFO, namespace, Some(name));
         match client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await {
@@ -404,7 +404,7 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
         for copy in only.copies.iter().filter(|copy| plan.spec.storages.paths.contains_key(&copy.storage)) {
             lines.push(output::plain(&format!("the copy in {} is at {}", copy.storage, copy.uri)));
         }
-        // A rule that names its Storages has no choice to explain about the others.
+        // If the rule names its Storages, the others were never candidates, so only `-v` says why they were not chosen.
         let named = &plan.spec.storages.names;
         let is_candidate = |storage: &String| named.is_empty() || named.contains(storage) || output::is_verbose();
         for (storage, why) in only.reasons.iter().filter(|(storage, _)| is_candidate(storage)) {

@@ -28,7 +28,8 @@ pub(super) struct Risk {
 }
 
 impl Risk {
-    /// The query without the datasets whose rule is only copying a change, since the running sync is shown anyway.
+    /// This risk's query, changed to leave out datasets that are at risk only because their CopyRule is still copying a
+    /// change. The user sees that running sync anyway.
     pub(super) fn sql_for_people(&self) -> String {
         const ORDINARY_PASS: &str = "exists (select 1 from operations o where o.namespace = d.namespace \
             and o.dataset = d.name and o.mode = 'sync' and o.phase in ('Pending', 'Executing') and o.problem is null) \

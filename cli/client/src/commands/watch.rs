@@ -102,7 +102,8 @@ impl Watch<'_> {
         let mut backoff = Backoff::new(PAUSES.0, PAUSES.1);
         loop {
             let started = Instant::now();
-            // A watch without a version would not report what was deleted meanwhile, so list until that succeeds.
+            // Without a resource version, a watch would miss the objects that were deleted meanwhile. So repeat the
+            // listing, which yields a version, until it succeeds.
             let ended = if self.version.is_empty() { self.list().await } else { self.stream().await };
             if started.elapsed() > PAUSES.1 {
                 backoff.reset();

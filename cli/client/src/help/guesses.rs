@@ -102,7 +102,7 @@ struct Guess<'a> {
     obstacles: Vec<String>,
     /// Whether it has an option of another tool.
     is_translated: bool,
-    /// Whether it has what may be a misspelt option of Fluvial, for which the parser has the better tip.
+    /// Whether the arguments include what may be a misspelt Fluvial option. The parser's own tip is better then.
     has_unknown: bool,
 }
 

@@ -57,7 +57,7 @@ pub(super) const INCLUDE_AFTER_EXCLUDE: &str = "--include does not undo an --exc
 /// What becomes of another tool's option.
 #[derive(Clone, Copy)]
 pub(super) enum Meaning {
-    /// These words replace it. Its value follows them, without a space after `=`.
+    /// The option is replaced by these words. Its value follows them, without a space if they end in `=`.
     Is(&'static str),
     /// It can be left out, for this reason.
     Needless(&'static str),

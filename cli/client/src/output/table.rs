@@ -6,7 +6,7 @@
 use comfy_table::{CellAlignment, Table, presets};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
-/// Blanks between columns, and between the columns of a table that had to shrink.
+/// The number of spaces between columns. A table that had to shrink uses `NARROW_GAP` instead.
 const GAP: u16 = 3;
 const NARROW_GAP: u16 = 2;
 /// No column is cut to fewer characters than this, so that a size such as `1023 GiB` stays whole.

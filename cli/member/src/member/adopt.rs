@@ -19,7 +19,7 @@ use serde_json::json;
 
 use super::cluster::{self, Change, MANAGER};
 
-/// Kubernetes keeps a claim with this finalizer while a pod names it, even one that has ended.
+/// The finalizer with which Kubernetes blocks the deletion of a claim while any pod refers to it, even a finished pod.
 const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// How many times a change is tried if it conflicts with other writers, and the base of the pause between attempts.
 const ATTEMPTS: u32 = 5;

@@ -202,7 +202,7 @@ impl Fleet<'_> {
         let any_counts = format!("select exists (select 1 {counting})");
         until("no lost copy counts", async || Ok(api.number(&any_counts).await? == 0)).await?;
         let discounted = recorded.elapsed().as_secs_f64();
-        // A dataset's risk says that the lost Storage, or the copy in it, is unreachable until its rule has chosen a replacement.
+        // Until its rule has chosen a replacement, a dataset's `risk` names the lost Storage as unreachable.
         let any_waits = format!("select exists (select 1 from datasets where at_risk = 1 and risk like '%{lost} is%')");
         until("all replacements are chosen", async || Ok(api.number(&any_waits).await? == 0)).await?;
         let planned = recorded.elapsed().as_secs_f64();

@@ -46,7 +46,8 @@ pub fn register(api: &Api, name: &str, source: &Path, mut mount: Value) {
     api.apply(&object("Dataset", name, &json!({ "mounts": [mount] })).to_string()).unwrap();
 }
 
-/// Starts a sync to `STORAGE:PATH`, and returns its name. `continues` in the spec stands for the annotation.
+/// Starts a sync to `STORAGE:PATH`, and returns its name. A key `continues` in `spec` is turned into the annotation
+/// `fluvial.io/continues`.
 pub fn begin(api: &Api, dataset: &str, target: &str, mut spec: Value) -> String {
     static COUNT: AtomicUsize = AtomicUsize::new(0);
     let name = format!("sync-{}", COUNT.fetch_add(1, Ordering::Relaxed));

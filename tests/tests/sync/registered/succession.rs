@@ -78,7 +78,8 @@ fn another_source_inherits_a_copy_only_with_consent() {
     fails(&old.api, "d", "disk:copy", json!({}), "claimed by another fleet");
     syncs(&old.api, "d", "disk:copy", json!({ "continues": true }), "1 added");
     syncs(api, "d", "disk:copy", json!({ "continues": true }), "1 removed");
-    // A named sync publishes no record of its files, so they are taken from its description.
+    // A sync of named objects stores no record of its files in the target, so the take-over learns them from the copy's
+    // description.
     syncs(api, "d", "disk:named", json!({ "takeOver": true }), "1 removed");
 
     run(api, "dataset delete d", 0, "");

@@ -137,7 +137,8 @@ impl<'a> Database<'a> {
 
     pub(super) fn move_over(&mut self, random: &mut StdRng) {
         let [(from, source), (_, target)] = self.sites;
-        // Only an empty claim can do without the option, since the application's own files are foreign to a sync.
+        // After the first pass, the target claim has files that the application wrote. A sync removes those only with
+        // `deleteForeign`.
         let deletes_foreign = self.passes > 0;
         self.commit(random.random_range(1..40));
         let first = self.begin_pass(deletes_foreign);

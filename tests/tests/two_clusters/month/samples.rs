@@ -66,7 +66,7 @@ impl<'a> Samples<'a> {
         Self::until_reason(fleet, &name, &["Served", "NotPlaced"]);
     }
 
-    /// Ends the training. Its Placement is gone by now, so the claim follows, and an event says why.
+    /// Ends the training. Its Placement was deleted earlier, so the claim is deleted too, and an event says why.
     pub(super) fn stop(&self) {
         let site = &self.fleet.b;
         kubectl(site, &format!("delete pod {} --grace-period=1", self.name));

@@ -216,7 +216,8 @@ pub(crate) async fn scanned(
     })
 }
 
-/// A snapshot in Hugging Face's cache consists of links, which lead nowhere in a mount or a copy.
+/// Warns if a dataset of local folders seems to hold only symbolic links. That happens with a snapshot in Hugging
+/// Face's cache, whose links would be broken in a mount or a copy.
 pub(super) fn warn_if_only_links(dataset: &Dataset, status: &DatasetStatus) {
     let keeps_links =
         dataset.readable_sources().iter().any(|(mount, uri)| uri.is_folder() && !mount.filter().follow_links);

@@ -63,7 +63,8 @@ impl FileHistory<'_> {
         let mut rows = Vec::new();
         let mut items = Vec::new();
         let mut before = &Value::Null;
-        // A version appears once for each time that the source has returned to it.
+        // A version can become current again if the source returns to the same contents. The timeline has an entry for
+        // each period in which a version was current.
         let mut timeline = Vec::new();
         for (info, entry) in versions.iter().zip(&entries) {
             timeline.extend(info.version.periods(info.current).map(|period| (*period.start(), info, entry)));

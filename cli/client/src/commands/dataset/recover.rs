@@ -136,7 +136,8 @@ async fn restore(
     let target = match to {
         Some(to) => to.to_owned(),
         None if is_beside => beside(usual, number)?,
-        // Name the parent directory: a download into an existing directory keeps its own name there.
+        // Download into the parent directory, where the file or directory gets its own name. If the target were the
+        // directory that is being restored, the download would go inside it.
         None => own.and_then(Path::parent).unwrap_or(Path::new("")).join("."),
     };
     let is_in_place = own.is_some() && to.is_none() && !is_beside;

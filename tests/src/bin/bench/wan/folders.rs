@@ -48,8 +48,8 @@ pub(super) fn first(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     results.print(run, Some(1.0))
 }
 
-/// Measures how soon a follower copies one change. The baseline is the same with a hundredth of the files, which should
-/// be at most twice as fast.
+/// Measures how soon a follower copies one change. The baseline is a follower of a hundredth as many files, and the
+/// target is to take at most twice as long as it does.
 pub(super) fn follow(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     let mut results = Results::new(run.name, workload, None);
     let fewer = (!run.settings.no_peers).then(|| ("a hundredth of the files", workload.files.div_ceil(100)));

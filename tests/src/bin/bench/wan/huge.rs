@@ -101,7 +101,7 @@ pub(super) fn copy_and_cut_over(run: &mut Run<'_>, files: usize) -> Result<()> {
     run.print("hub-disk", Unit::BytesPerObject, (size_of(&hub) - hub_before) as f64 / files as f64, None, &note)?;
 
     (0..CHANGES).for_each(|number| stores.old.put_object(BUCKET, &key(number * count / CHANGES), b"22"));
-    // The writers have stopped, and a person takes a moment to type the command.
+    // Pause as a person would between stopping the writers and typing the cutover command.
     std::thread::sleep(Duration::from_secs(3));
     let cutover = ours.measure(|| ours.fluvial(&["cutover", DATASET, "--to", TARGET, "--timeout=3h"], &[]))?;
     let listings = stores.old.take_requests().list as f64 / count.div_ceil(KEYS_PER_PAGE) as f64;

@@ -359,7 +359,8 @@ impl<'a> Download<'a> {
             std::os::unix::fs::symlink(text(entry, "target"), target)?;
             return Ok(Outcome::Copied);
         }
-        // The default mode may be one that no source has stated, so it changes no existing file, and obeys the umask.
+        // A version records `FILE_MODE` if the source states no mode, so that value is not applied exactly: an existing
+        // file keeps its own mode, and a new file gets `FILE_MODE` less the umask.
         let existing_mode = existing.filter(fs::Metadata::is_file).map(|old| old.permissions().mode() & 0o777);
         let exact_mode = mode.filter(|mode| *mode != FILE_MODE).or(existing_mode);
         let file = tempfile::Builder::new()

@@ -57,7 +57,8 @@ impl Upload<'_> {
     async fn call(&self, method: Method, part: &str, query: &[(&str, &str)], data: Vec<u8>) -> Result<Value> {
         let path = client::with_query(&format!("{}/{part}", self.source), query.iter().copied());
         let call = Call { method, path: &path, content: Some(("application/octet-stream", data)), accept: JSON };
-        // The hub answers with these codes if nothing was changed. All but the pieces of a file may be sent twice anyway.
+        // The codes 429 and 503 mean that nothing was changed, so any request may be repeated. After another transient
+        // failure the outcome is unknown, and only requests that carry no piece of a file are safe to repeat.
         let is_repeatable =
             |failure: &Failure| matches!(failure.code(), Some(429 | 503)) || (failure.is_transient() && part != "file");
         let answer = patiently(is_repeatable, || client::bytes(self.client, call.clone())).await?;
