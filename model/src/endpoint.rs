@@ -41,7 +41,8 @@ pub struct Endpoint {
     /// Whether the location is a copy in a directory, rather than a user's source.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_home: bool,
-    /// Whether links that are absolute or leave the tree are listed even with `skip_unsupported`, and by older agents.
+    /// Whether listings include the symbolic links that are absolute or lead out of the tree. Without this flag, older
+    /// agents and the option `skip_unsupported` leave such links out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_links: bool,
     /// For a copy: the kept version to show instead of the copy's own files.

@@ -148,8 +148,8 @@ impl Account {
         self.left_out += count;
     }
 
-    /// The account of `equal` entries and of a report that has one row for every other entry. This is all that a
-    /// comparison knows, and all that the agents of earlier releases send about a pass.
+    /// Builds an account from the number of `equal` entries and a report with one row for every other entry. A
+    /// comparison yields only these two things, and agents of earlier releases send nothing more about a pass.
     pub fn of_report(equal: u64, report: &Summary) -> Self {
         let mut account = Self {
             equal,
@@ -210,8 +210,8 @@ impl Account {
 }
 
 impl Changes {
-    /// Lists how many files each thing has happened to, such as `2 added, 1 removed, 40 unchanged`. A locked file also
-    /// appears in one of the other counts; no other file is counted twice.
+    /// Formats the number of files for each kind of change, such as `2 added, 1 removed, 40 unchanged`. A locked file
+    /// also appears in one of the other counts; no other file is counted twice.
     pub fn counts(&self) -> String {
         let counts = [
             (self.added, "added"),

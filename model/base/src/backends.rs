@@ -62,7 +62,8 @@ pub fn secrecy(key: &str) -> Secrecy {
 /// ordinary character.
 pub fn query_start(backend: Option<&Backend>, rest: &str) -> Option<usize> {
     let has_keys = backend.is_some_and(|backend| backend.store.is_some());
-    // If a colon precedes the first slash, that slash may be part of a password, and need not begin the keys.
+    // If a colon precedes the first slash, that slash may be part of a password rather than the start of the object's
+    // key. Every `#` then counts as the start of a fragment.
     let path = rest.find('/').filter(|at| has_keys && !rest[..*at].contains(':')).unwrap_or(rest.len());
     rest.char_indices().find(|(at, letter)| *letter == '?' || (*letter == '#' && *at < path)).map(|(at, _)| at)
 }
@@ -82,7 +83,8 @@ mod tests {
             let mut names = BTreeSet::new();
             for option in backend.options() {
                 assert!(names.insert(option.name), "{}: {}", backend.scheme, option.name);
-                // The command line sorts options into a Secret by their names alone.
+                // The command line decides by an option's name alone whether to put it into a Secret, so all backends
+                // must agree on the secrecy of a name.
                 assert_eq!(secrecy(option.name), option.secrecy, "{}: {}", backend.scheme, option.name);
             }
         }

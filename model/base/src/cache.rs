@@ -122,8 +122,8 @@ pub struct CacheReport {
     /// `nodes`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<CacheReport>,
-    /// Whether the cluster's agent reaches the places that it was asked to probe, by their ids, and its relays, by
-    /// their operations.
+    /// The results of the cluster's connectivity checks. The key is the id of a place that the agent was asked to
+    /// probe, or the `operation` of a relay that it reads through.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reach: BTreeMap<String, Reach>,
     /// A token that changes on every write through a volume.
@@ -230,7 +230,7 @@ impl ClaimedVersions {
 pub struct VolumeWriters {
     /// The nodes that have been told where to write, whether or not they are connected now.
     pub nodes: BTreeSet<String>,
-    /// The id of the write hold that this machine and all of `nodes` have confirmed.
+    /// The id of a cutover's request to pause writes, once this machine and all of `nodes` have confirmed it.
     pub held: Option<String>,
     /// The first node that has not confirmed the write hold.
     pub waiting_for: Option<String>,

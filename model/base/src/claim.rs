@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 /// versions.
 pub const DIRECTORY: &str = ".fluvial-versions";
 
-/// The words that begin the last piece of advice in the message of a conflict. That advice applies only to mirrors.
+/// The start of the advice at the end of a conflict's message. That advice applies only to mirrors, so
+/// `advise_verification` replaces it for other copies.
 const OVERWRITE_ADVICE: &str = "; to overwrite it";
 /// How many sources of one directory a claim remembers.
 const MAX_SOURCES: usize = 256;

@@ -21,11 +21,11 @@ use crate::poison::Locked as _;
 /// A client that reads nothing of a response for this long loses the response, which frees its memory.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The budget is divided by this to give the part that is set aside for light users.
+/// `budget / SET_ASIDE` bytes are set aside for light users, who hold very little memory.
 const SET_ASIDE: usize = 8;
-/// The budget is divided by this to give the most that a light user holds.
+/// A light user holds at most `budget / LIGHT_USER` bytes.
 const LIGHT_USER: usize = 128;
-/// The budget is divided by this to give what a user may hold for one purpose even beyond the user's share.
+/// A user whose share is full may still hold `budget / LIGHT_PURPOSE` bytes for each purpose.
 const LIGHT_PURPOSE: usize = 1024;
 
 /// A hub's budget. Clones share it.

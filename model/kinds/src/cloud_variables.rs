@@ -19,7 +19,8 @@ const SETTINGS: [&str; 5] = [
     "AWS_REGION",
     "AWS_DEFAULT_REGION",
 ];
-/// These variables only forbid requests to metadata services. A fleet that lost them would gain an identity.
+/// These variables only forbid requests to the clouds' metadata services. A local fleet must inherit them, or its
+/// agents could obtain the machine's cloud identity against the user's wish.
 const PROHIBITIONS: [&str; 3] = ["AWS_EC2_METADATA_DISABLED", "NO_GCE_CHECK", "ALIBABA_CLOUD_ECS_METADATA_DISABLED"];
 
 /// Whether a variable may choose a server or an identity. A fleet that a command starts must not inherit it, or it would

@@ -169,7 +169,8 @@ fn as_aws_cli(flags: &[Flag]) -> Result<Translation, String> {
     let last_include = flags.iter().rposition(Flag::is_include).map_or(0, |at| at + 1);
     let (deciding, trailing) = flags.split_at(last_include);
     let mut filter = SourceFilter::default();
-    // A final --exclude leaves out at least what it would without the other flags.
+    // Each --exclude after the last --include is kept as a `.gitignore` pattern. If it has a star inside, add the
+    // patterns for the AWS CLI's meaning too, in which that star also matches slashes.
     for pattern in trailing.iter().map(Flag::pattern) {
         filter.exclude.push(pattern.to_owned());
         if pattern.trim_matches('*').contains('*') {
@@ -185,7 +186,7 @@ fn as_aws_cli(flags: &[Flag]) -> Result<Translation, String> {
         filter.include = as_lists(deciding).include;
         return Ok(Translation { filter, warning: None });
     }
-    // For the AWS CLI, rsync's `*/` matches nothing.
+    // Skip the pattern `*/`. It is an rsync idiom for all directories, and matches nothing in the AWS CLI.
     for flag in deciding.iter().filter(|flag| flag.pattern() != "*/") {
         let negation = if flag.is_include() { "" } else { "!" };
         filter.include.extend(aws_alternatives(flag.pattern())?.iter().map(|pattern| format!("{negation}{pattern}")));

@@ -26,7 +26,8 @@ pub const CONTINUES: &str = "fluvial.io/continues";
 /// user's own fleet.
 pub const UMASK: &str = "fluvial.io/umask";
 
-/// The annotation of a sync that repeats an earlier one, and whose servers have therefore not been tried.
+/// The annotation of a sync that repeats an earlier one. The hub has skipped the usual test of its source and target,
+/// so the sync gives up at once if it cannot reach them.
 pub const UNTRIED: &str = "fluvial.io/untried";
 
 /// The label that names the owner of a Secret with options: `dataset.NAME` or `storage.NAME`.
@@ -53,8 +54,8 @@ pub struct Holder<'a> {
     pub is_copy: bool,
 }
 
-/// The datasets that have a place in a source or in a copy. The innermost come first.
-/// A folder does not count if its cluster is one of those `elsewhere`, on other machines than the caller's.
+/// The datasets whose source or copy contains `place`, the innermost first. Folders of the clusters in `elsewhere` are
+/// ignored, because those clusters are on other machines than the caller's.
 pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, elsewhere: &[&str]) -> Vec<Holder<'a>> {
     let mut found = Vec::new();
     for (dataset, status) in datasets.iter().filter_map(|dataset| Some((dataset, dataset.status.as_ref()?))) {

@@ -74,7 +74,8 @@ impl RuleChange {
         })
     }
 
-    /// A Storage keeps its path for as long as the rule names that Storage and the same dataset.
+    /// The rule's Storages after this change. A Storage keeps its old path for as long as the rule names that Storage
+    /// and the same dataset.
     fn storages_after(&self, old: &CopyRuleSpec) -> StorageChoice {
         let mut storages = match &self.storages {
             Some(given) => given.clone(),

@@ -97,7 +97,8 @@ pub fn texts(dataset: &Dataset, contents: Option<&Contents>) -> Vec<(Field, Stri
     let meta = &dataset.metadata;
     let mut texts =
         vec![(Field::Name, meta.name.clone()), (Field::FullName, format!("{}/{}", meta.namespace, meta.name))];
-    // Only the values of Fluvial's own keys count. Otherwise every dataset with a description would match that word.
+    // For Fluvial's own keys, only the value is searched. Otherwise a search for "description" would find every dataset
+    // that has a description annotation.
     let pair = |key: &str, value: &str| {
         if key.starts_with("fluvial.io/") { value.to_owned() } else { format!("{key}={value}") }
     };
@@ -242,7 +243,7 @@ impl Query {
             found.sort_by_key(|(score, at, _)| (std::cmp::Reverse(*score), *at));
             total += found.first()?.0;
             best.push(found.remove(0));
-            // A source's URI usually repeats the name.
+            // Leave out further matches in a source's URI, because the URI usually just repeats the dataset's name.
             others.extend(found.into_iter().filter(|(_, at, _)| texts[*at].0 != Field::Source).take(MAX_MATCHES));
         }
         let mut shown = std::collections::BTreeSet::new();

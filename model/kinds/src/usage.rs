@@ -119,7 +119,8 @@ impl Usage {
         self.batches.push_front(id);
         self.batches.truncate(MAX_BATCHES);
         for Entry { consumer, counts, at } in batch.entries.iter().filter(|entry| entry.consumer.dataset.uid == uid) {
-            // The agent's clock may have been set forward since the read.
+            // The agent's clock may have jumped since the read, so keep the time between the dataset's creation and the
+            // sending of the batch.
             let at = dataset.creation_timestamp.unwrap_or_default().max(*at).min(batch.sent_at);
             let at = Timestamp::from_second(at.as_second()).unwrap_or(at);
             let Some(counts) = *counts else {
@@ -152,8 +153,8 @@ impl Usage {
     }
 }
 
-/// Identifies the part of a batch that was read under an earlier uid, since one batch can have reads under both names.
-/// An id that is already inherited stays as it is.
+/// The id under which a batch's reads for an earlier uid of a renamed dataset are recorded. It differs from the batch's
+/// own id, because one batch can have reads under both uids. An id that already has this form is unchanged.
 fn inherited_id(batch: &str, uid: &str) -> String {
     if batch.contains(" of ") { batch.to_owned() } else { format!("{batch} of {uid}") }
 }

@@ -33,7 +33,7 @@ pub struct EngineWork {
 }
 
 impl EngineWork {
-    /// The number of workers. There is always one, so that the dataset can be scanned.
+    /// The number of workers. It is at least one, so that the dataset can be scanned.
     pub fn replicas(&self) -> u32 {
         let fields = ["replicas", "worker.replicas"].into_iter();
         fields.filter_map(|field| self.settings.get(field)?.parse().ok()).fold(1, u32::max)

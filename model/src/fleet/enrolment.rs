@@ -116,7 +116,8 @@ pub fn decide(request: Request<'_>) -> Result<Decision, Refusal> {
     let earlier = registered.iter().find(|entry| entry.name == name);
     let is_holder = holder.is_some_and(|holder| holder.key_hash == applicant.key_hash);
     if is_holder && !is_leaving {
-        // The token may have expired while the request waited for an administrator.
+        // The same key asks again. An expired token is accepted until the agent has connected, because the token may
+        // have expired while the request waited for an administrator.
         let decision = Decision { approval: approval(is_approved), is_new: false };
         return if is_expired && has_connected { Err(Refusal::Expired) } else { Ok(decision) };
     }

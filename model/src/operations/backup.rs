@@ -276,7 +276,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     Plan { status, assignment: Some((route.executor, work)), dataset: None }
 }
 
-/// Whether an agent is about to create the repository. If that fails, the backup runs, and reports the cause itself.
+/// Whether an agent is about to create the repository. This is false once the creation has failed, so that the backup
+/// stops waiting, runs, and reports the cause itself.
 fn is_being_created(repository: &BackupRepository) -> bool {
     let is_pending = |status: &BackupRepositoryStatus| {
         status.observed_generation == 0 && status.conditions.iter().all(|ready| ready.status != ConditionStatus::False)
@@ -284,8 +285,8 @@ fn is_being_created(repository: &BackupRepository) -> bool {
     repository.spec.create && repository.status.as_ref().is_none_or(is_pending)
 }
 
-/// The places that a backup may read, best first. If the scan has left entries out of a folder, they may be links that only
-/// the folder itself has.
+/// The places that a backup may read, best first. If the scan has left out unsupported entries, source folders are
+/// preferred over copies: those entries may be links, which a backup can save but the copies lack.
 fn sources_to_save(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
     let mut sources = route::sources_to_copy(dataset, storages);
     let report = dataset.status.as_ref().and_then(|status| status.report.as_ref());
@@ -297,7 +298,8 @@ fn sources_to_save(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> V
     sources
 }
 
-/// A backup of the sources keeps every link, as a sync does. That of a version has what the version has.
+/// Makes source folders list all their symbolic links, as they do for a sync. The endpoints are unchanged for the
+/// backup of a version (`is_version`), which must contain exactly that version's entries.
 fn with_all_links(sources: &[Endpoint], is_version: bool) -> Vec<Endpoint> {
     let keeps_links = |source: &Endpoint| source.keeps_links || !(is_version || source.uri.is_object_store());
     sources.iter().map(|source| Endpoint { keeps_links: keeps_links(source), ..source.clone() }).collect()
@@ -353,7 +355,8 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         // far.
         let mut again = status.clone();
         if let Some(scan) = &mut again.operation.scan {
-            // Renew the scan's answer, so that the backup keeps its original version however long ago it began.
+            // Mark the earlier scan as fresh. Otherwise `begin` would discard an old scan and request a new one, and
+            // the backup could switch to a newer version.
             scan.answered_time = Some(inputs.now);
         }
         let again = begin(inputs, again);

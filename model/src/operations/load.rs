@@ -192,7 +192,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
             "" => format!("no cluster holds {what}: create a Placement, or mount it"),
             cluster => format!("cluster {cluster} does not hold {what}: place it there, or mount it"),
         };
-        // A real load waits for a Placement or a mount, whereas a dry run must answer now.
+        // A real load waits until a Placement or a mount creates a cache. A dry run fails instead, because its user is
+        // waiting for the result.
         let dry = spec.common.dry_run;
         return if dry { fail(status, Reason::NotHeld, &message) } else { wait(status, &message, None) };
     }

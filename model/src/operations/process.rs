@@ -124,7 +124,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if known.root.is_none() {
         return wait(status, unlisted::waiting_message(&known));
     }
-    // Waiting would not help: a Secret never leaves its cluster, and pods never mount another namespace's dataset.
+    // Fail at once if the named cluster can never run the job. Either the job mounts another namespace's dataset, which
+    // pods cannot do, or it needs to write with a Secret that never leaves another cluster.
     let lasting = |named| shared::pods_refusal(inputs, named).or_else(|| read_only_refusal(inputs, named));
     if let Some(why) = inputs.clusters.get(&spec.cluster).and_then(lasting) {
         return fail(status, Reason::Invalid, &why);
@@ -148,7 +149,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     let Some(chosen) = chosen else {
         let why = if refused.is_empty() { "there is none".to_owned() } else { refused.join("; ") };
         let message = format!("waiting for a cluster that can run it: {why}");
-        // A real job waits for a cluster, whereas a dry run must answer now.
+        // A real job waits until a cluster can run it. A dry run fails instead, because its user is waiting for the
+        // result.
         return if spec.common.dry_run { fail(status, Reason::NoCluster, &message) } else { wait(status, message) };
     };
     let cluster = &chosen.cluster;
@@ -226,7 +228,7 @@ fn place(inputs: &Inputs<'_>, status: DataProcessStatus) -> Plan {
     assign(inputs, status, cluster, &[])
 }
 
-/// The mounts that the process needs on a host, without those that it must no longer have.
+/// The mounts that the process needs on a host. Datasets of other namespaces that it may no longer read are left out.
 fn mounts(inputs: &Inputs<'_>, status: &DataProcessStatus, cluster: &str) -> Vec<JobMount> {
     let metadata = &inputs.operation.metadata;
     let mount = |(number, claim): (usize, &ClaimedDataset)| {
@@ -256,7 +258,8 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
     let claimed: &[_] = if mounts.is_empty() { &status.volumes } else { &[] };
     let work = ProcessWork {
         dataset: DatasetKey {
-            // The agent confines the job to this namespace, so it is the job's even if the dataset is in another one.
+            // Use the job's namespace even if the dataset is in another one, because the agent confines the job to the
+            // namespace that is given here.
             namespace: metadata.namespace.clone(),
             name: dataset.metadata.name.clone(),
             uid: dataset.metadata.uid.clone(),

@@ -116,7 +116,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         let waits = policy == ConcurrencyPolicy::Forbid && !active.is_empty() || active.len() >= MAX_ACTIVE_RUNS;
         if waits {
             next.status.message = format!("the next run is waiting for {} to end", active.join(", "));
-            // Keep the run due, so that it is reconciled again while it waits.
+            // Leave the due time as the next schedule time, so that a later reconcile tries to start this run again.
             if runs.next_schedule_time.is_some() {
                 runs.next_schedule_time = Some(due);
             }
@@ -124,7 +124,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
             if policy == ConcurrencyPolicy::Replace {
                 next.cancel.clone_from(&runs.active);
             }
-            // This run answers every event so far, so none of them starts another run.
+            // This run covers every event so far. Mark them all as seen, so that none of them starts another run.
             runs.decided_time = Some(due);
             for (seen, current) in runs.seen.iter_mut().zip(inputs.events).filter(|(_, current)| !current.is_empty()) {
                 seen.clone_from(current);

@@ -9,13 +9,15 @@ use fluvial_base::cache::ClaimedVersions;
 use super::desired::{CacheWork, PinnedVersion};
 
 impl CacheWork {
-    /// What the agent reports as claimed, if it has found that no pod uses the versions in `unused`.
+    /// The versions that the agent reports as still needed for its PersistentVolumeClaims. `unused` are the versions
+    /// that it has found no pod to use; they are left out only if the hub has released them.
     pub fn claimed(&self, unused: &ClaimedVersions) -> ClaimedVersions {
         let is_claimed = |version: &&PinnedVersion| {
             let is_free = version.released && unused.pinned.contains(&version.number);
             !version.references.is_empty() && !is_free
         };
-        // A cluster's own Dataset has a claim for as long as its owner wants, and needs no route.
+        // The current version is not reported for a cluster's own Dataset, because that claim exists for as long as its
+        // owner wants, whatever the hub assigns.
         let has_claim = !self.own && !self.only_pinned;
         let is_free = self.released && unused.current;
         ClaimedVersions {

@@ -137,7 +137,8 @@ pub struct CacheWork {
     /// Nothing asks for the current version any more. It stays assigned until no pod uses its claim.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub released: bool,
-    /// The notices for claims, by the reference of their version. The claim that follows the dataset has an empty one.
+    /// Messages for the users of each PersistentVolumeClaim, keyed by the reference of its version. The key is empty
+    /// for the claim that follows the dataset.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub notices: BTreeMap<String, Notice>,
     /// A new value asks each node to verify its cached files once.

@@ -34,7 +34,8 @@ pub const CLAIM_TARGETS: &str = "claim-targets";
 pub const MIRROR_RULES: &str = "mirror-rules";
 /// Files that are set aside for earlier versions, and copies of a chosen version.
 pub const KEPT_VERSIONS: &str = "kept-versions";
-/// Kept versions are imported directly into a copy's area, and a copy's files are searched for tagged versions.
+/// Kept versions are imported directly into a copy's directory for set-aside files, and a copy's files are searched for
+/// tagged versions.
 pub const KEPT_IMPORTS: &str = "kept-imports";
 /// Reads are counted and reported. No work needs it, but without it a cluster never counts as idle.
 pub const USAGE: &str = "usage";
@@ -303,7 +304,8 @@ fn of_location(endpoint: &Endpoint) -> impl Iterator<Item = &'static str> {
     of_scheme.into_iter().chain(has_names.then_some(FILE_NAMES))
 }
 
-/// Whether an agent without [`KEPT_VERSIONS`] would read another version from these sources.
+/// Whether any of these sources needs a copy's set-aside files. An agent without [`KEPT_VERSIONS`] would read the
+/// copy's own files instead, which are another version.
 pub(crate) fn reads_area(sources: &[Endpoint]) -> bool {
     sources.iter().flat_map(|source| &source.version).any(|version| !version.is_present)
 }

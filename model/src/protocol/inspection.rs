@@ -16,7 +16,7 @@ pub enum Inspection {
         writes: bool,
         deletes: bool,
     },
-    /// Answered with a `Probed` that has only its settings, which takes no request to the store.
+    /// Asks only for the endpoint's settings. The agent answers with a `Probed`, and sends no request to the store.
     Settings {
         end: Box<Endpoint>,
         is_target: bool,

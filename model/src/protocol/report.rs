@@ -654,7 +654,8 @@ mod tests {
         };
         assert_eq!(of("", ""), "");
         let all = BTreeSet::from([of("1", ""), of("2", ""), of("", "1"), of("1", "1"), of("1", "2"), of("2", "1")]);
-        // The token need not identify the node: two nodes do not write at the same instant.
+        // Only five of the six tokens differ, because a token does not say which node has written. That is enough,
+        // since two nodes do not write at the same instant.
         assert_eq!(all.len(), 5);
     }
 

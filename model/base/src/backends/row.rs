@@ -184,7 +184,8 @@ impl Backend {
         self.feature.is_some()
     }
 
-    /// Whether the text between `://` and `@` is a name that belongs to the location, and no credential.
+    /// Whether the text between `://` and `@` is a harmless part of the location, such as a bucket or user name, rather
+    /// than a credential.
     pub fn is_name_before_at(&self, text: &str) -> bool {
         match self.authority {
             Authority::BucketAtHost(_) | Authority::UserAtHost => !text.contains(':'),

@@ -102,9 +102,9 @@ mod tests {
     fn a_table_is_compared_with_the_one_that_it_has_come_from() {
         let cases: [(&[&str], &[&str], &[&str]); 6] = [
             (&["a.csv x:int y:int"], &["a.csv x:text z:int"], &["a.csv x int>text", "a.csv z >int", "a.csv y int>"]),
-            // A second file makes the directory the table.
+            // After a second file is added, the table's path is the directory instead of the first file.
             (&["d/a.csv x:int"], &["d x:int"], &[]),
-            // The directory's path passes to the table of another format.
+            // The path `d` first names the Parquet table, and later the CSV table. Neither table's columns change.
             (&["d x:parquet", "d/*.csv y:int"], &["d/a.parquet x:parquet", "d y:int"], &[]),
             // One file of a table loses a column.
             (&["d x:int y:int"], &["d/a.csv x:int y:int", "d/b.csv x:int"], &["d/b.csv y int>"]),

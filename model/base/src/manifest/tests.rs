@@ -207,7 +207,7 @@ proptest! {
     fn diff_matches_a_naive_diff(a in any_tree(), b in any_tree(), shared in any_tree()) {
         let mut blocks = Blocks::new();
         let merge = |own: &Tree| {
-            // Something in common, below a directory that the generator cannot make.
+            // Give both trees the same subtree. The generator never produces the name `shared`, so no paths collide.
             let mut tree = own.clone();
             tree.extend(shared.iter().map(|(path, entry)| (self::path("shared").join_path(path).unwrap(), entry.clone())));
             tree
@@ -304,7 +304,7 @@ fn entries_out_of_order_or_below_a_file_are_refused() {
     assert_eq!(builder.push(&path("b"), file(1)), Err(BuildError::Order { path: path("b") }));
     assert_eq!(builder.push(&path("b/b"), file(1)), Err(BuildError::NotADirectory { path: path("b/b") }));
     builder.push(&path("c/x"), file(1)).unwrap();
-    // A directory that is still open may be named late.
+    // A directory may be added after its own entries, as long as the builder has not moved past it.
     builder.push(&path("c"), Entry::DIRECTORY).unwrap();
 }
 

@@ -42,7 +42,8 @@ table! {
     "Every place that holds a version: a dataset's sources (together one copy), its homes and mirrors, the earlier \
      versions that these keep, the copies of deleted datasets, and the newest 200 snapshots of each repository. Caches \
      do not count.",
-    // An orphan is shown neither through a later dataset of the same name, nor to a later namespace of the same name.
+    // An orphan is the copy of a deleted dataset. The right to see a later dataset of the same name must not reveal it,
+    // and neither must rights in a later namespace of the same name.
     rows: [
         Rows::DATASET.when("kind != 'orphan'"),
         Rows::namespaced(DATA_GROUP, "datasets").when("state = 'DatasetDeleted'"),
@@ -147,7 +148,7 @@ pub(super) fn of_rule(rule: &CopyRule) -> Vec<Row> {
     vec![rule_row(rule, &status, status.conditions.iter().find(|condition| condition.kind == READY))]
 }
 
-/// The columns that follow from the dataset's history, for any copy with this root.
+/// A partial row for a copy with this root: the dataset, and the number and size of the version with that root.
 fn holding<'a>(meta: &'a ObjectMeta, status: &DatasetStatus, root: &'a str) -> StoredCopy<'a> {
     let version = status.version_of(root);
     StoredCopy {

@@ -174,8 +174,8 @@ impl Found<'_> {
         }
     }
 
-    /// Collects the needs of a flow's steps. A place that depends on another step's result is checked when its step
-    /// starts, and so are the places beyond what one object could name without parameters.
+    /// Collects the needs of a flow's steps. Two kinds are left out here, and checked when their step starts: needs
+    /// that depend on another step's result, and those that would take the total text beyond `MAX_BODY` bytes.
     fn steps(&mut self, flow: &Value) {
         const UNKNOWN: &str = "${}";
         let lookup = |reference: &str| {

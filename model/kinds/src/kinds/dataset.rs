@@ -356,8 +356,8 @@ impl DatasetStatus {
         self.resolve(reference).or_else(|unknown| Ok(self.select_by_time(reference, now).ok_or(unknown)??.version))
     }
 
-    /// Like [`Self::resolve_at`], for a question that needs only the list of files. A time then selects the version that
-    /// was current.
+    /// Like [`Self::resolve_at`], for callers that need only the list of files. A time selects the version that was
+    /// current at that time, even if its files are no longer stored.
     pub fn resolve_listing(&self, reference: &str, now: Timestamp) -> Result<&Version, UnknownVersion> {
         self.resolve(reference).or_else(|unknown| {
             let time = reference::time(reference, now).ok_or(unknown)?;

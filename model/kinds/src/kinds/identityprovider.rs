@@ -306,7 +306,7 @@ mod tests {
         for changes in [json!({ "sub": "system:admin" }), json!({ "groups": ["system:masters"] })] {
             assert!(matches!(bare.user(&claims(&changes), now()), Err(ClaimProblem::Name { .. })), "{changes}");
         }
-        // Nor by splitting `system:` between the prefix and the claim.
+        // A name that starts with `system:` is also refused if the prefix and the claim each supply a part of it.
         let half = provider(|spec| spec.groups_prefix = Some("system".into()));
         let split = half.user(&claims(&json!({ "groups": [":masters"] })), now());
         assert!(matches!(split, Err(ClaimProblem::Name { .. })), "{split:?}");

@@ -77,7 +77,7 @@ macro_rules! without_pods {
     ($spec:expr) => {
         let spec = &mut $spec;
         spec.common.ttl_seconds_after_finished = None;
-        // The predecessor has a different name on the hub.
+        // Drop `runAfter`, because it names an operation in the cluster, which has a different name on the hub.
         spec.run_after = None;
         (spec.pod_metadata, spec.affinity, spec.tolerations) = (None, None, None);
         (spec.node_selector, spec.resources) = (None, None);

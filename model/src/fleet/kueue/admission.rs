@@ -61,7 +61,8 @@ impl Finding {
                 Reason::NoSpace => failed(&skip, MAX_RETRIES_FOR_SPACE),
                 Reason::Unsupported => failed(&skip, 0),
                 Reason::TargetNotFound => {
-                    // The rest of the message is advice for somebody who has written a DataLoad.
+                    // Replace the advice at the end of the message. It is meant for the author of a DataLoad, whereas
+                    // here the path comes from a pod's `subPath`.
                     let missing =
                         message.split_once(": correct the path").map_or(message.as_str(), |(missing, _)| missing);
                     Self::Failed(format!("{reason}: {missing}: correct the subPath"), 0)

@@ -212,7 +212,7 @@ fn a_backup_ends_with_its_snapshot_or_with_the_agents_reason() {
     let mut report =
         BackupReport::finished(Progress::default(), WrittenSnapshot { files: Some(one_failed()), ..written.clone() });
     assert_eq!(world.backup(&started, assigned, Some(&report)).status.operation.report, Some(one_failed()));
-    // An older hub does not see the field.
+    // The second case is the report as an older hub reads it, without the field `incomplete`.
     for incomplete in [report.incomplete.take(), None] {
         let done =
             world.backup(&started, assigned, Some(&BackupReport { incomplete, ..report.clone() })).status.operation;

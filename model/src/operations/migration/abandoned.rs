@@ -36,7 +36,8 @@ pub(super) fn count(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover)
     let inputs = state.inputs;
     let has_consent = state.action.cutover().abandon_changes;
     if state.status.passes.ended > 0 {
-        // Fluvial's own writers may have written since the scan.
+        // Wait for a pending scan, because Fluvial's own mounts or jobs may have written since the changes were
+        // counted.
         if !has_consent && let Some(why) = rescan::pending_scan(&state.known, inputs.clusters) {
             return Err(state.wait(why));
         }

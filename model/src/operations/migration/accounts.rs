@@ -25,7 +25,8 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     let mut account = result.filter(|_| report.version.is_some()).map(PassResult::account);
     let is_from_copy = work.root.is_some();
     if let Some((account, scan)) = account.as_mut().zip(state.left_out_by_scan(is_from_copy)) {
-        // A pass that reads a bucket reports the keys that it leaves out there, and the scan has reported the same keys.
+        // Add the entries that the scan has left out of the copy which was read. A pass that reads a bucket may have
+        // reported the same keys itself, so add only the difference.
         account.leave_out(scan.left_out.saturating_sub(account.left_out));
     }
     if let Some((account, result)) = account.as_mut().zip(result) {
@@ -37,7 +38,8 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     count_entries_of_directories(state);
 }
 
-/// A directory that only the target has is one row of a report, but the account counts the entries in it.
+/// Raises the counts of the report's causes to those of the account. They can differ because the report has a single
+/// row for a directory that only the target has, whereas the account counts each entry in that directory.
 fn count_entries_of_directories(state: &mut State<'_>) {
     let Some((account, report)) = state.status.account.zip(state.status.operation.report.as_mut()) else { return };
     let classes = [

@@ -28,7 +28,8 @@ pub(super) fn with_options(spec: &DataMigrateSpec, target: Endpoint) -> Endpoint
     with_class(target, if keeps_classes(spec) { CLASS_OF_SOURCE } else { &spec.storage_class })
 }
 
-/// Like [`with_options`], for the sources. A claim gets all links, since its files become no version of the dataset.
+/// Like [`with_options`], for the sources. If the target is a PersistentVolumeClaim, the sources also list the symbolic
+/// links that versions leave out, because the claim's files do not become a version.
 pub(super) fn sources_with_options(spec: &DataMigrateSpec, sources: &[Endpoint]) -> Vec<Endpoint> {
     let class = if keeps_classes(spec) { CLASS_OF_SOURCE } else { "" };
     let is_for_claim =

@@ -127,8 +127,8 @@ pub(super) fn loses_attributes(state: &State<'_>, copy: &[Endpoint], target: &St
         && state.inputs.dataset.is_some_and(Dataset::has_object_attributes)
 }
 
-/// Puts the sources of a chosen version last that would lose the objects' attributes, together with sources that are
-/// known to be unreadable.
+/// Reorders the sources of a chosen version. Those that would lose the objects' attributes, and those that are known to
+/// be unreadable, go last.
 pub(super) fn prefer_attributes(state: &State<'_>, sources: &mut [Source], target: &Storage) {
     let is_unreadable = |source: &Source| state.known.source_problem().is_some() && !state.is_copy(source);
     sources.sort_by_key(|source| is_unreadable(source) || loses_attributes(state, &source.endpoints, target));

@@ -106,7 +106,8 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     }
 }
 
-/// The URI of the copy that lies exactly at the operation's path. If there is none, the path may be the end of a copy's URI.
+/// The URI of the copy that lies exactly at the operation's path. `None` if there is no such copy; the path may then
+/// still select a copy by matching the end of its URI.
 fn named_copy(state: &State<'_>, dataset: &Dataset) -> Option<String> {
     let operation = state.inputs.operation;
     operation.spec.to.storage.as_ref().filter(|to| !to.path.is_empty())?;
@@ -159,7 +160,8 @@ fn describe_source(copy: &CheckedCopy, dataset: &Dataset) -> String {
 }
 
 pub(super) fn describe(state: &State<'_>, copy: &CheckedCopy) -> String {
-    // The user has never seen the name of a Storage that was registered for a location.
+    // Leave out the name of a Storage that the hub has registered for a folder or URI, because the user has never seen
+    // that name.
     let is_unnamed = state.inputs.storages.get(&copy.storage).is_some_and(|storage| is_registered(&storage.metadata));
     let mut text = if is_unnamed { format!("{} ", copy.uri) } else { format!("{} in {} ", copy.uri, copy.storage) };
     text += match copy.result {

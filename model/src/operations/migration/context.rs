@@ -173,8 +173,9 @@ impl<'a> State<'a> {
     fn mark_first_sync(&mut self, work: Option<&MigrateWork>) {
         let DataMigrate { metadata, spec, .. } = self.inputs.operation;
         self.known.first_sync.take_if(|sync| *sync == metadata.uid);
-        // If the scan has left the rest of its listing to this sync, the sync counts even while it waits for a Link's
-        // window or its agent. It does not count while an earlier operation comes first, which may need that scan.
+        // If the first scan has stopped early so that this sync can finish the listing, the sync is recorded even while
+        // it waits for a Link's window or its agent. It is not recorded while an earlier operation comes first, because
+        // that operation may need a complete scan.
         let is_next = self.inputs.earlier.is_none() && !self.status.operation.phase.is_final();
         let will_list = self.size_is_unknown() && is_next && spec.version.is_empty();
         let reads_sources = self.awaits_listing || will_list || work.is_some_and(|work| work.root.is_none());
@@ -195,7 +196,8 @@ impl<'a> State<'a> {
         }
     }
 
-    /// Whether [`Self::total_bytes`] and [`Self::total_files`] are only those of the beginning of a listing.
+    /// Whether the first scan has stopped early, so that [`Self::total_bytes`] and [`Self::total_files`] cover only the
+    /// files that it has listed.
     pub(super) fn size_is_unknown(&self) -> bool {
         self.inputs.dataset.is_some_and(first_sync::has_stopped_early)
     }

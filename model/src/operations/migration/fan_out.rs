@@ -367,7 +367,8 @@ impl Round<'_> {
         }
         let version = if spec.version.is_empty() { version } else { version.or(self.state.status.version) };
         let part = self.new_part(at, version);
-        // The target changes last: `share` divides the cost limit among the unstarted targets, this one included.
+        // Mark the target as started only after `new_part`. That calls `share`, which divides the cost limit among the
+        // unstarted targets and must still count this one.
         self.targets[at].operation = Some(part.metadata.name.clone());
         self.targets[at].max_cost = part.spec.max_cost;
         self.changes.create.push(part);
@@ -387,7 +388,8 @@ impl Round<'_> {
         let operation = self.state.inputs.operation;
         let meta = &operation.metadata;
         let spec = self.spec_of_part(at, version);
-        // Each round has its own names, and so has its estimate.
+        // Hash the round number and the dry-run flag, so that the parts of different rounds, and a part and its
+        // estimate, get different names.
         let unique = short_hash(&format!("{} {} {}", meta.uid, self.state.status.passes.ended, spec.common.dry_run), 8);
         let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, at + 1), spec);
         part.metadata.inherit_creator(meta);
@@ -406,7 +408,8 @@ impl Round<'_> {
     }
 
     /// Whether a move must read this target's copy back. If every target has the version already, no part writes
-    /// anything, and the other copies would be removed without proof that one is intact. The first target gives it.
+    /// anything, and the other copies would be removed without proof that any target is intact. In that case the first
+    /// target is read back to provide the proof.
     fn is_only_proof(&self, at: usize) -> bool {
         let operation = self.state.inputs.operation;
         let root = self.state.chosen.as_ref().map(|chosen| &chosen.version.root).or(self.state.known.root.as_ref());

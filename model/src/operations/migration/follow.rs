@@ -203,7 +203,7 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     let is_quiet = is_complete && has_found_nothing(state);
     let status = &mut state.status;
     let pass = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref());
-    // `rested_time` keeps changes that need a full listing from starting passes back to back.
+    // The source changes that the pass was told about. They count as copied only if the pass is complete.
     let follows = if is_complete { pass.and_then(|pass| pass.follows.as_ref()) } else { None };
     let began = pass.map(|pass| pass.assigned).or(status.passes.round_time.take()).unwrap_or(now);
     let pace = pace(operation, seconds(began, now));
@@ -226,6 +226,7 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     if is_complete {
         follow.failures = 0;
         follow.synced_time = Some(began);
+        // Until `rested_time`, reported changes start no full pass. Otherwise full passes could run back to back.
         follow.rested_time = after(now, pace.pass_seconds);
         status.operation.reason = Reason::Following;
     } else {

@@ -30,7 +30,8 @@ pub(super) fn mark_part(whole: &ObjectMeta, part: &mut ObjectMeta) {
 }
 
 pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<LocationPass> {
-    // A rule's copy must not count as complete without the unreadable files either.
+    // A CopyRule's sync of a dataset that was registered for a location gets these settings too, so that unreadable
+    // files fail its pass instead of being skipped.
     let is_for_rule = operation.spec.mode == MigrateMode::Sync
         && operation.metadata.annotations.contains_key(FOR_RULE)
         && is_registered(&dataset.metadata)
@@ -60,7 +61,7 @@ pub(super) fn await_listing(state: &mut State<'_>) -> Next {
         && let Some(why) = rescan::failure(&state.known)
     {
         let message = format!("the sources could not be listed: {why}");
-        // The failure may be older than this sync, so only a scan that it has asked for counts.
+        // The recorded failure may be older than this sync. So request a new scan, and fail only once that has ended.
         let ask = || RequestedScan { number: state.known.scan.request(), ..RequestedScan::default() };
         let number = state.status.operation.scan.get_or_insert_with(ask).number;
         if state.known.scan.has_answered(number) {

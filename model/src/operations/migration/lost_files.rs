@@ -44,8 +44,8 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     follow::end_pass(state, OperationPhase::Failed, reason, &message)
 }
 
-/// After the pass that has left the lost files out, lets the cutover continue with the version that resulted. That
-/// version takes the place of the broken restore point.
+/// Lets the cutover continue after a pass has copied the version without its lost files. The remaining files form a new
+/// version, which takes the place of the broken restore point.
 pub(super) fn continue_with_rest(state: &mut State<'_>, work: &MigrateWork) -> Next {
     let root = state.home_of(work).map(|copy| copy.root.clone()).unwrap_or_default();
     let rest = state.known.version_of(&root).map(|version| version.number);

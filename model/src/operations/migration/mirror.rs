@@ -43,8 +43,8 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         {
             return state.fail(Reason::CutOver, &format!("{message}; {why}"));
         }
-        // A cutover has reached its goal, and a follower that has run was ended by the cutover. Any other sync fails,
-        // because it was asked to overwrite the source.
+        // The target is already the dataset's source. A cutover is then complete, and so is a follower that has ended a
+        // pass before. Any other sync fails, because it would overwrite the source.
         let has_arrived = spec.mode == MigrateMode::Cutover || (spec.follow.is_some() && state.status.passes.ended > 0);
         return state.finish(
             if has_arrived { OperationPhase::Complete } else { OperationPhase::Failed },
@@ -295,7 +295,8 @@ pub(super) fn ended(
     if result.has_rewrites && work.root.is_none() {
         state.note("files had other bytes than in the copy, but the same size and time");
     }
-    // One file, or a source that only adds files, may share its target with the copies of other sources.
+    // Do not advise `--delete-foreign` for a sync of a single file, or one with `noDelete`. Its target may be shared
+    // with the copies of other sources, whose files that option would remove.
     let may_share = spec.no_delete || result.account().source <= 1;
     let is_advisable = location_sync::applies(state.inputs.operation) && !spec.delete_foreign && !may_share;
     if is_advisable {
@@ -325,8 +326,8 @@ pub(super) fn ended(
         return Err(refusal);
     }
     match &version {
-        // In a first pass there is nothing to delete, so the limit on deletions cannot detect an unmounted source
-        // volume.
+        // The source is unexpectedly empty, so its volume may be unmounted. The limit on deletions does not catch this
+        // in a first pass, where the mirror has nothing to delete.
         Some(version) if is_complete && version.totals.files == 0 && expects_files && !options.no_delete => {
             return Err((Reason::SourceEmpty, format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty")));
         }

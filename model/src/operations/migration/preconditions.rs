@@ -118,8 +118,8 @@ pub(super) fn takes_over(state: &State<'_>) -> bool {
     state.action.takes_over() && !state.status.passes.took_over
 }
 
-/// Whether a sync between locations tries a copy again that is known to have a conflict. That raises the claim's counter,
-/// so it is not done for a copy that may be ahead of a restored hub.
+/// Whether a sync between locations retries a copy whose claim is known to conflict. A retry raises the claim's
+/// counter, so it is not allowed after a hub restore, when the stored claim may be ahead of the hub.
 fn asks_again(state: &State<'_>, copy: &DatasetCopy) -> bool {
     let was_restored = state.inputs.registry.fleet.epoch > 1;
     location_sync::applies(state.inputs.operation) && !was_restored && copy.kept.is_empty()

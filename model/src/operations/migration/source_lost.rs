@@ -62,8 +62,8 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return state.wait(format!("waiting until {pass} has stopped its pass over the copy in {}", copy.storage));
     }
     if state.known.homes.iter().any(|copy| copy.claim.caught_up) {
-        // The restored hub has caught up with these copies, and this cutover shows that the user wants to continue with
-        // this hub.
+        // These copies were ahead of the restored hub, which has since read their newer descriptions. By starting this
+        // cutover, the user has chosen to continue with this hub, so take the copies over.
         let homes = state.known.homes.iter_mut();
         homes.filter(|copy| copy.claim.caught_up).for_each(|copy| claims::take_over(copy, inputs.now));
         return state.wait("taking over the copies that were ahead of the restored hub".to_owned());
@@ -192,7 +192,8 @@ fn switch(
         source.keeping.is_former_source = false;
     }
     if let Some(protection) = &mut status.protection {
-        // The user has chosen this version, so the other copies are updated to it without raising an alarm.
+        // The user has chosen this version, so the CopyRule accepts it. The other copies are then updated to it, even
+        // if the change would otherwise look like damage and stop them.
         protection.version = version.number;
         protection.files = version.files;
         protection.previous = 0;

@@ -74,7 +74,8 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     if let Some(pass) = &mut work.pass {
         pass.max_bytes = if state.status.passes.estimated { max_bytes } else { None };
         pass.has_fallback = has_fallback;
-        // Another copy is the better way around a source that does not answer.
+        // Do not probe the source if another copy can be read instead. If the source does not answer, switching to that
+        // copy is better than looking for another route to the source.
         pass.probes.source &= !has_fallback;
         // Some storage classes have a retrieval fee, and only the listing of an estimate shows the objects' classes.
         let may_have_fees = spec.max_cost.is_some() && work.sources.iter().any(|source| source.uri.is_object_store());
@@ -118,7 +119,7 @@ fn wait_or_fail(state: &mut State<'_>, request: &Request<'_>, none: NoRoute) -> 
             state.wait(why)
         }
         NoRoute { reasons, .. } => {
-            // The Storage may have been created before its cluster.
+            // Report a missing cluster under its own reason: the Storage may just have been created before its cluster.
             let reason = if inputs.clusters.contains_key(&request.target.spec.cluster) {
                 Reason::NoRoute
             } else {
@@ -378,7 +379,8 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         // If a cutover gives up, its last pass shows which files keep changing.
         names_changes: matches!(request.task, Task::Mirror { .. })
             && (operation.metadata.annotations.contains_key(NAMES_CHANGES) || state.status.passes.deadline.is_some()),
-        // Manifests are applied in any order, whereas a command's user wants an answer.
+        // An operation that was created in a Kubernetes cluster waits for permission to write the claim, because the
+        // manifest that gives it may be applied later. One created on the hub fails instead, so that its user is told.
         awaits_consent: request.uri.is_claim() && operation.metadata.labels.contains_key(CLUSTER_LABEL),
         relocation,
         bytes_per_second: operation.spec.bytes_per_second,

@@ -197,7 +197,7 @@ fn planned_migration_waits_for_its_link_window() {
 // Promise: migrations/streams
 #[test]
 fn the_number_of_streams_is_left_to_the_agent_unless_it_is_given() {
-    // An agent adapts the number if the work has none.
+    // With `streams` 0, the agent chooses the number of streams itself.
     for (parallelism, streams) in [(None, 0), (Some(3), 3)] {
         let mut world = world();
         world.operation.spec.parallelism = parallelism;

@@ -41,7 +41,8 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Ok(sources) => sources,
         Err(next) => return next,
     };
-    // Only a scan that succeeds records which cluster has the sources.
+    // Until a scan has succeeded, the status does not say which cluster has the sources. Use the cluster that has
+    // registered the dataset in that case.
     for source in sources.iter_mut().filter(|source| source.cluster.is_none() && state.known.root.is_none()) {
         source.cluster = registration::cluster_of(dataset).map(str::to_owned);
     }

@@ -36,8 +36,9 @@ pub(super) fn resolve(inputs: &Inputs<'_>, cluster: &str) -> Result<Vec<JobVolum
         .collect()
 }
 
-/// The first of the job's datasets for which the pods of a Kubernetes cluster have no claim. A claim of that name would
-/// be other data, unless it is the dataset's own source.
+/// The first of the job's datasets that has no PersistentVolumeClaim in this Kubernetes cluster, because it is not
+/// placed there. An existing claim with the dataset's name would hold unrelated data, unless it is the dataset's own
+/// source.
 pub(super) fn first_unplaced(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
     let needs_cache = |claim: &ClaimedDataset| {
         let Some(dataset) = inputs.datasets.get(&claim.dataset) else { return false };
@@ -45,7 +46,7 @@ pub(super) fn first_unplaced(inputs: &Inputs<'_>, cluster: &str) -> Option<Strin
             && route::mount_endpoints(dataset)
                 .iter()
                 .any(|endpoint| endpoint.uri.is_claim() && endpoint.uri.authority() == claim.dataset);
-        // A named version comes to the cluster with the job.
+        // A dataset that is requested as `NAME@REF` needs no Placement, because the job itself pins that version.
         claim.version.is_none() && !is_source
     };
     let claims =
@@ -115,8 +116,8 @@ pub(super) fn read_only_hint(inputs: &Inputs<'_>, cluster: &str) -> Option<Strin
     first_read_only(inputs, cluster, inputs.operation.claims().into_iter().chain([inputs.operation.main_claim()]))
 }
 
-/// Like [`read_only_hint`], only for the further volumes, which are where jobs put their results. Most jobs only read their
-/// main dataset, which cannot be marked as read-only.
+/// Like [`read_only_hint`], but checks only the additional volumes, where jobs put their results. The main dataset is
+/// skipped because most jobs only read it, and a job has no way to declare that.
 pub(super) fn read_only_results(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
     first_read_only(inputs, cluster, inputs.operation.claims().into_iter())
 }

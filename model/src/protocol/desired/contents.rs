@@ -15,7 +15,8 @@ pub struct ContentsWork {
     pub sources: Vec<Endpoint>,
     /// The request ID. With a new value, the files that could not be read are tried again.
     pub request: String,
-    /// What was read of a file with the same size and time is used again only while this text stays the same.
+    /// A hash of the sources' places and the version's count of rewrites. The agent reuses its cached result for a file
+    /// with the same size and time only while this hash stays the same.
     pub basis: String,
 }
 

@@ -150,7 +150,8 @@ pub struct Pass {
     /// Read every file at both ends, whatever the journal has recorded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_source: bool,
-    /// The version is read from the dataset's own sources, so their odd keys go along with it. Older agents leave them out.
+    /// The version is read from the dataset's own sources, so the pass also copies the keys that no version can hold,
+    /// such as `a//b`. Older agents leave them out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_all_keys: bool,
     /// The options of the spec that apply to `task`.
@@ -176,7 +177,7 @@ pub struct Pass {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spare_bytes: Option<u64>,
     /// Instead of checking the copy, import the version in `keep`: write the files in which it differs from the work's
-    /// root to the area.
+    /// root to the directory for set-aside files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub imports_kept: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -193,7 +194,8 @@ pub struct Pass {
     /// The report names each file that the pass writes or removes. Older agents name none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub names_changes: bool,
-    /// The pass waits while its target's cluster has not allowed it to write the claim. Older agents fail instead.
+    /// The pass waits until the target's cluster allows it to write the PersistentVolumeClaim. Older agents fail
+    /// instead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_consent: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -216,7 +218,8 @@ pub struct LocationPass {
     pub filters: Vec<(String, SourceFilter)>,
     /// The pass fails once a fault has kept it from making progress for [`Self::PATIENCE`].
     pub gives_up: bool,
-    /// Nobody has tried its servers. It gives up at once if they fail before it has made any progress.
+    /// The hub has not tested the source and target beforehand. The pass gives up at once if they fail before it has
+    /// made any progress.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_untried: bool,
     /// Files that the agent may not read fail the pass, even with the option `skip_unsupported`.
@@ -251,7 +254,8 @@ pub struct Keep {
     pub roots: Vec<String>,
 }
 
-/// Maintain a copy's area: remove all files except those of some versions, and import versions from another copy.
+/// Maintain the directory (`area`) in which a copy sets files aside for its kept versions: remove the files that the
+/// versions in `roots` do not need, and import versions from another copy.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeepWork {
     pub dataset: DatasetKey,
@@ -262,8 +266,8 @@ pub struct KeepWork {
     /// The roots of the versions whose files stay, including the imported versions.
     pub roots: Vec<String>,
     pub imports: Vec<Endpoint>,
-    /// If this is not empty, the area is left unchanged. The agent only finds out for which of these roots the copy has
-    /// every file.
+    /// If this is not empty, no set-aside file is changed. The agent only finds out for which of these roots the copy
+    /// has every file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub candidates: Vec<String>,
     #[serde(rename = "guard", default, skip_serializing_if = "Option::is_none")]

@@ -13,7 +13,8 @@ pub const SHARED_CONNECTIONS: &str = "caches-";
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RelayedSources {
     pub relay: Relay,
-    /// The name of the connections, which all caches share that read from the same cluster by the same path.
+    /// The name of the set of connections to use. Caches that read from the same cluster by the same network path share
+    /// one set.
     pub connections: String,
     /// The name under which the other agent serves the sources.
     pub operation: String,
@@ -37,7 +38,8 @@ pub fn place_id(sources: &[Endpoint]) -> String {
     short_hash(&places.join("\0"), 16)
 }
 
-/// Names the probe of the buckets that pods write to. Unlike for reading, reaching a copy instead is not enough.
+/// The id of the probe that checks whether a cluster reaches the buckets that its pods write to. It is separate from
+/// the probes for reading, because a reader can use a copy instead, but a writer needs these very buckets.
 pub fn write_probe_id(targets: &[Endpoint]) -> String {
     format!("writes-{}", place_id(targets))
 }

@@ -11,7 +11,7 @@ use super::prefixes;
 struct Wait {
     /// The series is complete after this long without an event.
     quiet: Duration,
-    /// It is also complete this long after its first event, even if events keep coming.
+    /// The series is also complete this long after its first event, even if events keep coming.
     longest: Duration,
 }
 

@@ -268,7 +268,8 @@ const fn is_maintenance(work: &Work) -> bool {
     matches!(work, Work::Remove(_) | Work::Claim(_) | Work::Keep(_) | Work::Repository(_) | Work::Leave(_))
 }
 
-/// The cancelled form of work that cannot be resumed before it is stopped. `None` if the work has nothing to clean up.
+/// Marks work as cancelled, so that its agent cleans up without resuming it first. This is for work that the grants no
+/// longer allow to run. `None` if the work has nothing to clean up.
 pub fn cancelled(mut work: Work) -> Option<Work> {
     match &mut work {
         Work::Migrate(copy) if copy.is_dry_run() || *copy.task() == Task::Check => return None,

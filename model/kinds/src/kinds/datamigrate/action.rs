@@ -69,7 +69,7 @@ pub struct CutoverOptions<'a> {
     pub read_source: bool,
 }
 
-/// The steps that several modes share use these methods. An action of another mode has the default options.
+/// Accessors for the code that several modes share. Asking for the options of another mode returns the defaults.
 impl<'a> MigrateAction<'a> {
     pub fn sync(self) -> SyncOptions<'a> {
         if let Self::Sync(options) = self { options } else { SyncOptions::default() }

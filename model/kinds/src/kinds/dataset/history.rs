@@ -183,7 +183,8 @@ impl Version {
 
     /// The periods in which the version was current, oldest first. The last one of the current version never ends.
     pub fn periods(&self, is_current: bool) -> impl Iterator<Item = RangeInclusive<Timestamp>> {
-        // A pass may copy a state of the sources that is already past when the pass ends.
+        // A version may never have been current, because a pass can copy a state of the sources that is outdated before
+        // the pass ends. Such a version has no `replaced_time`, and its period ends when it starts.
         let last_start = self.changed_time();
         let last_end = self.replaced_time.unwrap_or(if is_current { Timestamp::MAX } else { last_start });
         let starts = std::iter::once(self.time).chain(self.gaps.iter().map(|gap| gap.until));

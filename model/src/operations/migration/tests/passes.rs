@@ -323,7 +323,7 @@ fn a_cutover_never_shows_the_reserved_directories_and_asks_before_it_hides_the_s
     assert!(message.starts_with("LeftOut") && message.contains("\"_catalog\""), "{message}");
     let (mut run, _) = cut_over(&result, true);
     run.world.dataset.spec.mounts[0].exclude = vec!["*.tmp".into(), "!/_catalog".into()];
-    // As an earlier release recorded it.
+    // Drop the last exclude pattern, to get the cutover as an earlier release recorded it.
     let storages = run.world.storages.clone();
     run.known().cutover.as_mut().unwrap().source.exclude.pop();
     crate::copies::records::reconcile(run.known(), &storages, NOW);
@@ -569,7 +569,8 @@ fn a_follower_stops_at_a_slow_removal_and_stays_stopped_but_follows_churn() {
     run.wait(1);
     assert_eq!(run.rules().recently_removed, 0);
 
-    // Files are replaced within a pass, by turns, or dwindle over days.
+    // None of these patterns stops the follower: files are replaced within one pass, removals and additions alternate
+    // between passes, or a few files are removed every few hours.
     for (pause, passes) in [(1, [(20, 20); 2]), (1, [(0, 20), (20, 0)]), (4 * 3600, [(0, 1), (0, 2)])] {
         let mut run = follower();
         let mut files = 64;

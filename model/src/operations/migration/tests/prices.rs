@@ -56,7 +56,7 @@ fn a_bucket_is_priced_by_where_it_is_and_not_by_who_lists_it() {
     let mut world = clouds("gcp");
     world.storage("st", json!({ "uri": "s3://bucket/x", "cluster": "a" }));
     assert_eq!((world.plan().route.as_str(), world.plan().cost), ("pull", Some(0.12)));
-    // A cluster's name stands for the buckets beside it.
+    // A Link that names a cluster also applies to buckets in that cluster's cloud and region.
     world.link("night", json!({ "from": "b", "to": "a", "windows": [{ "start": "02:00", "end": "03:00" }] }));
     assert!(step(&world.inputs(None, None)).status.operation.message.contains("link night carries nothing"));
 }

@@ -6,7 +6,7 @@ use crate::kinds::datamigrate::FollowStatus;
 use crate::protocol::desired::WatchTask;
 use crate::protocol::watch::WatchReport;
 
-/// Besides the steps of its controller, a pass is two reports and two updates of its dataset.
+/// The store writes that a pass causes besides those of its controller: two reports and two updates of its dataset.
 const WRITES_PER_PASS: u64 = 4;
 /// 1,200 objects at one end.
 const PAGES: u64 = 2;
@@ -94,7 +94,8 @@ impl Fleet {
         }
     }
 
-    /// The seconds until the mirror equals the source. The lag never claims less.
+    /// Waits until the mirror equals the source, and returns the seconds waited. Asserts that the reported lag is never
+    /// less than the time waited so far.
     fn catch_up(&mut self) -> u64 {
         for waited in (0..=600).step_by(10) {
             self.wait(10);
