@@ -33,8 +33,8 @@ impl OtherGrants {
         }
     }
 
-    /// The warnings for a user's admitted write: what only `open` allows or, without `open`, that the namespace of a
-    /// new dataset has no cluster.
+    /// The warnings for a write that was admitted. If the AccessGrant `open` exists, they list the uses that no other
+    /// grant allows. Otherwise, the only warning is for a new dataset whose namespace is granted no cluster.
     pub(super) fn warnings(&self, info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<String> {
         let grants = &self.grants;
         let namespace = stored::meta(object, "namespace");

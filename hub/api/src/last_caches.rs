@@ -1,5 +1,5 @@
-//! ① Asks for consent before the last bytes of a version go with a cache: because a Placement is edited, or because a
-//! Placement, dataset, namespace or cluster is deleted.
+//! ① Refuses or warns about a change that would drop the only cache that still has a version's files: the edit of a
+//! Placement, or the deletion of a Placement, dataset, namespace or cluster.
 //!
 //! A deletion with `allowLoss=false`, as the command line sends it, is refused. Any other deletion gets a warning, so that
 //! controllers and `kubectl` can still delete what they have made.
@@ -83,7 +83,7 @@ impl Affected {
     }
 }
 
-/// Calls `visit` with each dataset below a key prefix that has a version which only caches have.
+/// Calls `visit` with each dataset under a key prefix that has a version whose files exist only in caches.
 async fn visit_datasets(
     state: &ApiState,
     prefix: &str,

@@ -16,8 +16,9 @@ use tokio::sync::mpsc;
 
 const CHUNK_BYTES: usize = 32 * 1024;
 
-/// Counts a large, finished response against its user's share until it has been sent. If the share has no room, the
-/// answer to a read becomes a refusal. The answer to a write is sent regardless, because the write has happened.
+/// Counts a large, finished response against its user's memory budget until it has been sent. If the budget has no
+/// room, the response to a read is replaced by an error. The response to a write is sent regardless, because the write
+/// has already happened.
 pub fn within_budget(response: Response, memory: &Account, is_read: bool) -> Response {
     let length = response.body().size_hint().exact().and_then(|length| usize::try_from(length).ok());
     let Some(length) = length.filter(|length| *length > CHUNK_BYTES) else { return response };
@@ -35,8 +36,8 @@ pub fn within_budget(response: Response, memory: &Account, is_read: bool) -> Res
     Response::from_parts(parts, until_stalled(pieces.boxed()))
 }
 
-/// A body that ends early, and drops `pieces` with all that they hold, when its client reads nothing for
-/// [`STALL_TIMEOUT`].
+/// Streams `pieces` as a response body. If the client reads nothing for [`STALL_TIMEOUT`], the body ends early and
+/// `pieces` is dropped, which releases its memory.
 pub(super) fn until_stalled(mut pieces: BoxStream<'static, Bytes>) -> Body {
     let (sender, mut receiver) = mpsc::channel(1);
     fluvial_runtime::spawn(async move {

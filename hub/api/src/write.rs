@@ -557,7 +557,8 @@ fn preconditions(subject: &Subject, held: &StoredObject, new: &Value) -> Result<
     Ok(())
 }
 
-/// Whether a write asks for another attempt of a rule or a drain, which counts as a new generation.
+/// Whether a write sets a new retry request on a CopyRule or on a Storage (for its drain). Such a write increases the
+/// object's generation, although it changes only an annotation.
 fn requests_retry(target: &Target, old: &Value, new: &Value) -> bool {
     let info = &target.kind.info;
     let request = &new["metadata"]["annotations"][RETRY_REQUESTED];

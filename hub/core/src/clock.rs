@@ -20,7 +20,8 @@ pub trait Clock: Send + Sync + 'static {
         self.now()
     }
 
-    /// Whether the clock is trusted, because it has not jumped, has returned, or has kept its new time long enough.
+    /// Whether the clock can be trusted: it has not jumped, it has jumped back to the expected time, or its last jump
+    /// was long enough ago.
     fn is_settled(&self) -> bool {
         true
     }
@@ -54,8 +55,9 @@ fn rounded(time: SystemTime) -> Timestamp {
     Timestamp::from_microsecond(time.as_microsecond()).unwrap_or(time)
 }
 
-/// A clock whose current time is the [time for records](Clock::for_records) of another clock. Controllers use it,
-/// because what they dated while the clock was set back would look old once the clock is corrected.
+/// A clock whose current time is the [time for records](Clock::for_records) of another clock. Controllers use it for
+/// their timestamps. Otherwise an object that is written while the system clock is set back would look old once the
+/// clock is corrected.
 pub struct RecordClock(pub SharedClock);
 
 impl Clock for RecordClock {

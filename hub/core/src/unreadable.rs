@@ -35,10 +35,11 @@ pub fn problem(object: &Value) -> Option<&str> {
     metadata["annotations"][UNREADABLE].as_str().filter(|_| metadata["uid"].is_null())
 }
 
-/// Returns an object that was read at `revision`, unless it may be unreadable only because the key was rotated since.
+/// Passes on an object that was read at `revision`, but refuses the placeholder of an unreadable Secret from before the
+/// last key rotation. Such a Secret may be intact, and merely encrypted with the retired key.
 ///
 /// # Errors
-/// 410 for a placeholder from before the last key rotation, because that Secret may have been sound.
+/// 410 for such a placeholder, so that the client lists again.
 pub fn unless_rotated(vault: &Vault, object: Value, revision: Revision) -> Result<Value, ApiError> {
     if problem(&object).is_some() && vault.complete_since().is_none_or(|since| revision < since) {
         let message = format!("the key that encrypts Secrets has been rotated since revision {revision}; list again");

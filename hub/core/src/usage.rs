@@ -54,7 +54,8 @@ async fn add(objects: &Objects, cluster: &str, batch: &Batch, of: &DatasetKey, w
             return Ok(());
         }
         if dataset.uid != of.uid {
-            // Move the record of the earlier name first, because it may have counted this batch.
+            // The dataset was renamed. Move its records to the new name first, because they may already include this
+            // batch, which must not be counted twice.
             Box::pin(settle_all(objects, prefix_of(&of.namespace, &of.name))).await?;
         }
         let key = prefix_of(&dataset.namespace, &dataset.name) + cluster;
@@ -63,7 +64,8 @@ async fn add(objects: &Objects, cluster: &str, batch: &Batch, of: &DatasetKey, w
         if let Some(record) = &stored
             && known.as_ref().is_some_and(|usage| usage.uid != dataset.uid)
         {
-            // The record belongs to an earlier dataset of this name. It is replaced only if it cannot be moved.
+            // The record belongs to an earlier dataset of this name. If that dataset was renamed, move the record to it
+            // before the key is overwritten.
             Box::pin(settle(objects, record)).await?;
         }
         let known = known.filter(|usage| usage.uid == dataset.uid);

@@ -37,7 +37,8 @@ use crate::session_registry::Registry;
 pub const MAX_BLOCK_BYTES: usize = 1024 * 1024;
 /// Maximum block hashes per request.
 pub(crate) const MAX_NAMES: usize = 1000;
-/// How long the subtrees of one request are checked. The rest count as incomplete, so the agent asks about their parts.
+/// The time limit for checking the subtrees that one request names. Subtrees that are still unchecked then count as
+/// incomplete, so the agent goes on to ask about their children.
 const CHECK_TIME: Duration = Duration::from_secs(10);
 
 /// Why a block could not be stored or read.
@@ -110,7 +111,8 @@ struct Fleet {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ask {
     Hubs,
-    /// For blocks that a hub should have. Agents also have the blocks of listings that they never upload.
+    /// Only for blocks that a hub is supposed to have. Agents also keep the blocks of listings that they never upload,
+    /// and a hub should not collect those.
     HubsAndAgents,
 }
 
@@ -171,7 +173,8 @@ impl Blocks {
         })
     }
 
-    /// Those of the further blocks of a request that are local, as far as they fit into an answer with `first`.
+    /// Reads further blocks to send in the same answer as the block `first`. Skips the `names` that this hub lacks, and
+    /// stops when the answer is full.
     pub(crate) async fn more(&self, first: &Bytes, names: &[Bytes]) -> Result<Vec<Bytes>, BlockError> {
         let hashes = block_hashes(names)?;
         let mut bytes = first.len();
@@ -309,7 +312,7 @@ impl Blocks {
     /// Fetches the missing blocks of the stored roots, and deletes the blocks that nothing needs. Returns the number
     /// deleted.
     async fn sweep(&self, roots: sweep::Roots) -> Result<usize, BlockError> {
-        // On a full disk this fails, and the sweep is needed most.
+        // Moving the old block files fails on a full disk. Continue anyway, because the sweep frees space.
         if let Err(error) = self.take_over().await {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot move manifest blocks");
         }

@@ -24,7 +24,7 @@ pub fn follow(space: Space, peers: Arc<Peers>) -> BoxFuture<'static, ()> {
             others.retain(|hub| hub.id != peers.own());
             let answers = join_all(others.iter().map(|hub| ask(&peers, hub))).await;
             let answers: BTreeMap<u64, PeerSpace> = others.iter().map(|hub| hub.id).zip(answers).collect();
-            // One missed answer may only mean that the hub is busy.
+            // A hub that misses one round may only be busy, so use its answer from the previous round.
             let mut known = answers.clone();
             for (id, answer) in known.iter_mut().filter(|(_, answer)| **answer == PeerSpace::Silent) {
                 *answer = previous.get(id).copied().unwrap_or(PeerSpace::Silent);

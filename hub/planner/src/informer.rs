@@ -113,8 +113,8 @@ pub(super) struct InformerCache {
     pub(super) revision: Revision,
     /// When this hub began to plan.
     pub(super) leading_since: Option<std::time::Instant>,
-    /// The fleet's identity and its AccessGrants. The occupants of nearby places are left out; `registry::around` adds
-    /// them.
+    /// The fleet's identity and its AccessGrants. The sources and copies near a target are not kept here;
+    /// `registry::around` adds them when a decision needs them.
     pub(super) registry: Registry,
     have_grants_changed: bool,
     pub(super) datasets: Datasets,
@@ -127,8 +127,8 @@ pub(super) struct InformerCache {
     /// The queue for the operations of rules and drains. It is behind a mutex because datasets are reconciled
     /// concurrently, and each takes its slots in one step.
     pub(super) rule_queue: Mutex<RuleQueue>,
-    /// The time since which this hub has both led the fleet and reached most Storages. A rule's delay never counts from
-    /// an earlier time.
+    /// The time since which this hub has been the leader and most Storages have been reachable. The delay before a
+    /// CopyRule replaces a copy starts no earlier than this.
     pub(super) steady_since: Option<jiff::Timestamp>,
     /// The clusters whose state or labels have changed since the last tick.
     pub(super) changed_clusters: BTreeSet<String>,

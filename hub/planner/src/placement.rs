@@ -47,8 +47,9 @@ pub(super) async fn reconcile(
     let eligible = granted().filter(|cluster| !refused.contains_key(&cluster.metadata.name));
     let mut decision = place(&placement.spec.clusters, eligible, &previous.clusters, failover);
     if decision.clusters.is_empty() && !refused.is_empty() {
-        // No cluster has every identity, so place regardless. The datasets that need no identity are then still cached,
-        // and the CacheLocations of the others say what is missing.
+        // No cluster has all the cloud identities that the datasets need, so choose clusters without that requirement.
+        // The datasets that need no identity are then still cached, and the CacheLocations of the others say what is
+        // missing.
         decision = place(&placement.spec.clusters, granted(), &previous.clusters, failover);
     } else {
         decision.reasons.extend(refused);

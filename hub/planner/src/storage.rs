@@ -18,7 +18,8 @@ pub(super) async fn reconcile(
     informer: &mut InformerCache,
     name: &str,
 ) -> Result<(), ObjectError> {
-    // This comes first because it is needed even if the Storage has been deleted.
+    // Delete the obsolete records of orphaned copies first, because this is needed even if the Storage no longer
+    // exists.
     let mut deletions = Change::default();
     for (key, revision) in informer.orphaned_copies.obsolete(name, informer.storages.get(name), DELETED_AT_ONCE) {
         deletions.delete(key, revision);

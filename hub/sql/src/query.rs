@@ -21,8 +21,9 @@ const LEAST_VALUE_BYTES: usize = 8 * 1024;
 
 /// The memory for the values that a running statement holds.
 ///
-/// SQLite keeps one value for each call, concatenation and column, and limits only the size of each. A statement with
-/// many of them therefore gets a lower limit if its user's share cannot hold them all at their largest.
+/// SQLite keeps one value for each call, concatenation and column, and can limit only the size of a single value. That
+/// limit is therefore lowered if the user's memory budget cannot hold all of a statement's values at their maximum
+/// size.
 #[derive(Debug)]
 pub struct ValueMemory {
     /// The most bytes that one value may have.
@@ -34,7 +35,7 @@ impl ValueMemory {
     /// Reserves the memory for the values of `sql`, of which none may have more than `most` bytes.
     ///
     /// # Errors
-    /// If the share has no room even for small values.
+    /// If the user's memory budget has no room even for small values.
     pub fn reserve(sql: &str, most: i32, memory: &Account) -> Result<Self, OverBudget> {
         const MOST_COLUMNS: usize = 256;
         let columns = sql.matches(',').count().min(MOST_COLUMNS) + 1;

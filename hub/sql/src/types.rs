@@ -7,8 +7,8 @@ pub(crate) enum Type {
     /// The type is not known in advance, and is inferred from the values.
     Unknown,
     Boolean,
-    /// PostgreSQL's `integer`. It is kept apart from `bigint` because dividing its sum is an integer division, which is
-    /// not so for `bigint`.
+    /// PostgreSQL's `integer`. It differs from `bigint` in one way that matters here: `sum(x) / n` is an integer
+    /// division if `x` is an `integer`, but not if `x` is a `bigint`.
     Small,
     Integer,
     /// PostgreSQL's `numeric`, with its number of decimal places if that is known. SQLite holds it as an integer or a

@@ -272,7 +272,8 @@ pub(super) fn path_in(storage: &Storage, uri: &str) -> Option<String> {
     Some(Uri::parse(uri).ok()?.path().strip_prefix(base.path())?.trim_matches('/').to_owned())
 }
 
-/// Asks a cluster's agent for one file of each copy. The inner error is the agent's.
+/// Asks a cluster's agent to find one file in each copy, as evidence that the copy still exists. The inner error means
+/// that the request to the agent failed.
 pub(super) async fn look_for(
     state: &ViewsState,
     cluster: &str,

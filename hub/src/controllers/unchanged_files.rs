@@ -1,4 +1,5 @@
-//! ⑧ Compares the manifests of a dataset's versions whenever a decision about their shared files is due.
+//! ⑧ Compares the manifests of a dataset's versions to find their unchanged files. The result decides which jobs a
+//! version inherits as its lineage, and whether a tagged version is still readable from the sources.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

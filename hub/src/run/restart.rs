@@ -117,7 +117,8 @@ impl RunningHub {
                     return failure;
                 }
                 tokio::select! {
-                    // After an error, the store has been shut down and can no longer fail.
+                    // `changed` fails once the store has shut down. That disables this branch, since the store can no
+                    // longer report a failure.
                     Ok(()) = failures.changed() => {}
                     reason = self.keys.refused() => return Failure { kind: FailureKind::Broken, reason },
                 }

@@ -1,5 +1,5 @@
-//! An expired certificate is valid only for its own renewal, within the grace period. So is one that was issued while
-//! a clock was ahead, and is not valid yet.
+//! Restricts an expired certificate to one use: renewing itself within the grace period. The same applies to a
+//! certificate that is not valid yet because it was issued while a clock was ahead.
 
 use std::time::Duration;
 

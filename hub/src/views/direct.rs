@@ -138,7 +138,8 @@ async fn endpoint(state: &ViewsState, cluster: &str) -> Option<ReadEndpoint> {
 mod tests {
     use super::*;
 
-    /// What is found of agents that answer so after these seconds, and after how many.
+    /// Simulates two agents, each given as its delay in seconds and its answer. Returns the answers that were
+    /// collected, and how many seconds that took.
     async fn answers(agents: [(u64, Option<char>); 2]) -> (Vec<Option<char>>, u64) {
         let started = Instant::now();
         let questions = agents.map(|(seconds, answer)| async move {

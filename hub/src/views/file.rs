@@ -233,7 +233,8 @@ async fn body(
     });
     // Read the first chunk before responding, so that a failure gets a proper error status.
     let first = match reading.chunk().await {
-        // The remaining sources do not have the file, so the damaged ones are the cause.
+        // The other sources no longer have the file, so report the wrong digest from the damaged sources. Forget their
+        // failures, so that the next download tries them again.
         Err(ApiError::SourceChanged { .. }) if has_others => {
             file.digest.into_iter().for_each(|digest| state.wrong_files.forget(digest));
             return Err(mismatch);
@@ -256,7 +257,7 @@ async fn body(
     Ok(Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)))
 }
 
-/// Whether a version is read from the dataset's own sources alone, although they have a later one.
+/// Whether the version can be read only from the dataset's own sources, and those have moved on to a later version.
 fn is_replaced(dataset: &Dataset, root: Root, sources: &[Source]) -> bool {
     let is_earlier = |status: &DatasetStatus| status.version_of(&root.to_string()) != status.version_at_sources();
     sources.iter().all(|source| source.root.is_none()) && dataset.status.as_ref().is_some_and(is_earlier)

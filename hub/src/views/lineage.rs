@@ -84,7 +84,7 @@ async fn connected_namespaces(state: &ViewsState, namespace: &str) -> Result<BTr
     Ok(found)
 }
 
-/// Marks the versions whose datasets are gone, as far as the caller may know that.
+/// Marks the versions whose datasets have been deleted. A dataset that the caller may not get is left unmarked.
 async fn mark_deleted(
     objects: &Objects,
     caller: &Extensions,

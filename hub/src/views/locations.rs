@@ -92,7 +92,8 @@ async fn answer(
     let deadline = Instant::now() + PATIENCE;
     let mut backoff = BACKOFF;
     loop {
-        // Each command of a namespace must see the objects and the sync of the one before it.
+        // The commands of a namespace run one at a time, so that each sees the objects and the sync that the previous
+        // command has stored. A dry run stores nothing, so it does not wait.
         let turn = if command.request.dry_run { None } else { Some(state.locations.take(namespace).await) };
         let known = Box::pin(known::load(state, api, namespace, &command.request, &uris)).await?;
         let may_wait = Instant::now() < deadline;
@@ -133,7 +134,8 @@ async fn read(state: &ViewsState, command: &Command) -> Result<LocationAnswer, A
 
 /// Why a plan was not carried out.
 enum Failure {
-    /// A command at another hub, or of another namespace, has taken a name or changed an object. A new plan will see that.
+    /// A concurrent command, at another hub or in another namespace, has taken a name or changed an object. Planning
+    /// again will take that change into account.
     Overtaken(ApiError),
     Other(ApiError),
 }
@@ -175,7 +177,7 @@ async fn carry_out(
     let object = twin.or(operation.as_ref()).map(DataMigrate::to_value).transpose().map_err(internal)?;
     if object.is_some() && twin.is_none() {
         api.call(Method::POST, &format!("{operations}?dryRun=All"), object.as_ref()).await?;
-        // They say that its dataset and Storages do not exist yet.
+        // Discard the dry run's warnings. They only say that the sync's dataset and Storages do not exist yet.
         api.take_warnings();
     }
     Box::pin(apply::check(api, namespace, known, plan)).await.map_err(Failure::of_objects)?;

@@ -41,8 +41,9 @@ pub(super) async fn of_migration(State(state): State<ViewsState>, name: Name) ->
     respond(&state, checked.chain(of_pass).collect(), cutover).await
 }
 
-/// The path at which `PATH/report` serves a report that no stored object names, until its blocks are collected. The
-/// report's root is encrypted for this namespace, so that no other report can be read through the route.
+/// Returns an API path for a report that no stored object refers to. `PATH/report` serves the report until its blocks
+/// are garbage-collected. The path contains the report's root, encrypted for this namespace, so that a caller cannot
+/// make up the path of another report.
 pub(super) fn path_of(state: &ViewsState, namespace: &str, report: &Summary) -> Result<Option<String>, ApiError> {
     if report.rows_root.is_empty() {
         return Ok(None);
@@ -84,8 +85,8 @@ fn excluded_row(path: &str) -> Value {
 /// What a cutover has done about the files in the copy that Fluvial did not write.
 struct AfterCutover {
     excluded: Vec<String>,
-    /// Whether the files that were not excluded are in the dataset again. They were written while the copy was the
-    /// source earlier.
+    /// Whether the cutover has added the files that it did not exclude back to the dataset. These files were written at
+    /// an earlier time when the copy was the dataset's source.
     took_back: bool,
 }
 

@@ -48,7 +48,7 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
         .or_else(|| dataset_permission(method, segments))
 }
 
-/// The permissions for the endpoints that only do what a client could do itself with the datasets' objects.
+/// The permission for the dataset endpoints that have no RBAC subresource of their own, and reuse another permission.
 fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
     let on = |namespace, name, subresource| ActionTarget::Resource {
         group: DATA_GROUP,

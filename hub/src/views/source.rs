@@ -1,8 +1,8 @@
 //! Direct access to the live sources of a writable dataset: changing files, and reading files that no version has yet.
 //!
 //! Invariants: a change is acknowledged only after it is counted in the dataset's status, so that a scan follows. At
-//! that moment the dataset must still have the same source and no write hold. Any later hold therefore begins after the
-//! change, and its cutover copies the change.
+//! that moment the dataset must still have the same source, and no write hold (a cutover's request that writers pause).
+//! Any later hold therefore begins after the change, and its cutover copies the change.
 
 use std::time::Duration;
 

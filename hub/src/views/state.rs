@@ -43,7 +43,7 @@ pub struct ViewsState {
     pub(super) audit: AuditBuffer,
     /// Allows only one export of the catalog at a time.
     pub(super) exports: Arc<Semaphore>,
-    /// A command on locations has its namespace's turn while it is planned and stored.
+    /// One lock for each namespace, which a command on locations holds while it is planned and stored.
     pub(super) locations: Arc<super::turns::NamespaceTurns>,
     pub(super) wrong_files: Arc<WrongFiles>,
 }

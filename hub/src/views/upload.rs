@@ -43,7 +43,7 @@ pub(super) struct Remote {
 pub(super) struct Upload {
     id: String,
     offset: u64,
-    /// The attributes of the new file. Taken when the call that begins the upload is built.
+    /// The attributes of the new file. They are sent with the call that begins the upload, and are `None` afterwards.
     new: Option<NewFile>,
 }
 

@@ -1,4 +1,5 @@
-//! Rights that follow from other rights, and what ends with them.
+//! Tests the rights that are derived from other rights: for the steps of flows, the mounts of shared datasets, and the
+//! Secrets that hold the fleet's keys.
 
 use fluvial_base::store::{ASSIGNMENTS, Txn};
 use fluvial_hub_core::clock::SystemClock;

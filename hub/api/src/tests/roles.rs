@@ -108,7 +108,7 @@ async fn users_cannot_grant_permissions_they_lack() {
         let rule = json!({ "verbs": ["get"], "apiGroups": [group], "resources": [resource] });
         json!({ "metadata": { "name": name }, "rules": [rule] })
     };
-    // Within her rights, and beyond them.
+    // Ann may create a role that stays within her own rights, but not one that exceeds them.
     hub.send(by("ann", "POST", &roles, &role("team:read", "data.fluid.io", "datasets"))).await.ok(201);
     let refused = hub.send(by("ann", "POST", &roles, &role("more", "fluvial.io", "clusters"))).await;
     assert_eq!(refused.code, 403, "{}", refused.text);

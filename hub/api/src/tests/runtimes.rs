@@ -38,7 +38,8 @@ async fn password_in_an_engine_option_is_accepted_with_a_warning() {
     );
 }
 
-/// Creates a pair in both orders. Returns the table's word for the hub's answer, and the reason that it gave.
+/// Computes one cell of the manual's table of sources and engines. Creates a Dataset and its runtime in both orders,
+/// and returns the hub's answer as the table words it, with the hub's reason.
 async fn cell(hub: &Hub, scheme: &str, engine: &Definition) -> (&'static str, Option<String>) {
     let mut answers = Vec::new();
     for first in 0..2 {

@@ -12,7 +12,7 @@ use super::roles::{RBAC, by, give};
 const JOBS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/guests/dataprocesses";
 const FLOWS: &str = "/apis/fluvial.io/v1alpha1/namespaces/guests/dataflows";
 
-/// A hub with the dataset `default/d`, on which ann is an editor of the namespace `guests`.
+/// A hub with the dataset `default/d` and the namespace `guests`, in which the user ann is an editor.
 async fn hub_with_guest() -> Hub {
     let hub = Hub::with_roles().await;
     hub.populate().await;
@@ -62,7 +62,7 @@ async fn only_the_creators_own_right_admits_a_shared_dataset() {
     assert!(gets_dataset(&hub, &admitted).await);
     assert!(gets_dataset(&hub, &hub.send(by("ann", "POST", FLOWS, &flow)).await.ok(201)).await);
 
-    // A record that a client writes is dropped, and a job cannot be pointed at another dataset.
+    // A client cannot forge the annotation of shared inputs, or change the dataset of an existing job.
     let record = json!({ SHARED_INPUTS: admitted["metadata"]["annotations"][SHARED_INPUTS] });
     let mut own = job("own", "guests", "d");
     own["metadata"]["annotations"] = record.clone();

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::harness::*;
 use super::roles::{QUERY, RBAC, binding, by, give};
 
-/// The rows of a query as CSV, separated by spaces. The administrator has no name here.
+/// The rows of a query as CSV, separated by spaces. An empty `user` means the administrator.
 async fn rows(hub: &Hub, user: &str, sql: &str) -> String {
     let body = json!({ "sql": sql, "format": "csv" });
     let reply =

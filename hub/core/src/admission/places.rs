@@ -68,7 +68,8 @@ pub(crate) async fn check(
     let grants = load(objects).await?;
     let namespace = stored::meta(object, "namespace");
     let checked = match origin {
-        // A cluster can name any namespace, so its refusal must not list the places that the namespace may use.
+        // A member cluster can register objects in any namespace. The error that it gets must therefore not reveal
+        // which places the namespace is granted.
         Origin::Cluster(_) => grants.check(namespace, &needs),
         _ => grants.admit(namespace, &needs),
     };

@@ -97,8 +97,8 @@ async fn permit<O: HubOperation>(
         let is_permitted = match found {
             None => false,
             Some((owner, metadata)) if owner == cluster || is_shared_with(&metadata, cluster) => true,
-            // The grant `open` does not count here. Nobody chose it for this cluster, and a cluster can name any
-            // namespace.
+            // Ignore the catch-all AccessGrant `open`. A cluster can register operations in any namespace, so that
+            // grant would let every cluster write to every target.
             Some(_) => load_all(objects, Consistency::Stale).await?.without(OPEN).missing(namespace, &needs).is_empty(),
         };
         if !is_permitted {

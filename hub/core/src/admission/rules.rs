@@ -1,7 +1,7 @@
-//! ① Checks what a new or changed CopyRule gives up.
+//! ① Checks whether a new or changed CopyRule weakens the protection of its datasets.
 //!
-//! Existing restore points are kept for a shorter time only if the rule states its `keep`. A manifest or an older client
-//! that merely omits the field has not asked for that.
+//! A rule may shorten the retention of existing restore points only by setting `keep` explicitly. A manifest or an
+//! older client may omit that field without intending to shorten anything.
 
 use std::collections::BTreeMap;
 

@@ -20,7 +20,8 @@ pub fn record_rename(from: &ObjectMeta, to: &ObjectMeta) -> Op {
     Op::Put { key: format!("{PREFIX}{}", from.uid), value: serde_json::json!(successor).to_string().into_bytes() }
 }
 
-/// The dataset that replaces the one with this uid. Call this after reading that dataset.
+/// The dataset to which the dataset with this uid was renamed. The read is stale, so read the old dataset first: a
+/// replica that has seen its deletion also has the record of the rename.
 pub(super) async fn successor(objects: &Objects, uid: &str) -> Result<Option<DatasetKey>, StoreError> {
     let stored = objects.store.get(&format!("{PREFIX}{uid}"), Consistency::Stale).await?;
     Ok(stored.and_then(|kv| serde_json::from_slice(&kv.value).ok()))

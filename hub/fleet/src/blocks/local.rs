@@ -26,7 +26,8 @@ const COMPLETE_CACHE_CAPACITY: usize = 450_000;
 pub(super) struct Local {
     pub database: BlockDatabase,
     complete: Mutex<CompleteSubtrees>,
-    /// While a sweep runs: the blocks that have been touched since it last looked. It holds the lock while it deletes.
+    /// The blocks that were touched since the running sweep last checked this list, or `None` if no sweep runs. The
+    /// sweep holds this lock while it deletes blocks.
     touched: Mutex<Option<Vec<BlockHash>>>,
 }
 

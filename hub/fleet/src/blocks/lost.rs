@@ -1,4 +1,4 @@
-//! What readers and the repair task share about lost blocks, and the request for them to agents.
+//! Tracks lost manifest blocks for readers and the repair task, and asks the connected agents for them.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;

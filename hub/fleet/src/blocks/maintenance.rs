@@ -152,7 +152,7 @@ async fn follow(
     }
 }
 
-/// Gives blocks to their namespaces whenever some without an owner have arrived.
+/// Periodically assigns the blocks that have no owner to the namespaces whose datasets use them.
 async fn keep_adopting(blocks: &Blocks, objects: &Objects) {
     loop {
         let started = Instant::now();

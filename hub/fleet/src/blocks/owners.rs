@@ -29,6 +29,7 @@ pub(super) fn adopt(local: &Local, roots: RootsByNamespace) -> io::Result<()> {
         })?;
         local.database.adopt(&reached, &namespace)?;
     }
-    // A salvage in the meantime has taken the owners away again.
+    // Reset the count of unowned blocks, unless the database was found damaged meanwhile. Salvaging it drops the
+    // owners, so the blocks must then be assigned again.
     if local.database.damage_count() == damage_count { local.database.forget_unowned() } else { Ok(()) }
 }

@@ -24,14 +24,16 @@ const MOST_NAMED: usize = 100;
 /// How many datasets are read at a time.
 const PAGE: usize = 500;
 
-/// Repairs at long intervals, when a reader has missed a block, and again and again while blocks are lost.
+/// Runs a repair periodically, and whenever a reader finds a block missing. While blocks remain lost, the repair is
+/// repeated.
 pub fn run_repairs(blocks: Blocks, objects: Objects) -> BoxFuture<'static, ()> {
     Box::pin(async move { keep_repairing(&blocks, &objects).await })
 }
 
 async fn keep_repairing(blocks: &Blocks, objects: &Objects) {
     sleep(MIN_PAUSE).await;
-    // Reading all blocks would slow down every start, so the first look only notices a database that is empty or old.
+    // A full repair reads all blocks, which would slow down every start. So repair at startup only if a sample of the
+    // roots shows that the block database is empty or outdated.
     let mut is_due = !matches!(has_first_roots(blocks, objects).await, Ok(true));
     loop {
         if !is_due {
@@ -70,7 +72,7 @@ fn needed_roots(dataset: &KeyValue) -> BTreeSet<BlockHash> {
     named_roots(&dataset.value).filter(|named| named.is_needed).map(|named| named.root.block()).collect()
 }
 
-/// Whether this hub has the top blocks of the versions of the first datasets.
+/// Whether this hub has the root block of each version, for the first page of datasets.
 async fn has_first_roots(blocks: &Blocks, objects: &Objects) -> Result<bool, MaintenanceError> {
     let roots: Vec<BlockHash> = page(objects, None).await?.iter().flat_map(needed_roots).collect();
     let look = move |store: &Blocks| Ok(roots.iter().all(|root| matches!(store.local.get(root), Ok(Some(_)))));

@@ -78,9 +78,10 @@ fn find_unused(local: &Local, roots: Roots) -> io::Result<(HashSet<BlockHash>, V
     Ok((needed, unused))
 }
 
-/// Deletes the `unused` blocks, except those below a block that is touched before its turn comes.
+/// Deletes the `unused` blocks in batches. A block is spared if it, or a block above it, is touched before its batch is
+/// deleted.
 fn remove(local: &Local, mut needed: HashSet<BlockHash>, unused: &[BlockHash]) -> io::Result<usize> {
-    // An agent that asks about one of them from now on gets an answer from the disk.
+    // Drop these blocks from the cache of complete subtrees, so that no agent is told that a deleted block is present.
     local.forget_complete(unused);
     let mut removed = 0;
     for batch in unused.chunks(DELETED_AT_ONCE) {

@@ -3,8 +3,9 @@
 //! The store names the fleet's key in the record of a rotation, or else at [`key_id_key`]. Where it does neither, the
 //! hub asks the other hubs and tries the stored Secrets, and [`judge`] decides.
 //!
-//! Hubs of earlier releases rotate keys and restore snapshots without updating the id. An id therefore counts only for
-//! its own Raft cluster, and only until a hub reports on a rotation. Afterwards it is recorded again.
+//! Hubs of earlier releases rotate keys and restore snapshots without updating the recorded key id. The id is therefore
+//! trusted only in the Raft cluster that recorded it, and only until a hub reports on a rotation. After that, the id is
+//! determined and recorded again.
 
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_model::fleet::key_check::{SecretCounts, Verdict, judge};
@@ -60,7 +61,8 @@ impl KeyCheck<'_> {
                 match self.objects.store.txn(txn).await {
                     Ok(TxnOutcome::Committed { .. }) => return self.keys.confirm(),
                     Ok(TxnOutcome::Conflict { .. }) => return Err(KeyError::Unchecked),
-                    // A store that takes no writes, as when it is full, must still serve reads and deletions.
+                    // Failing to record the id is not fatal: a hub whose store is full must still serve reads and
+                    // deletions.
                     Err(error) => tracing::debug!(%error, "the id of the Secret encryption key is not recorded yet"),
                 }
             }

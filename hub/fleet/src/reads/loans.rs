@@ -27,7 +27,8 @@ pub fn need_identity(endpoints: &[Endpoint]) -> bool {
     endpoints.iter().any(|endpoint| endpoint.identity.is_some())
 }
 
-/// All clusters. If `with_loans` is set, each cluster carries the loans of its identity, which routing needs.
+/// All clusters. If `with_loans` is set, each cluster also records which locations its cloud identity may be used for,
+/// which routing needs to know.
 pub async fn clusters(objects: &Objects, with_loans: bool) -> Result<Vec<Cluster>, ApiError> {
     let mut clusters = all(objects, Consistency::Stale).await?;
     if with_loans {

@@ -85,7 +85,8 @@ pub(super) async fn caches_of(
     Ok(caches)
 }
 
-/// The sources that hold a version or, failing those, its complete caches or its unchanged files.
+/// The places from which a version's files can be read: those that hold the whole version, or else its complete caches,
+/// or else the dataset's sources, which still have the files that are unchanged.
 pub async fn sources(objects: &Objects, dataset: &Dataset, root: Root) -> Result<Vec<Source>, ApiError> {
     let storages = objects.list::<Storage>(Consistency::Stale).await?;
     let storages = storages.into_iter().map(|stored| (stored.object.metadata.name.clone(), stored.object)).collect();

@@ -290,7 +290,8 @@ mod tests {
 
     const ASSIGNMENT: &str = "assignment";
 
-    /// The assignment is removed at revision 25, after it was read once; its Secret is replaced at 30.
+    /// A fake store that changes while it is read. The assignment is deleted at revision 25, after its first read, and
+    /// its Secret is replaced at revision 30.
     struct Moving {
         work: Vec<u8>,
         secret: Vec<u8>,

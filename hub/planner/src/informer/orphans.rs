@@ -1,7 +1,8 @@
-//! An index of the orphaned copies in each Storage, which notices when a dataset has a copy at the same place again.
+//! An index of each Storage's orphans: the copies that deleted datasets have left behind. It also notices when another
+//! dataset takes over an orphan's place.
 //!
-//! The records' keys sort before those of datasets, so the initial list also shows each record before the dataset that
-//! has taken its place.
+//! The keys of orphan records sort before those of datasets. During the initial list, an orphan is therefore already
+//! indexed when the dataset that has taken its place arrives.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ impl Entry {
 pub(crate) struct Orphans(BTreeMap<String, BTreeMap<String, Entry>>);
 
 impl Orphans {
-    /// Applies a write or a deletion of any key. Returns the Storage if the key is an orphan's.
+    /// Applies the write or deletion of a store key. Returns the Storage's name if the key is an orphan record, and
+    /// ignores any other key.
     pub(super) fn apply<'a>(&mut self, key: &'a str, stored: Option<&KeyValue>) -> Option<&'a str> {
         let (storage, place) = key.strip_prefix(PREFIX)?.split_once('/')?;
         let entries = self.0.entry(storage.to_owned()).or_default();

@@ -135,7 +135,8 @@ impl Handler for DataMigrate {
     }
 }
 
-/// The migration's next step. If the step begins a pass, it is decided again with the places near the target.
+/// Decides the migration's next step. If the step begins a pass, loads the sources and copies near the target and
+/// decides again, so that the model can check them for overlaps.
 async fn step(
     context: &PlannerContext,
     informer: &InformerCache,

@@ -38,8 +38,8 @@ impl Handler for DataProcess {
         let assigned = assignments!(informer, &self.metadata.uid, Process).next();
         let report = assigned.as_ref().and_then(|assigned| assigned.report);
         let mounts = mounts_of(informer, self);
-        // While an agent runs the process, no decision depends on the datasets, so they are not read. The end of a share
-        // shows as a missing mount.
+        // While an agent runs the process, no decision depends on the datasets, so they are not read. The exception is
+        // a missing mount of a shared dataset, which may mean that the dataset is no longer shared.
         let is_running = assigned.is_some()
             && report.is_none_or(|report| matches!(report.phase, ProcessPhase::Waiting | ProcessPhase::Running));
         let is_settled = self.phase().is_final() || (is_running && !lacks_shared_mount(informer, self));
@@ -209,8 +209,8 @@ fn mount_name(operation: &DataProcess, number: usize) -> String {
     if number == 0 { name } else { format!("{name}-{number}") }
 }
 
-/// The object for a mount. One in another namespace is made only if its dataset is among `datasets`, which proves that
-/// the creator's right was checked in this step.
+/// Builds the DatasetMount for one of a job's mounts. For a mount in another namespace, returns `None` unless its
+/// dataset is in `datasets`, which holds only datasets that the job's creator may still read.
 fn mount_of(
     context: &PlannerContext,
     operation: &DataProcess,

@@ -26,8 +26,8 @@ pub(super) fn wait_reason(
     }
     let uid = &operation.meta().uid;
     let known = informer.operations.queue_reasons.as_ref().and_then(|reasons| reasons.get(uid)).cloned();
-    // The shared pass can only keep the operation waiting. Other operations may have started since, so starting needs a
-    // new pass.
+    // The shared result is trusted only if it says to wait. Other operations may have taken slots since it was
+    // computed, so the queue is evaluated again before this operation may start.
     known.or_else(|| reasons(informer, Some(waiting(informer, operation, slots)), now).remove(uid))
 }
 

@@ -64,8 +64,8 @@ impl Handler for DataRestore {
         {
             allowance::update(informer, &mut work.copy, &self.spec.storage, None, &mut next.status.operation);
         }
-        // Record which namespaces have these names now, so that they can be told from earlier or later ones of the same
-        // names.
+        // Record the current incarnation of each allowed namespace, so that the agent can tell its snapshots from those
+        // of an earlier or later namespace with the same name.
         if assigned.is_none()
             && let Some((_, work)) = &mut next.assignment
             && let Some(names) = &mut work.namespaces

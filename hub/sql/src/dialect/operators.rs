@@ -187,8 +187,8 @@ impl Translator<'_> {
                 {
                     Type::Boolean
                 }
-                // Leave the literal as text: the collation understands times, and a prefix as in `> '2020'` compares as
-                // text.
+                // Leave the literal as text. The collation compares complete times by their values, and an incomplete
+                // time, as in `> '2020'`, is compared as a string.
                 Origin::Literal(text)
                     if !self.is_postgres()
                         && kind != Type::Interval

@@ -15,7 +15,8 @@ use crate::values;
 /// The names and types of a result's columns.
 pub(super) type Fields = Vec<(String, Type)>;
 
-/// The format codes of parameters or columns: none for text, one for all, or one for each.
+/// The format codes (0 for text, 1 for binary) of parameters or columns. An empty list means text for all values, a
+/// single code applies to all values, and otherwise each value has its own code.
 #[derive(Clone, Default)]
 pub(super) struct Formats(pub Vec<i16>);
 

@@ -1,7 +1,8 @@
 //! The simple and the extended query protocol: prepared statements, portals and the transaction status.
 //!
-//! A query runs when it is bound, so that its portal is described with the types of its values. A client that does not
-//! ask for that description gets the types that it was last told for the statement.
+//! A query already runs at `Bind`, so that the description of its portal can use the types of the actual result values.
+//! If the client does not ask for that description, rows are sent with the types that were last described for the
+//! statement.
 
 use std::collections::HashMap;
 use std::sync::Arc;

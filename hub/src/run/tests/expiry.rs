@@ -25,7 +25,7 @@ fn node() -> Identity {
     Identity::Node { cluster: "a".into(), name: "n".into() }
 }
 
-/// A hub whose authority is a year old, so that it issues certificates of the past.
+/// A hub whose CA was created a year ago, so that tests can issue certificates that have already expired.
 async fn old_hub() -> TestHub {
     let TestHub { hub, authority, directory } = TestHub::start().await;
     hub.shutdown().await;
@@ -55,7 +55,7 @@ async fn renew(channel: Channel, identity: &Identity) -> Result<(), Status> {
     Ok(())
 }
 
-/// The status with which an empty call is refused; an error if the connection is.
+/// Sends an empty gRPC call and returns the status that refuses it, if any. Fails if the connection itself is refused.
 async fn call(channel: Channel, method: &str) -> Result<Option<Status>, tonic::transport::Error> {
     let request = http::Request::post(method).header("content-type", "application/grpc");
     let response = channel.oneshot(request.body(tonic::body::Body::empty()).unwrap()).await?;
@@ -94,7 +94,7 @@ async fn an_expired_certificate_is_good_for_renewal_only_and_not_once_revoked() 
     let issuer = Issuer { keys, objects: hub.hub.objects().clone(), clock: Arc::new(SystemClock), lifetime: DAY };
     for identity in [cluster("a"), node()] {
         assert_eq!(renew(since(&identity, 29), &identity).await.unwrap_err().code(), Code::PermissionDenied);
-        // The same on a hub whose deny list is behind and lets the request through.
+        // The renewal is also refused if the hub's deny list is outdated and lets the request reach the issuer.
         let leaf = expired(&hub.authority, &identity, 29).verified(hub.authority.trust_domain()).unwrap();
         let address = hub.hub.address();
         let verified = Some(Arc::new(leaf));

@@ -144,7 +144,8 @@ async fn agents_are_served_after_the_first_of_three_hubs_is_gone() {
     let received = agent.assign().await;
     assert_eq!((received.id, received.generation), assigned);
 
-    // Removing a live hub now would leave one of two, so the removal is cancelled rather than deferred.
+    // One of the three hubs is down. Removing a live hub would leave only one live voter out of two, which is no
+    // majority, so the removal is cancelled rather than deferred.
     let path = "/apis/fluvial.io/v1alpha1/hubs/3?timeoutSeconds=2";
     let (status, answer) = two.rest(Some(&user()), "DELETE", path, Value::Null).await;
     assert_eq!(status, StatusCode::ACCEPTED);
@@ -154,7 +155,8 @@ async fn agents_are_served_after_the_first_of_three_hubs_is_gone() {
         (hubs.iter().filter(|hub| !hub.leaving).count() == 3).then_some(())
     };
     eventually("the removal is cancelled", cancelled).await;
-    // So is one that an earlier version left pending, although it could be carried out.
+    // A removal that an earlier release left pending has no deadline. It is cancelled too, even though this one could
+    // be carried out.
     two.put(&hub_key(1), br#"{"id": 1, "address": "", "leaving": true}"#.to_vec()).await;
     eventually("the old removal is cancelled", cancelled).await;
     voters(&two, 3).await;

@@ -1,4 +1,4 @@
-//! The port of a hub that was killed a moment ago.
+//! Tests that a starting hub waits for its port while another process, such as a killed hub, still holds it.
 
 use tokio::net::TcpListener;
 

@@ -134,7 +134,7 @@ async fn cluster_cannot_take_over_a_user_created_dataset() {
     assert_eq!(code, StatusCode::CREATED);
     assert_eq!(agent.offer("set", "one").await.unwrap(), "set-alpha");
 
-    // A user recreates the object under the name that the cluster's had.
+    // A user deletes the dataset that the cluster registered, and creates another of the same name.
     let (code, _) = hub.rest(Some(&user()), "DELETE", &format!("{DATASETS}/set-alpha"), json!({})).await;
     assert_eq!(code, StatusCode::OK);
     let mut again = own.clone();
@@ -235,7 +235,7 @@ async fn registered_load_is_created_once_and_deleted_on_deregistration() {
     assert_eq!(alpha.keep(&["set"]).await, 1);
     assert_eq!(found().await, None);
 
-    // A user recreates the object under the name that the cluster's had.
+    // A user deletes the operation that the cluster registered, and creates another of the same name.
     alpha.operate(&offer).await.unwrap();
     let path = format!("/apis/data.fluid.io/v1alpha1/namespaces/team/dataloads/{}", offer.name);
     assert_eq!(hub.rest(Some(&user()), "DELETE", &path, json!({})).await.0, StatusCode::OK);

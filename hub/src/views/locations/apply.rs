@@ -89,8 +89,9 @@ impl<'a> Write<'a> {
             )));
         }
 
-        // The Secret comes first, so that no agent gets an object without its keys. But a Secret that exists before its object
-        // may be that of another command, which has chosen the same name. Only the one that creates the object may replace it.
+        // Normally the Secret is written before its object, so that no agent gets an object without its keys. But if
+        // the object is new and the Secret already exists, a concurrent command may have chosen the same name. In that
+        // case create the object first, so that only the command that succeeds in creating it replaces the Secret.
         let is_contested = self.is_new && stored.is_some();
         let created = if is_contested { Some(self.send(api, "").await?) } else { None };
         let mut wanted = json!({
@@ -168,7 +169,7 @@ async fn try_handover(state: &ViewsState, api: &Api, to: &Dataset, handover: &Ha
     let action = AuditAction::of_fleet("transfer", "datasets/copies", &handover.from);
     let objects = state.objects.recorded(&Origin::of(&api.extensions), action, 200, &state.issuer.clock);
     let meta = &to.metadata;
-    // The planner drops the record of a copy whose Storage it has not seen yet.
+    // Wait until the planner has seen the Storage, because it would drop the record of a copy in an unknown Storage.
     let is_seen = |storage: &Storage| storage.status.as_ref().is_some_and(|status| status.observed_generation > 0);
     let storage = objects.get::<Storage>("", &handover.storage, Consistency::Linearizable).await?;
     let Some(storage) = storage.filter(|stored| is_seen(&stored.object)) else { return Ok(false) };

@@ -119,7 +119,8 @@ impl Command {
         Ok(command)
     }
 
-    /// Adds the ends to the sources and targets. The source comes first, because a single file changes what a target means.
+    /// Finds a cluster for each of `ends`, and adds it to the command's sources or targets. The source must come first
+    /// in `ends`, because a target may name a file instead of a directory if the source is a single file.
     async fn locate_all(
         &mut self,
         state: &ViewsState,
@@ -176,7 +177,8 @@ impl Command {
         here.iter().chain(&others).take(MAX_PROBES).map(|cluster| cluster.metadata.name.clone()).collect()
     }
 
-    /// Finds a cluster whose agent can use a location. If none can, the result has the first one's problem.
+    /// Finds a cluster whose agent can use a location. If none can, the result has the problem that the first cluster
+    /// reported.
     async fn locate(
         &self,
         state: &ViewsState,
@@ -240,7 +242,7 @@ impl Command {
         let admitted = api.call(Method::POST, &format!("{path}?dryRun=All"), Some(&object)).await;
         api.take_warnings();
         match admitted {
-            // The name is checked last.
+            // The API checks for a taken name last, so this error means that all other checks have passed.
             Err(ApiError::Refused { reason, .. }) if reason == "AlreadyExists" => Ok(()),
             admitted => admitted.map(drop),
         }

@@ -27,7 +27,7 @@ pub(super) async fn run(
         *filter = asked_filter(request);
         filter.exclude.push(format!("{DIRECTORY}/"));
     }
-    // The ends have different values for the same keys.
+    // Both locations may use the same secret ids for different values, so rename the target's before merging them.
     let mut secrets = source.secrets;
     for reference in target.endpoint.secrets.values_mut() {
         let value = target.secrets.remove(&Endpoint::secret_id(reference));

@@ -56,7 +56,7 @@ impl Drop for StopOnDrop<'_> {
         let state = self.state.clone();
         let cluster = self.cluster.to_owned();
         let stop = Question::Inspect(Inspect { id: self.id.to_owned(), stop: true, ..Inspect::default() });
-        // If this gets lost, the agent stops when it misses the polls.
+        // Errors are ignored, because the agent also stops the inspection once the hub no longer polls it.
         fluvial_runtime::spawn(async move { drop(ask(&state, &cluster, stop).await) });
     }
 }

@@ -68,8 +68,9 @@ fn datasets_near(namespace: &str, uri: &Uri) -> String {
     )
 }
 
-/// The migrations that are running or will run again: all of the namespace, and one of the others for each set of targets,
-/// since those only show that a Storage is in use. The catalog finds them, so that the fleet's history is not read.
+/// The migrations that are running or will run again. All those of `namespace` are returned. Migrations of other
+/// namespaces only serve to show that a Storage is in use, so one for each set of targets is enough. They are found
+/// with a catalog query, to avoid reading every finished operation.
 async fn active_operations(state: &ViewsState, namespace: &str) -> Result<Vec<DataMigrate>, ApiError> {
     let is_active = |operation: &DataMigrate| {
         let repeats = operation.repetition().is_some() && !operation.is_cancelled();
@@ -166,7 +167,8 @@ pub(super) async fn load(
     Ok(known)
 }
 
-/// The values of an object's secret options, as far as the caller may read them. Otherwise a caller could test guesses.
+/// The values of an object's secret options. Secrets that the caller may not read are left out, because the caller
+/// could otherwise test guesses of their values by seeing whether a location matches the object.
 async fn secrets(
     objects: &Objects,
     api: &Api,

@@ -20,7 +20,8 @@ use crate::views::report;
 use crate::views::state::ViewsState;
 use crate::{clock, reads};
 
-/// How often agents are asked in turn for each target. An estimate is repeated only on another route.
+/// The maximum number of rounds of planning and asking agents, for each target. A target's estimate is repeated only if
+/// the planner tries another route.
 const ROUNDS_PER_TARGET: usize = 16;
 
 struct DryRun<'a> {
@@ -99,7 +100,8 @@ impl<'a> DryRun<'a> {
         found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(Subject::new(&R::INFO, name)))
     }
 
-    /// Runs an operation to its end. If it waits for anything but a scan or an estimate, it fails and names that.
+    /// Runs an operation to its end. If the operation waits for anything but a scan or an estimate, it is marked as
+    /// failed, with a message that says what it waits for.
     async fn drive(&mut self, operation: &DataMigrate) -> Result<Box<DataMigrate>, ApiError> {
         let name = &operation.metadata.name;
         let mut may_scan = true;
@@ -170,7 +172,8 @@ impl<'a> DryRun<'a> {
         }
         let mut work = Box::new(work.clone());
         if let Work::Migrate(pass) = &mut *work {
-            // An agent would wait for the hub to raise such an allowance.
+            // Remove a quota allowance that has no refusal message. An agent that exceeds such an allowance waits for
+            // the hub to raise it, which never happens in a preview.
             pass.allowance.take_if(|allowance| allowance.refusal.is_none());
         }
         match inspect(self.state, cluster, Inspection::Work(work), secrets).await {

@@ -1,5 +1,5 @@
-//! Has an agent try one end of a command before anything is stored. The caller has had the API admit the Dataset or the
-//! Storage that would name it.
+//! Has an agent try a command's source or target before anything is stored. The caller must first check with the API
+//! that it would admit a Dataset or Storage for that location.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -33,7 +33,8 @@ fn prepare(asker: &ObjectMeta, end: &End) -> Prepared {
     Prepared { endpoint, secrets }
 }
 
-/// An end with the folders and the identity that it would have as the source of the dataset `asker`.
+/// Prepares a location as if it were a source of the dataset `asker`: it is confined to the folders that the dataset is
+/// granted, and gets a cloud identity only if the dataset would.
 pub(super) async fn as_source(
     state: &ViewsState,
     cluster: &str,
@@ -61,7 +62,8 @@ pub(super) async fn as_source(
     }
 }
 
-/// An end as a Storage of `cluster`, which is not confined and lends the identity of its own agent.
+/// Prepares a location as if it were a Storage of `cluster`: it is not confined to granted folders, and may use the
+/// cloud identity of that cluster's agent.
 async fn as_storage(state: &ViewsState, cluster: &str, asker: &ObjectMeta, end: &End) -> Result<Prepared, ApiError> {
     let mut prepared = prepare(asker, end);
     let grant =
@@ -97,7 +99,8 @@ pub(super) async fn probe(
     }
 }
 
-/// Asks only which server the agent's configuration selects for an end. An agent that cannot tell gives a problem.
+/// Asks only which server the agent's configuration selects for a location. If the agent cannot tell, the result
+/// contains a problem.
 pub(super) async fn settings(
     state: &ViewsState,
     cluster: &str,

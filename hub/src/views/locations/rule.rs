@@ -22,8 +22,8 @@ use crate::views::state::ViewsState;
 
 /// How often a write is tried. It conflicts whenever the planner has updated the rule's status meanwhile.
 const ATTEMPTS: usize = 8;
-/// How long a real run compares its targets before it stores the rule. The namespace's other commands wait meanwhile,
-/// and the rule's first syncs refuse the same things.
+/// How long a command that is not a dry run checks its targets before it stores the rule anyway. The limit is short
+/// because the namespace's other commands wait meanwhile, and the rule's first syncs repeat the checks.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Checks the rule before anything is stored, and adds its plan to the answer.
@@ -61,8 +61,8 @@ pub(super) async fn plan(
     }
 }
 
-/// Has an agent try the directories in which the rule would keep restore points. Without one, no changed file would
-/// reach the copy beside it.
+/// Has an agent probe the directories in which the rule would keep restore points. If such a directory is unusable,
+/// syncs cannot save a file's old contents, and so could never update a changed file in the copy.
 pub(super) async fn try_restore_points(
     state: &ViewsState,
     command: &Command,

@@ -1,4 +1,4 @@
-//! ② The scan of `copy_entries`: reads the file reports that the accounts of a dataset's copies name.
+//! ② The scan of `copy_entries`: reads the per-file reports that the status of each copy of a dataset refers to.
 
 use std::sync::Arc;
 
@@ -25,7 +25,8 @@ pub(super) struct Entries {
 struct Report {
     copy: Arc<CopyName>,
     lines: Box<dyn Iterator<Item = Result<String, ReadError>>>,
-    /// Selects the rows that also apply to this copy. Set only if the report comes from another pass.
+    /// Set if the report was not written by this copy's last pass. Only the rows that pass the filter apply to this
+    /// copy.
     concerns_copy: Option<Filter>,
 }
 

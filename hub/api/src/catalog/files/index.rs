@@ -28,8 +28,8 @@ use crate::catalog::query::{CatalogSource, Deadline};
 /// block. The dataset's `twin` is its last version of the other sort. The twin stays indexed, so that the next version
 /// of that sort needs only its changed blocks to be indexed.
 ///
-/// `documents` and `words` have the texts of [datasets](super::words). `page_words` has the folded names of each page,
-/// with those of directories, under the page's id.
+/// `documents` and `words` hold the searchable texts of [datasets](super::words). `page_words` holds the names of the
+/// files and directories in each manifest page, normalized for searching, under the page's id.
 pub(super) const SCHEMA: &str = "
     CREATE TABLE blocks (id INTEGER PRIMARY KEY AUTOINCREMENT, hash BLOB NOT NULL UNIQUE, is_digested INTEGER NOT NULL);
     CREATE TABLE edges (child INTEGER, parent INTEGER, PRIMARY KEY (child, parent)) WITHOUT ROWID;
@@ -217,7 +217,7 @@ impl IndexReader {
         Ok((ids.len() < MAX_MATCHES).then_some(ids))
     }
 
-    /// The pages that have every three consecutive characters of the texts. `None` if no text is that long.
+    /// The pages that contain every trigram of the texts in `parts`. `None` if no text has three characters.
     fn containing(&self, parts: &[String], limit: Option<usize>) -> rusqlite::Result<Option<Vec<i64>>> {
         let mut trigrams = BTreeSet::new();
         for letters in parts.iter().map(|part| Vec::from_iter(part.chars())) {

@@ -23,7 +23,8 @@ use super::words::{self, Document};
 use crate::catalog::query::{Failure, QueryError};
 
 const DEFAULT_LIMIT: u16 = 50;
-/// The index ranks only by field. This many candidates beyond the limit are ranked by how well their words match.
+/// The index ranks datasets only by the fields in which the words occur. This many candidates beyond the limit are also
+/// read, so that the final ranking can consider how well the words match.
 const SPARE_CANDIDATES: usize = 100;
 /// The first search for files looks only at this many pages of manifests, which is enough for a common word.
 const FIRST_PAGES: usize = 500;
@@ -224,8 +225,8 @@ fn file_hit(FileRow { version, path, entry }: FileRow) -> FileHit {
     }
 }
 
-/// The datasets that the index has found, in the order of their weights. Among equals, a shorter name is nearer to the
-/// word.
+/// The datasets that the index has found, highest weight first. Among datasets of equal weight, shorter names come
+/// first, because they are likely to be closer matches.
 struct Candidates {
     /// For each word, the fields in which each dataset has it.
     fields: Vec<HashMap<Document, u16>>,
@@ -251,7 +252,8 @@ impl Candidates {
     fn next(&mut self, db: &Connection, searcher: &Searcher<'_>) -> rusqlite::Result<Option<DatasetName>> {
         while let Some((weight, length, Reverse(document))) = self.waiting.pop() {
             let Some(name) = document.name(db)?.filter(|name| searcher.is_searched(name)) else { continue };
-            // What the caller may not read must not raise a dataset's place.
+            // Fields that the caller may not read must not improve a dataset's rank. Compute the weight again with the
+            // caller's rights, and requeue the dataset if its weight has dropped.
             match self.weight(document, searcher.reading.filter.shows_contents(&name.0, &name.1)) {
                 Some(own) if own == weight => return Ok(Some(name)),
                 own => self.waiting.extend(own.map(|own| (own, length, Reverse(document)))),

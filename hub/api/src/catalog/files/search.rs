@@ -137,7 +137,7 @@ impl Scan for Search {
                 return Ok(None);
             };
             if found.is_err() {
-                // A caller that goes on gets the rows of the next version.
+                // Abandon the unreadable version, so that a caller who continues after the error gets the next one.
                 self.stack.clear();
             }
             if let Some((path, entry)) = found.map_err(|error| self.reading.unreadable(&version, &error))? {
@@ -173,7 +173,8 @@ impl Search {
         page_limit: Option<usize>,
     ) -> Result<(Self, bool), Failure> {
         let parts = query.words().iter().flat_map(Word::parts).flat_map(|part| part.split('/')).map(str::to_owned);
-        // The names in a path lie in different pages, so only one of them can be looked up.
+        // The components of a path are stored in different manifest pages, so no page contains all of them. Look up
+        // only the longest.
         let parts = if is_path { parts.max_by_key(String::len).into_iter().collect() } else { parts.collect() };
         let candidates = reading.candidates(&Key::Parts(parts, page_limit));
         let is_partial = candidates.as_ref().is_some_and(|candidates| candidates.is_partial);

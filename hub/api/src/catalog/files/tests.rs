@@ -270,7 +270,7 @@ async fn work_follows_the_change_and_the_index_stays_bounded() {
         }
     }
 
-    // A scan's version, without digests, after a copied one.
+    // Add a version without digests, as a scan makes it, after a version with digests.
     tree[7].1 = 8;
     fleet.push("a", &tree, false).await;
     let expected = format!("0/img_00007.jpg,{}", digest(7));

@@ -1,6 +1,7 @@
 //! ② The part of the index that finds datasets by their texts: one row of SQLite's full-text search for each field.
 //!
-//! A row's id holds all that the first ranking needs, so a common word costs no lookup for each dataset that has it.
+//! A row's id encodes the dataset's number, the length of its name and the field. Matches can therefore be ranked by
+//! their ids alone, without a lookup for each of the many datasets that contain a common word.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,7 +11,7 @@ use rusqlite::{Connection, OptionalExtension as _, Result};
 
 use super::heads::DatasetName;
 
-/// The index has every three consecutive characters of a text, so it cannot find a shorter part of a word.
+/// The index stores trigrams (sequences of three characters), so it cannot find a shorter text.
 pub(super) const MIN_CHARACTERS: usize = 3;
 const FIELD_BITS: u32 = 4;
 const LENGTH_BITS: u32 = 6;

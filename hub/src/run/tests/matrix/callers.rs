@@ -132,7 +132,7 @@ impl Callers {
     pub(super) async fn connect(&self, who: TestIdentity) -> Option<SendRequest<Body>> {
         let stream = dial(&self.hub.address(), self.tls[&who].clone()).await.ok()?;
         let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.ok()?;
-        // Ends with the sender.
+        // The connection's task ends when `sender` is dropped.
         tokio::spawn(connection);
         Some(sender)
     }
@@ -185,7 +185,7 @@ fn tls_of(hub: &TestHub, who: TestIdentity) -> Arc<ClientConfig> {
     let Some(identity) = who.identity() else { return hub.tls(None, ALPN_H2) };
     let stranger = Authority::generate(TrustDomain::new("fluvial.test").unwrap(), Timestamp::now()).unwrap();
     let authority = if who == TestIdentity::Foreign { &stranger } else { &hub.authority };
-    // No earlier than the authority, which is dated back by a minute.
+    // The expired certificate must not begin before its CA, whose validity begins one minute in the past.
     let (ago, life) = if who == TestIdentity::Expired { (40, Duration::from_secs(20)) } else { (0, DAY) };
     let ago = SignedDuration::from_secs(ago);
     let key = KeyPair::generate().unwrap();

@@ -70,7 +70,7 @@ async fn agent_receives_identical_bytes_regardless_of_other_clusters() {
     let mut neighbour = Agent::connect(other, "j", 0, 0).await;
     neighbour.welcome().await;
     let last = beta(&hub).await;
-    // The open session receives none of it, not even the Secret.
+    // Alpha's open session receives none of beta's assignments, nor beta's Secret.
     assert_eq!(messages_until_synced(&mut agent, last).await, BTreeMap::new());
     drop(agent);
     // Nor does a new session, from cursor 0 or from beta's cursor.
