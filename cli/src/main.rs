@@ -300,7 +300,7 @@ mod tests {
         let root = command();
         let mut open = vec![(vec!["fluvial"], &root)];
         while let Some((path, next)) = open.pop() {
-            let words: Vec<std::ffi::OsString> = path.iter().chain(&["-h"]).map(Into::into).collect();
+            let words: Vec<OsString> = path.iter().chain(&["-h"]).map(Into::into).collect();
             // `brief` returns `None` if the whole help fits on the screen. The empty text then passes the check.
             let help = help::brief(root.clone().term_width(100), &words).unwrap_or_default().to_string();
             assert!(help.lines().count() < 24, "{path:?}:\n{help}");

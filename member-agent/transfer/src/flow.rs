@@ -41,7 +41,8 @@ const FILES_PER_STREAM: usize = 4;
 /// Transfers of at least this size start at intervals. If they started together, they would share the connection
 /// equally, end together, and leave it idle until the next requests arrive.
 const SPACED_FROM: u64 = 256 << 10;
-/// The longest time between two starts, so that one stalled round does not hold up the next.
+/// The longest interval between the starts of two spaced transfers. The interval is derived from the previous round's
+/// transfer times, so without this cap one stalled round would slow down the next.
 const MAX_SPACING: Duration = Duration::from_millis(50);
 /// Parts are at most this many times as large as the job's, which bounds what a failed request wastes.
 const MAX_PART_GROWTH: u64 = 8;

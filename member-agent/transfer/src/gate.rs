@@ -127,7 +127,7 @@ impl Gate {
     /// whether rows were restored.
     ///
     /// # Errors
-    /// If the store fails for now, or the journal. A damaged backup is passed over with a warning.
+    /// Fails on a temporary error of the store, or an error of the journal. A damaged backup is skipped with a warning.
     pub async fn restore_journal(&self, job: &str) -> Result<bool, TransferError> {
         match &self.records {
             Some(records) => Box::pin(records.restore_journal(job)).await,
@@ -155,7 +155,8 @@ impl Permit {
         &self.gate.target
     }
 
-    /// Extends the permit to a directory that Fluvial keeps for this copy, such as the area of its kept versions.
+    /// Extends the permit to a directory that Fluvial keeps for this copy, such as the one with the saved files of its
+    /// kept versions.
     pub fn for_area(&self, uri: &str) -> Self {
         Self { gate: Gate::new(Location { uri: uri.to_owned(), ..self.gate.target.clone() }) }
     }

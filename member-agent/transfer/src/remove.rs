@@ -1,4 +1,4 @@
-//! Removes a home's tree.
+//! Removes a copy's tree from its Storage.
 
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::transfer::MirrorRules;

@@ -227,7 +227,8 @@ fn totals_if_undescribed(listed: &Listing) -> Result<Option<Totals>, TransferErr
     Ok(None)
 }
 
-/// Stores the report, and keeps the listing under every root of its version.
+/// Stores the report, and keeps the listing for the next scan. The listing is filed under each manifest root of its
+/// version, with and without digests.
 fn finish(
     listing: &Listing,
     history: &ScanHistory,
@@ -268,7 +269,8 @@ fn patched(
     };
     let built = build(before.root, Entry::clone)?;
     let listed = build(before.listed, Entry::without_digest)?.root;
-    // Comparing whole manifests is the last resort, because a manifest with digests shares no block with one without.
+    // Check whether the sources still hold the current version. The cheap tests come first: a manifest with digests
+    // shares no block with one without, so comparing them reads both in full.
     let current = history.current.filter(|current| {
         let is_there = |(path, entry): &Edit| {
             let found = lookup(*current, path, &blocks.getter()).ok().flatten();

@@ -33,7 +33,7 @@ async fn put(location: &Location, name: &str, attributes: &Attributes) {
     location.open_in_place().unwrap().put(&path(name), &file(1), attributes, "1".into()).await.unwrap();
 }
 
-/// A way to MinIO that refuses to write tags for as long as the flag is set.
+/// A proxy for MinIO that refuses to write tags for as long as the returned flag is set.
 fn without_tags(minio: &Minio) -> (Proxy, Arc<AtomicBool>) {
     let refuses = Arc::new(AtomicBool::new(true));
     let is_refusing = refuses.clone();
@@ -221,7 +221,8 @@ async fn the_result_of_an_interrupted_pass_includes_the_work_and_the_losses_of_a
     let reads = AtomicUsize::new(0);
     let pausing = Proxy::start(minio.port, move |asked| {
         if asked.is_download() && reads.fetch_add(1, Ordering::SeqCst) >= 20 {
-            // An upload whose answer the pause cuts off would count as found equal, and not as added.
+            // Pause only once the first 20 files are recorded. If the pause cut off the answer to an upload, the next
+            // run would count that file as equal instead of as added.
             futures::executor::block_on(progress.clone().wait_for(|progress| progress.files_done >= 20)).ok();
             cancel.cancel();
         }

@@ -232,7 +232,8 @@ async fn nothing_is_written_before_the_plan_under_a_limit_or_beside_other_files(
         ("limited", CopyJob { max_bytes: Some(5), ..first_pass(&bench, "limited") }),
     ] {
         let before = names(&bench.path(target)).len();
-        // Nothing shows that a write will never come, so the listing only gives it ample time.
+        // No write is expected, so there is no event to wait for. Instead the listing stalls long enough for a wrong
+        // write to happen.
         let polls = AtomicUsize::new(0);
         let may_go_on = move || polls.fetch_add(1, Ordering::SeqCst) > 100;
         let report = run(job, bench.context(), may_go_on, |_| true).await.unwrap();
@@ -271,7 +272,7 @@ async fn files_that_a_kill_has_left_unrecorded_count_as_the_copys() {
     let bench = Bench::new();
     let job = with_default_limit(interrupt(&bench).await);
     let written = names(&bench.path("copy"));
-    // The journal as a kill before its first record leaves it.
+    // Make a copy of the journal as it would be after a kill before the first file was recorded: with intents only.
     let unrecorded = bench.path("unrecorded.sqlite");
     for suffix in ["", "-wal"] {
         fs::copy(bench.path(&format!("journal.sqlite{suffix}")), bench.path(&format!("unrecorded.sqlite{suffix}")))

@@ -124,7 +124,7 @@ async fn probe_errors_are_specific_and_hide_secrets() {
         "{elsewhere:?}"
     );
 
-    // A token instead of the key, and wrong ones.
+    // A SAS token works in place of the account key. Wrong keys and tokens are refused.
     let token = account_token(ACCOUNT, KEY);
     let with = |key: &str, value: &str| {
         let mut location = azurite.unsigned(azurite.port, "x");

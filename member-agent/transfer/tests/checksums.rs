@@ -102,7 +102,7 @@ async fn corrupted_uploads_are_rejected_and_retried() {
     let count = damaged.clone();
     let (_, reads) = copied(&minio, Verify::Checksum, move |asked| {
         let body = asked.method == "PUT" && asked.value("content-length").is_some_and(|length| length != "0");
-        // Corrupt every fifth upload, a period that does not hit an object's retry too.
+        // Corrupt every fifth upload. With that interval, the retry of a corrupted upload gets through intact.
         let hit = body && !asked.target.contains("probe") && count.fetch_add(1, Ordering::Relaxed).is_multiple_of(5);
         if hit { Act::DamageRequest } else { Act::Pass }
     })
@@ -134,7 +134,7 @@ async fn different_checksum_in_response_is_a_mismatch() {
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupted_symlink_upload_is_detected() {
     let minio = Minio::start();
-    // The store refuses it, and it is sent again.
+    // The store refuses the corrupted upload, and the link is sent again.
     let count = AtomicUsize::new(0);
     copied(&minio, Verify::Checksum, move |asked| {
         let first =

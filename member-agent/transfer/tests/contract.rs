@@ -85,7 +85,7 @@ async fn holds_behind(
     backend.sync(&[path("a"), path("zero")]).await.unwrap();
     assert_eq!(backend.target_state().await.unwrap(), TargetState::Partial);
 
-    // The listing has exactly that.
+    // The listing has exactly the entries written above.
     let all = listed(&*backend, Detail::Full).await;
     let mtime_ns = backend.capabilities().stored_time(file(0).mtime_ns);
     let expected = |name: &str, size: u64| (path(name), Entry::File(File { mtime_ns, ..file(size) }));
@@ -150,7 +150,8 @@ async fn holds_behind(
         backend.remove(&path("empty")).await.unwrap();
     }
     if backend.can_continue(&path("given-up"), &upload).await.unwrap() {
-        // SeaweedFS tells only at the next part, with the error on which a copy starts the file again.
+        // SeaweedFS claims that an aborted upload can continue. It fails the next part instead, with the error that
+        // makes a copy start the file again.
         assert!(location.uri.starts_with("s3://"), "an aborted upload can be continued");
         let part = backend.put_part(&path("given-up"), &upload, 0, 0, "1".into()).await;
         assert!(matches!(&part, Err(TransferError::Server { code, .. }) if code == "NoSuchUpload"), "{part:?}");

@@ -30,7 +30,8 @@ fn costs_of(files: usize) -> Costs {
 
     let log = fs::read(log).unwrap();
     let is_on_file = |line: &&str| line.contains("small-file-") || line.contains(".fluvial-tmp-");
-    // A call that another thread interrupts has two lines. How many files share a sync depends on the machine.
+    // A call that another thread interrupts has two lines in the log, so skip the second. Skip syncs too, because how
+    // many files share one depends on the machine.
     let is_counted = |line: &&str| !line.contains(" resumed>") && !line.contains("sync(");
     Costs {
         calls: String::from_utf8_lossy(&log).lines().filter(is_on_file).filter(is_counted).count(),

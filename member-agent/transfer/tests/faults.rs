@@ -158,7 +158,8 @@ async fn a_changed_file_is_copied_whole_and_a_new_one_is_left_to_the_next_pass()
     let change: Hook = Box::new(move |path, offset| {
         if path.as_str() == "large/odd" && offset == 4 << 20 && times.fetch_add(1, Ordering::SeqCst) == 0 {
             write(&root, "added", b"new", 0o644, 99);
-            // In one step: the other parts are read meanwhile, and a half-written file would be copied as it is.
+            // Replace the file with a rename. Its other parts are being read meanwhile, and a half-written file would
+            // be copied as it is.
             write(&root, "next", &bytes(9, (13 << 20) + 17), 0o644, 99);
             fs::rename(root.join("next"), root.join("large/odd")).unwrap();
         }

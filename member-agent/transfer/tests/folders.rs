@@ -158,7 +158,7 @@ async fn a_mode_that_no_source_states_changes_nothing_and_obeys_the_umask() {
     ] {
         minio.put(&format!("theirs/{key}"), data).await;
     }
-    // A copy of those objects states no more than they do.
+    // Those objects have no modes, and their copies in the bucket must have none either.
     run(&disk, mirror(&minio.location("theirs"), &minio.location("copied"), None)).await;
     for prefix in ["theirs", "copied"] {
         let bench = Bench::new();

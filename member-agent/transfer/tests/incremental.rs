@@ -166,7 +166,7 @@ fn one_change_costs_the_same_among_five_times_as_many_files() {
         numbers.for_each(|number| write(&root, &format!("{:02}/{number:0100}", number / 100), b"", 0o644, 1));
         write(&root, "05/edited", b"old", 0o644, 1);
         let (before, _) = step(last.as_ref(), None);
-        // The least of several, since any one may include a checkpoint of the journal.
+        // Measure two passes and take the cheaper one, because either may include a checkpoint of the journal.
         last = Some(before);
         let calls = [2, 3].map(|time| {
             write(&root, "05/edited", &bytes(files + time, 10), 0o644, time);

@@ -71,7 +71,7 @@ async fn a_long_listing_is_split_and_has_every_object_once() {
     names.sort();
     let gcs_front = recording(gcs.port, str::to_owned);
     let oss_front = recording(oss.port, str::to_owned);
-    // Azure's pages have 5,000 blobs, and a SAS does not sign the query.
+    // Shrink Azure's pages from 5,000 blobs to 20. That needs a SAS token, which does not sign the query.
     let azure_front = recording(azurite.port, |target| target.replace("maxresults=5000", "maxresults=20"));
     let mut azure = azurite.unsigned(azure_front.0, "tree");
     azure.secrets.insert("sas_token".into(), account_token(ACCOUNT, KEY).into());
@@ -163,7 +163,7 @@ async fn a_scan_of_the_changed_keys_finds_what_a_full_one_does() {
         assert_eq!(last, rescan(&Bench::new(), &direct, None).await, "{prefixes:?}");
     }
 
-    // The kept listing is of another version than the changes refer to.
+    // The changes refer to another version than the kept listing has, so the scan must list everything.
     put(&direct, &["unreported"], "1").await;
     assert_eq!(rescan(&bench, &source, Some((&first, &["top"]))).await, rescan(&Bench::new(), &direct, None).await);
 }

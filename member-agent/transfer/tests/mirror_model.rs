@@ -124,7 +124,7 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
             assert_eq!(files(&target).await, before, "the mirror is the last copy");
             fs::rename(bench.path("away"), &root).unwrap();
         } else if fate < 6 {
-            // The result is lost even if the pass ends in time.
+            // Simulate a kill by a timeout. The pass's report is discarded even if it finishes in time.
             let calls = PendingCalls::default();
             let ended = calls.track(tokio::time::timeout(took.mul_f64(moment), copy(job, context.clone()))).await;
             assert!(calls.wait(Duration::from_secs(60)).await);
@@ -173,8 +173,8 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
     kills
 }
 
-/// Consecutive seeds from `FLUVIAL_SEED`, or from a fresh one. The seed that a failure prints thus repeats it first.
-/// The short run takes `few` of them.
+/// Returns `all` consecutive seeds, or `few` if `FLUVIAL_FEW_CASES` is set. They start at `FLUVIAL_SEED` or else at
+/// random, so setting that variable to a failed seed runs the failing case first.
 pub fn seeds(few: u64, all: u64) -> impl Iterator<Item = u64> {
     let cases = if std::env::var_os("FLUVIAL_FEW_CASES").is_some() { few } else { all };
     let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());

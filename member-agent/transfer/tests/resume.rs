@@ -76,7 +76,7 @@ async fn resume_copies_only_the_remainder() {
         assert!(calls.wait(Duration::from_secs(60)).await);
         let done = progress.borrow().bytes_done;
         let report = copy(job.clone(), bench.context()).await.unwrap();
-        // A part for each stream, and eight small files.
+        // The most that can be in flight, and so be copied twice: one part and eight small files for each stream.
         let in_flight = job.streams as u64 * (part + 8 * 4096);
         assert!(
             report.bytes_copied <= report.totals.bytes - done + in_flight,

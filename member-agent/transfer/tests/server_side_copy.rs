@@ -118,7 +118,7 @@ async fn a_mirror_downloads_only_what_the_store_cannot_prove() {
             if !hides_checksums || asked.method != "HEAD" {
                 return Act::Pass;
             }
-            // As for objects that are encrypted with KMS, and were uploaded without a checksum.
+            // Answer as for objects that are encrypted with KMS and were uploaded without a checksum.
             Act::EditAnswer(Box::new(|line| match line.to_ascii_lowercase() {
                 name if name.starts_with("x-amz-checksum") => None,
                 name if name.starts_with("accept-ranges") => Some("x-amz-server-side-encryption: aws:kms".to_owned()),

@@ -81,7 +81,7 @@ async fn keys_and_passwords_log_in_and_a_wrong_one_is_tried_once() {
     ] {
         probe(&with(secrets), Access::Write).await.unwrap();
     }
-    // An open connection of the same user lets nobody else in.
+    // Wrong credentials must fail even while the same user has an open connection that could be reused.
     let open = with(&[("password", PASSWORD)]).open().unwrap();
     open.probe(Access::Read).await.unwrap();
     let before = server.line.connections.load(SeqCst);

@@ -59,7 +59,7 @@ async fn a_hierarchical_azure_account_is_written_and_emptied_by_its_abfs_uri() {
     lake.options.remove("account_name");
     std::fs::create_dir_all(bench.path("source/a/empty")).unwrap();
     copy(job("1", source(&bench), lake.clone()), bench.context()).await.unwrap();
-    // The account would have made the parents itself.
+    // A real hierarchical account creates parent directories by itself. Azurite does not, so create them here.
     let backend = lake.open().unwrap();
     for directory in [path("a").parent().unwrap(), path("a"), path("a/b"), path("a/empty")] {
         backend.make_directory(&directory, true).await.unwrap();

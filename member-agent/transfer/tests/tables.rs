@@ -159,7 +159,7 @@ async fn commits_arrive_after_their_data_and_leave_before_it() {
         assert_eq!(idle.iceberg_tables.concat(), if order.contains("avro") { "t" } else { "" });
         let reverse = order.rsplit(' ').collect::<Vec<_>>().join(" ").replace('+', "-");
         lake.change(&reverse);
-        // A checkpoint goes after its commit, so that what is left can be read.
+        // A checkpoint is removed after its commit, so that the remaining log stays readable.
         let reverse =
             reverse.replace("9.checkpoint.parquet -_delta_log/9.json", "9.json -_delta_log/9.checkpoint.parquet");
         assert_eq!(lake.sync().await, reverse);

@@ -105,8 +105,9 @@ pub(crate) async fn selected_options(
     }
     let mut settings = Settings::of(location)?;
     let is_agent = settings.is_agent();
-    // A location with the agent's identity reads the files again whenever it is opened, so even a default server must be
-    // written down. Any other location needs only what differs from the defaults.
+    // A location with the agent's identity reads the cloud's configuration files again whenever it is opened, and they
+    // may change. So even a default server must become an explicit option. Any other location needs only the options
+    // that differ from the defaults.
     let defaults = if is_agent || has_hidden_server { None } else { resolve(&mut settings, cloud, "").ok() };
     let defaults = defaults.map(Resolved::into_options).unwrap_or_default();
 

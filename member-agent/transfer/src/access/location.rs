@@ -42,8 +42,8 @@ pub struct Selection {
     pub filter: SourceFilter,
     /// The paths at which other sources appear inside this one. A file there fails the listing.
     pub nested: Vec<String>,
-    /// Whether the location is a home of its dataset. Its manifest then determines the files and modes, so inherited
-    /// ACLs and other people's special files are ignored.
+    /// Whether the location is one of its dataset's copies in a Storage. The copy's manifest then determines the files
+    /// and modes, so inherited ACLs and other people's special files are ignored.
     pub is_home: bool,
     /// Whether links that are absolute or leave the tree are listed even with `skip_unsupported`, and by older agents.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -57,10 +57,11 @@ pub struct Selection {
     /// The directory that followed links must not leave. Only the agent that opens the files decides it.
     #[serde(skip)]
     pub link_boundary: Option<PathBuf>,
-    /// A version that the home keeps, and the URI of its area. The agent opens it as a [`crate::kept::KeptVersion`].
+    /// An earlier version that the copy keeps, and the URI of the directory with that version's saved files. The agent
+    /// opens the version as a [`crate::kept::KeptVersion`].
     #[serde(skip)]
     pub version: Option<(Root, String)>,
-    /// Whether the home that keeps `version` is known to have damaged files.
+    /// Whether the copy that keeps `version` is known to have damaged files.
     #[serde(skip)]
     pub is_damaged: bool,
     /// Whether entries that may not be read are failures even with the option `skip_unsupported`.

@@ -84,7 +84,8 @@ pub(crate) mod stand_in {
         IS_RUNNING.get() && address.is_loopback()
     }
 
-    /// While it exists, loopback addresses count as a metadata service on this thread. It never answers.
+    /// A listener that stands in for a metadata service, and never answers. While it exists, loopback addresses count
+    /// as those of a metadata service on this thread.
     pub(crate) struct StandIn(TcpListener);
 
     impl StandIn {

@@ -27,7 +27,8 @@ pub trait Bucket: Send + Sync {
     /// [`Self::restore`] for an object that the same pass has asked for before.
     async fn restore_again(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError>;
 
-    /// Fails if new objects would go into an archive from which they have to be read back. This may write and delete a probe.
+    /// Fails if new objects would get an archive storage class, which cannot be read, and would also have to be read
+    /// back for verification. This may write and delete a probe.
     async fn check_storage_class(&self, always_reads_back: bool) -> Result<(), TransferError>;
 
     /// Whether the store has kept any of the tags with which an object was written.

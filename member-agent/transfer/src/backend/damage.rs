@@ -15,8 +15,9 @@ fn may_be_damage(error: &TransferError) -> bool {
         && !error.is_throttled()
 }
 
-/// Runs a read of the file at `path`. If it fails as in an outage, and fails so again after the store has answered other
-/// requests, the error becomes [`TransferError::Unreadable`]. `others` are files of which one must then be readable.
+/// Runs a read of the file at `path`. If the read fails twice with what looks like an outage, while the store answers
+/// other requests, the error becomes [`TransferError::Unreadable`]. To count as answering, the store must also serve
+/// one of the files that `others` returns, if there are any.
 pub(crate) async fn read_or_blame_file<T, F>(
     backend: &dyn Reader,
     path: &RelativePath,

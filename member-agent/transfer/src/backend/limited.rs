@@ -47,7 +47,8 @@ struct Tokens {
 }
 
 impl Tokens {
-    /// Takes `bytes`, or tells how long until some may be taken at `rate` bytes per second.
+    /// Takes tokens for `bytes`. If the bucket is in debt, returns how long refilling it takes at `rate` bytes per
+    /// second.
     #[allow(clippy::cast_precision_loss, reason = "bytes below 2^53")]
     fn take(&mut self, bytes: u64, rate: u64, now: Instant) -> Result<(), Duration> {
         let rate = rate.max(1) as f64;

@@ -270,8 +270,9 @@ impl Reader for Objects {
     ) -> Result<Bytes, TransferError> {
         let (version, size) = tag.map(|tag| self.version_in(path, tag)).transpose()?.unzip();
         let expected = size.map(|size| length.min(size.saturating_sub(offset)));
-        // A store that negotiates CRCs may have checked none, so its writes may be read back. A read-back finds
-        // trailing data by asking for more than was written, so its length must not be cut to the expected size.
+        // A store that negotiates CRCs may not check them, and its writes are then verified by reading them back. Such
+        // a read detects trailing data by asking for more than was written, so do not cut its length to the expected
+        // size.
         let length = if self.dialect.negotiates_crc { length } else { expected.unwrap_or(length) };
         if length == 0 {
             return Ok(Bytes::new());

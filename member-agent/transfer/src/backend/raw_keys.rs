@@ -17,7 +17,8 @@ const COMPONENT_BYTES: usize = 240;
 /// How the escaped path of a key that ends with a slash ends.
 pub(crate) const MARKER_END: &str = "%2F=";
 
-/// How the paths of all raw keys begin that begin with `key`. Each component ends with `+`, except for the last.
+/// The common prefix of the escaped paths of all raw keys that begin with `key`. Each component of the prefix ends with
+/// `+`, except for the last.
 pub(crate) fn prefix_of(key: &str) -> String {
     let mut path = format!("{RAW_KEYS}/");
     let mut start = path.len();

@@ -55,7 +55,7 @@ impl Selector {
         self.skips(key.trim_end_matches('/'), key.ends_with('/'))
     }
 
-    /// Whether a raw key is selected. A marker is, if the patterns select its directory as a whole.
+    /// Whether the patterns select a raw key. A directory marker is selected if they select its directory as a whole.
     pub(super) fn selects_key(&self, key: &str) -> bool {
         let includes = |rules: &Arc<Rules>| rules.matcher.includes(key.trim_end_matches('/'), key.ends_with('/'));
         !self.skips_key(key) && self.0.as_ref().is_none_or(includes)

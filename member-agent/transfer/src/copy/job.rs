@@ -97,9 +97,10 @@ pub struct CopyJob {
     pub sources: Vec<SourceMount>,
     /// The manifest that the sources must have, if a certain version is copied. Its blocks are in the block store.
     pub source_root: Option<Root>,
-    /// The source is a copy that keeps that version, but has moved on to another one.
+    /// Whether the source is a copy that keeps `source_root` as an earlier version, and now holds a later one.
     pub reads_earlier_version: bool,
-    /// The source is the original of that version and no copy, so none of its raw keys is somebody else's.
+    /// Whether the source is the dataset's own source, rather than a copy of `source_root`. All of its raw keys then
+    /// belong to the dataset, and are copied.
     pub takes_all_keys: bool,
     /// The directory or prefix of the new copy.
     pub target: Location,

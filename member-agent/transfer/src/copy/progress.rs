@@ -151,7 +151,8 @@ impl Meter {
         self.reused(0, bytes);
     }
 
-    /// How much less a relay has sent than this run has written. The parts of earlier runs are no saving.
+    /// The bytes that a relay has saved: those written, minus the `wire_bytes` that it has sent. Parts resumed from
+    /// earlier runs are subtracted too, because the relay did not save them.
     pub(crate) fn saved_by_relay(&self, wire_bytes: u64) -> u64 {
         self.written.load(Ordering::Relaxed).saturating_sub(self.resumed.load(Ordering::Relaxed) + wire_bytes)
     }

@@ -85,8 +85,9 @@ async fn remove_one_unlisted(pass: &Pass, entry: &ReportedFile) -> Result<(), Tr
     Ok(())
 }
 
-/// Takes back the files that were written ahead, but that the complete listing has in another version or not at all. That
-/// happens to an object that has turned out to have the name of a directory, and in a table that is being written.
+/// Undoes the writes that were made during the listing, for files that the complete listing has in another version or
+/// not at all. That happens if an object turns out to have the name of a directory, and in a table that is being
+/// written.
 pub(super) async fn take_back_outdated(pass: &Arc<Pass>, _: &Permit) -> Result<(), TransferError> {
     loop {
         let page = pass.blocking(|pass| pass.steps.outdated_ahead()).await?;
@@ -261,7 +262,8 @@ pub(super) async fn remove_leftovers(pass: &Pass) -> Result<(), TransferError> {
 async fn remove_one(pass: &Arc<Pass>, there: Listed, is_renamed: bool) -> Result<Option<RelativePath>, TransferError> {
     let path = there.path.clone();
     if there.entry.is_directory() {
-        // A directory stays Fluvial's as long as a file in it is held back.
+        // If a file in the directory is left to a later pass, keep the directory and its record in the journal, so that
+        // the later pass can remove both.
         if pass.steps.keeps_below(&path)? {
             return Ok(None);
         }

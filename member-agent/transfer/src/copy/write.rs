@@ -41,8 +41,8 @@ use crate::gate::Permit;
 use crate::records::journal::Stage;
 use crate::{Access, TransferError};
 
-/// Carries out the planned writes, apart from the markers that must wait for the removals. `top_modes` is `None` if the top
-/// directory was made ahead.
+/// Carries out the planned writes, apart from markers such as `_SUCCESS` that must wait for the removals. `top_modes`
+/// is `None` if the top directory was already created during the listing.
 pub(super) async fn write(
     writer: &Arc<Writer>,
     permit: &Permit,

@@ -10,7 +10,8 @@ use std::time::Duration;
 const MOST: u64 = 8;
 /// Reads that are faster than this are not split, because the additional requests would cost more time than they save.
 const SLOW: Duration = Duration::from_millis(600);
-/// No trial starts before this time, because a trial takes three rounds, which a shorter copy would not win back.
+/// More ranges are not tried before a copy has run this long. Such a trial takes three rounds of reads, and a shorter
+/// copy would end before it gained anything.
 const FIRST_TRIAL: Duration = Duration::from_secs(10);
 /// Doubling the number of ranges is kept only if it reduces the time of a read to this share.
 const PAYS: f64 = 0.75;

@@ -13,12 +13,14 @@ use std::time::Duration;
 const HEADROOM: f64 = 2.0;
 /// The factor by which the window grows in each round, until transfers start to queue.
 const RAMP: f64 = 4.0;
-/// Replaces both `HEADROOM` and `RAMP` after a head start. Each further transfer then costs a new connection, and a
-/// copy of small files would end before an oversized window could shrink again.
+/// Replaces both `HEADROOM` and `RAMP` once `head_start` has enlarged the window. Growth is slower then, because each
+/// further transfer needs a new connection, and a copy of small files would end before an oversized window could shrink
+/// again.
 const CAREFUL_GAIN: f64 = 1.5;
 /// Transfers that take this many times their unloaded time have queued.
 const QUEUED: f64 = 1.25;
-/// No round trip takes this long, so a slower transfer must have been queued from the start.
+/// A mean transfer time of this length ends the window's fast growth. No round trip takes this long, so such transfers
+/// are queueing even if no faster round has been seen.
 const SLOW: Duration = Duration::from_secs(2);
 /// Stores refuse a few requests at any load. Up to this share is ignored.
 const TOLERATED: f64 = 0.05;

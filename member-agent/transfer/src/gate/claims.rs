@@ -40,8 +40,8 @@ pub enum Comparison {
     Agrees,
     /// The Storage has neither a claim nor any file of the copy.
     Missing,
-    /// The claim is the copy's own, but lacks a pass that the hub knows of. For a later entry of a description: the
-    /// earlier entries are gone.
+    /// The Storage is out of date. Either its claim is the copy's own but lacks a pass that the hub knows of, or an
+    /// entry was to be appended to a description whose earlier entries are gone.
     Behind,
     Conflicts {
         message: String,
@@ -261,7 +261,8 @@ impl Records {
     /// Whether a folder that had this copy's claim now has no files at all. Its volume is probably not mounted, and
     /// writing would fill the disk below the mount point.
     async fn is_unmounted(&self, target: &Location, seen: &Seen) -> Result<bool, TransferError> {
-        // After its first pass, a sync between locations knows the folder's file system and need not guess.
+        // After its first pass, a sync between locations has recorded the folder's file system, and `disks::check`
+        // detects a missing mount. So it does not need the guess below.
         if self.token.location.is_some() && !self.journal.mirrors_at(&journal_key(target))?.is_empty() {
             return Ok(false);
         }
@@ -389,7 +390,8 @@ impl Records {
         let comparison = self.compare(target).await?;
         if matches!(comparison, Comparison::Agrees | Comparison::Behind) {
             description::write(&self.storage, claim, update, blocks, fetch).await?;
-            // In a shared directory, the description of the claim's holder must stay: it is the one that can be adopted.
+            // If several sources sync into one directory, only the claim's holder removes the descriptions of the
+            // others. The holder's own must stay, because it is the one from which the copy can be adopted.
             let is_holder =
                 !claim.is_plain() || self.read(&claim.path).await?.claim().is_none_or(|found| self.token.is_own(found));
             if let Err(error) = description::remove_earlier(&self.storage, claim, update.series, is_holder).await {

@@ -65,7 +65,8 @@ pub(super) fn next_step(pair: &Pair, answers: &Answers) -> Step {
     if trusts_earlier_results && pair.was_separate {
         return Step::Separate;
     }
-    // A plan writes nothing, and a pass does not wait again for a silent server. Such a check is too weak to be remembered.
+    // No probe is sent for a plan, which must write nothing, or to a server that has recently failed to answer one.
+    // Without a probe, the result is too uncertain to be remembered.
     let skips_probe = pair.intent == Intent::Plan || (trusts_earlier_results && pair.was_silent);
     let separate = if skips_probe { Step::Separate } else { Step::RememberSeparate };
 

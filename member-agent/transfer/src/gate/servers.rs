@@ -101,7 +101,8 @@ impl Prober<'_> {
             let Ok(name) = RelativePath::parse(&name) else { continue };
             let Ok(theirs) = at(keys, directory).open() else { return Ok(Probe::Inconclusive) };
             let ours = at(self.location, directory).open_in_place()?;
-            // Keys that cannot delete would leave a probe behind at every check.
+            // Try a delete first, and skip this directory if that is denied. Otherwise every check would leave a probe
+            // behind.
             if matches!(ours.remove(&name).await, Err(TransferError::Denied { .. })) {
                 continue;
             }

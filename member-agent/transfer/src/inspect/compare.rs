@@ -27,7 +27,7 @@ pub struct Baseline {
     /// The journal and the job that know which keys were copied besides the version, such as directory markers or
     /// `a//b`. Without them such keys are not compared.
     pub raw_keys: Option<(Journal, String)>,
-    /// Whether the copy has real directories, and so lacks nothing without their markers.
+    /// Whether the copy is in a folder. It then has real directories, so missing directory markers are no difference.
     pub is_in_folder: bool,
 }
 
@@ -169,7 +169,8 @@ fn is_recorded_as(recorded: &Entry, expected: &Entry) -> bool {
 /// Whether a path may exist although the listing lacks it.
 pub(super) fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool, TransferError> {
     for path in std::iter::successors(Some(path.clone()), RelativePath::parent) {
-        // A comparison adds its own findings to the report, and those hide nothing.
+        // `Missing` and `Different` are results that the comparison itself has added to the report. They do not mean
+        // that the path could not be listed.
         let is_finding = |reason| matches!(reason, FileReason::Missing | FileReason::Different);
         if listing.reported(&path)?.is_some_and(|reason| reason.is_failure() && !is_finding(reason)) {
             return Ok(true);

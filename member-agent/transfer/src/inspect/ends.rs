@@ -51,7 +51,8 @@ pub async fn is_file(location: &Location, backend: &dyn Reader) -> Result<bool, 
     if let Some(bucket) = Objects::behind(backend) {
         return Ok(bucket.single_object().await?.is_some());
     }
-    // A single file is shown as a tree in which it has its own name, and whose top is no directory.
+    // A backend presents a single file as a tree with one entry, named like the file, and a root that has no directory
+    // mode. Test for both.
     let Ok(name) = RelativePath::parse(location.uri.rsplit('/').next().unwrap_or_default()) else { return Ok(false) };
     let name = location.file_name()?.unwrap_or(name);
     let has_itself = backend.stat(&name).await.is_ok_and(|found| !found.entry.is_directory());

@@ -151,7 +151,8 @@ pub struct Findings {
     pub inventory: Inventory,
 }
 
-/// Lists the copy at `path` and its `area`. `root` and `kept` have passed [`check_manifests`].
+/// Compares the copy at `path`, and the saved files of its kept versions at `area`, with the manifests `root` and
+/// `kept`. The manifests must have passed [`check_manifests`].
 pub async fn compare(
     storage: &Location,
     (path, area): (&str, &str),

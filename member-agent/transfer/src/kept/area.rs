@@ -36,7 +36,8 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// The key is the file's digest, or else a hash of its path, size and time. Areas are stored, so that must not change.
+    /// The key is the file's digest, or else a hash of its path, size and time. Stored files are named by their keys,
+    /// so this formula must never change.
     pub(super) fn at(path: &RelativePath, file: File) -> Self {
         let described = || Digest::of(format!("no digest\0{path}\0{}\0{}", file.size, file.mtime_ns).as_bytes());
         Self { key: file.digest.unwrap_or_else(described), file }

@@ -16,8 +16,9 @@ use crate::gate::Permit;
 use crate::records::listing::{Listed, built};
 use crate::{BlockStore, TransferError};
 
-/// Writes into the permitted area the files in which the version `root` differs from `base`, the manifest of the area's copy. They are
-/// read at their paths in `source`. A file that is lost there does not stop the others.
+/// Saves the files in which the version `root` differs from `base`, the copy's current manifest, in the area for kept
+/// versions that `permit` covers. They are read at their paths in `source`. A file that is lost there does not stop the
+/// others.
 ///
 /// # Errors
 /// Backend errors, or a missing block. The same call resumes.
@@ -50,8 +51,8 @@ pub fn import<'a>(
     .boxed()
 }
 
-/// Passes to `import` the files without digests that `from` has set aside. The file of `base` may have the same size and
-/// time as one of them, and yet other contents.
+/// Calls `import` for the files without digests that the other copy, `from`, has saved in its area. They are needed
+/// even if `base` has a file of the same path, size and time, because that file may have other contents.
 pub(super) async fn import_rewritten<'a>(
     keeper: &Keeper,
     from: &KeptVersion,
@@ -97,8 +98,8 @@ const fn is_lost(error: &TransferError) -> bool {
     )
 }
 
-/// The manifest `root` with all digests, if `base` has each of its files at the same path. Where `root` lacks a digest, the size and
-/// the time must be the same, as for a scan. Blocks the thread.
+/// If `base` has every file of `root` at the same path, returns `root` completed with the digests from `base`. A file
+/// without a digest in `root` matches by size and time, as in a scan. Blocks the thread.
 pub fn covered_by(root: Root, base: Root, blocks: &BlockStore) -> Result<Option<Built>, TransferError> {
     blocks.in_batches(|put| build_covered(root, base, blocks, put))
 }

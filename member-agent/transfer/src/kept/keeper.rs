@@ -124,7 +124,8 @@ impl Keeper {
     }
 
     /// Saves the copy's file in the area if a kept version has it at this path, unless its `replacement` has the same
-    /// contents. The file is read for its digest unless it is still as `recorded`, and the record `is_trusted`.
+    /// contents. The file's digest is taken from `recorded` if that record `is_trusted` and the file has not changed
+    /// since. Otherwise the file is read.
     pub(crate) async fn set_aside(
         &self,
         copy: &dyn StorageBackend,
@@ -254,7 +255,8 @@ impl Keeper {
             async move {
                 let _lock = self.lock(wanted.key).await;
                 let is_listed = stored.get(&wanted.name())?.is_some_and(|there| there.size() == row.size());
-                // The manifest of an incomplete pass leaves out files that the copy may still have.
+                // If the area lacks the file, look in the copy too. After an incomplete pass, the copy may still have
+                // files that its manifest leaves out.
                 Ok((is_listed && (!reads || self.has_verified(wanted).await?))
                     || self.area.verified(copy, &row.path, &wanted.file).await?.is_some())
             }

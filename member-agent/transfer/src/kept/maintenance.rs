@@ -1,4 +1,5 @@
-//! Work on an area between passes: removes what no version needs, and takes over versions from other copies.
+//! Maintains the saved files of a copy's kept versions between passes: removes those that no version needs, and imports
+//! versions from other copies.
 
 use fluvial_base::manifest::{RelativePath, Root};
 use futures::future::BoxFuture;
@@ -13,8 +14,8 @@ use crate::gate::Permit;
 use crate::records::listing::Listed;
 use crate::{BlockStore, TransferError};
 
-/// Removes from the permitted area all files that no version in `roots` has. Then adds the files in which `imports`
-/// differ from `base`, the manifest of the area's copy. The returned inventory describes the imports.
+/// Removes all files that no version in `roots` has from the area that `permit` covers. Then adds the files in which
+/// `imports` differ from `base`, the copy's current manifest. The returned inventory describes the imports.
 ///
 /// # Errors
 /// Backend errors, or a missing block. The same call resumes.

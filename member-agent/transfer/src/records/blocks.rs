@@ -141,7 +141,8 @@ impl BlockStore {
         self.recent().held.contains_key(&root)
     }
 
-    /// Renews the holds among `roots`, and reads their blocks. Returns the other roots, or all if a block is missing or damaged.
+    /// Renews the protection from garbage collection of those `roots` that are held, and checks their blocks. Returns
+    /// the roots that are not held, or all of them if a block is missing or damaged.
     pub fn renew_holds(&self, roots: Vec<Root>) -> Vec<Root> {
         let (held, others): (Vec<Root>, Vec<Root>) = roots.iter().copied().partition(|root| self.holds(*root));
         held.iter().for_each(|root| self.hold(*root, None));

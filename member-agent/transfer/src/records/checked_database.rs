@@ -22,7 +22,8 @@ use super::database::{Durability, open_exclusive};
 
 /// The time limit for computing the checksum when a database is closed.
 const CLOSE_LIMIT: Duration = Duration::from_secs(3);
-/// The time limit for verifying it. It is longer because the file may have left the page cache.
+/// The time limit for verifying the checksum when a database is opened. It is longer because the file may have left the
+/// page cache.
 const VERIFY_LIMIT: Duration = Duration::from_secs(10);
 /// The time limit for SQLite's check, and the number of VM steps between looks at the clock.
 const STRUCTURE_LIMIT: Duration = Duration::from_millis(500);

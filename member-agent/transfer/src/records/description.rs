@@ -193,7 +193,8 @@ pub(crate) async fn write(
     let mut object = Object::default();
     let mut bytes = 0;
     let mut parts = 0;
-    // The new trees and the copy's earlier one are opened level by level, and only where they differ.
+    // Find the blocks that earlier entries lack. The new manifests and the previously written one are walked level by
+    // level, descending only into the blocks that differ.
     let mut known: HashSet<BlockHash> = update.written_roots.iter().map(|root| root.block()).collect();
     let mut old = Vec::from_iter(update.written_roots.first().map(|root| root.block()));
     let mut new: Vec<BlockHash> = update.roots.iter().map(|root| root.block()).collect();
@@ -272,7 +273,8 @@ pub(crate) async fn newest(storage: &Location, claim: &Claim) -> Result<Option<S
     Ok(find(storage, claim, |series| series.owner == own.owner).await?.pop_last())
 }
 
-/// Removes the series of a claim's owner before the one with this number and, with `of_others`, those of other owners.
+/// Removes the series of the claim's owner that are older than series `number`. With `of_others`, it also removes all
+/// series of other owners.
 pub(crate) async fn remove_earlier(
     storage: &Location,
     claim: &Claim,

@@ -38,8 +38,8 @@ pub(crate) const EMPTY_SHADOWED: &str = "a directory has the same name as this e
 const SUMS: &str = "SELECT COALESCE(SUM(kind <> 1), 0) AS files, COALESCE(SUM(kind = 1), 0) AS dirs,
                     COALESCE(SUM(size), 0) AS bytes FROM entries";
 
-/// Is called with each page of entries that has been added to a listing, and may break the listing off. A source that has
-/// less than one page causes no call.
+/// A callback for each page of entries that is added to a listing. It may stop the listing. It is not called for a
+/// source with less than one page.
 pub(crate) type OnPage<'a> = &'a (dyn Fn(&Listing, Vec<Listed>) -> ControlFlow<()> + Sync);
 
 /// The [`OnPage`] of a caller that waits for the whole listing.
@@ -648,8 +648,9 @@ fn record_shadowed(connection: &Connection, file: &Listed, has_raw_keys: bool) -
     put_row(connection, &Listed { path, ..file.clone() })
 }
 
-/// Replaces the row of a path. A file may lose several attributes, so such a row is added to the earlier one instead. It
-/// never hides that the file has failed or is left out.
+/// Stores the report's row for a path, replacing any earlier one. A row about lost metadata is an exception: it is
+/// appended to earlier losses, since a file may have several, and never replaces a row that says that the file has
+/// failed or is left out.
 fn put_reported(connection: &Connection, file: &ReportedFile) -> rusqlite::Result<()> {
     const ADD_LOSS: &str = "
         INSERT INTO reported VALUES (?1, ?2, ?3)

@@ -138,7 +138,8 @@ fn hudi(name: &str) -> Option<Role> {
     (action != "inflight" && action.bytes().all(|byte| byte.is_ascii_lowercase())).then_some(Role::Log(time))
 }
 
-/// What a completed instant of Hudi has in common with the files that requested and began it: its directory and time of request.
+/// The directory and the request time of a file in Hudi's timeline. A completed instant shares both with its
+/// `.requested` and `.inflight` files.
 pub(crate) fn hudi_request(path: &RelativePath) -> (&str, &str) {
     let (directory, name) = split_last(path.as_str());
     (directory, name.split(['.', '_']).next().unwrap_or(name))

@@ -40,8 +40,8 @@ impl Copied {
         Ok(verdict)
     }
 
-    /// The file that the writer left at a row's path, if somebody has touched it since. It stands in for the row of an earlier
-    /// scan, so that the first scan after a cutover notices other contents of the same size and time.
+    /// The file as the job `writer` wrote it at a row's path, if its tag has changed since. The first scan after a
+    /// cutover has no earlier listing, and compares with this instead to notice new contents of the same size and time.
     pub(super) fn before_change(&self, row: &Listed) -> Result<Option<Listed>, TransferError> {
         let Some(writer) = &self.writer else { return Ok(None) };
         let done = self.journal.done_file(writer, &row.path)?;

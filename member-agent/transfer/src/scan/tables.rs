@@ -114,7 +114,8 @@ impl Missing {
             let is_wanted = match &commit {
                 None => true,
                 Some(commit) if matches!(commit.role, Role::Pointer | Role::Marker) => false,
-                // A listing can miss one of Delta's commits and show the next.
+                // A listing can miss one of Delta's commits and still show the next. Fill such a gap even if no new
+                // commits are taken.
                 Some(commit) => takes_commits || (commit.format.name == DELTA && self.has_later_commit(&row)?),
             };
             if is_wanted {

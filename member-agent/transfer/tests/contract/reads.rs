@@ -88,7 +88,7 @@ pub async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Rel
     let (sender, _receiver) = mpsc::channel(1);
     let gone = missing.open_reader().unwrap().list(Detail::Full, sender).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
-    // Also if the other version ends before the range begins.
+    // A read with the wrong tag fails with `Changed`, even if the range begins after the end of the file.
     for (name, offset) in [("plain.txt", 0), ("plain.txt", 5000), ("zero", 0)] {
         let other = backend.read(&path(name), tag, if ranges { offset } else { 0 }, 1000).await;
         assert!(matches!(other, Err(TransferError::Changed { .. })), "{name} at {offset}: {other:?}");

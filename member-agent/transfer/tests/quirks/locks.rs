@@ -142,7 +142,7 @@ async fn a_throttled_request_for_locks_is_retried_for_longer() {
     let minio = with_locks();
     minio.request("PUT", "locked/source/a", &[HOLD], "1");
     let heads = AtomicU32::new(0);
-    // Other failures get six attempts.
+    // Throttle six requests. That would use up the attempts for any other failure, but throttling gets more.
     let source = Proxy::start(minio.port, move |asked| {
         let is_throttled =
             asked.method == "HEAD" && asked.target.ends_with("/a") && heads.fetch_add(1, Ordering::Relaxed) < 6;

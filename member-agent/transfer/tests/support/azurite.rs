@@ -48,7 +48,7 @@ impl Azurite {
         server
     }
 
-    /// Makes the container, with a token for the account: waits until the server is up.
+    /// Creates the container with an account SAS token, retrying until the server is up.
     fn make_container(&self) {
         let token = account_token(ACCOUNT, KEY);
         let request = format!(

@@ -100,7 +100,8 @@ pub fn self_signed(directory: &Path) -> (String, String) {
     ["public.crt", "private.key"].map(|name| fs::read_to_string(directory.join(name)).unwrap()).into()
 }
 
-/// In memory if there is room: a server spends most of a small write on directories and syncs, which no test here is about.
+/// A data directory for a test server, in memory if there is room. On a disk, small writes would spend most of their
+/// time on directories and syncs, which these tests do not examine.
 fn server_directory() -> tempfile::TempDir {
     const MEMORY: &str = "/dev/shm";
     let has_room =
@@ -362,7 +363,7 @@ pub async fn interrupted(bench: &Bench, job: &CopyJob, longest: u64) -> (CopyRep
             Ok(report) => drop(report.unwrap()),
             Err(_) => dropped += 1,
         }
-        // As in the agent, no blocking call of a stopped run overtakes the next.
+        // Wait for the stopped run's blocking calls, as the agent does, so that none takes effect during the next run.
         assert!(calls.wait(Duration::from_secs(60)).await);
     }
     (copy(job.clone(), bench.context()).await.unwrap(), dropped)

@@ -65,7 +65,8 @@ impl Sshd {
         let folder = server.folder.path().to_owned();
         let line = server.line.clone();
         let (uid, gid) = account();
-        // The test bed may be closed to that user.
+        // Copy the server's programs, because the account that runs them may have no access to the test bed's
+        // directory.
         output(
             Command::new("cp").arg("-r").arg(program.canonicalize().unwrap().parent().unwrap()).arg(folder.join("bin")),
         );

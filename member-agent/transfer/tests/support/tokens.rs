@@ -24,7 +24,7 @@ pub type Asked = BTreeMap<String, String>;
 #[derive(Default)]
 pub struct State {
     pub asked: Vec<Asked>,
-    /// Every token and its end. A token is the name of the service and a number, such as `gce-1`.
+    /// Every issued token and its expiry. A token is the name of the service and a number, such as `gce-1`.
     pub issued: BTreeMap<String, Instant>,
     /// The status, with any further header lines, and the body of every answer while it is set.
     pub failure: Option<(String, String)>,

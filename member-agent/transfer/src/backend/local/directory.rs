@@ -107,7 +107,8 @@ impl Directory {
 
     pub(super) fn set_mode(&self, mode: u32) -> io::Result<()> {
         let _modes = MODES.locked();
-        // Only the owner may set a mode, even the same one.
+        // Skip the call if the mode is right already, because it fails for anyone but the owner even if it changes
+        // nothing.
         if self.0.metadata()?.mode() & 0o7777 == mode {
             return Ok(());
         }
@@ -204,8 +205,8 @@ fn is_changeable(found: &Metadata) -> bool {
     found.nlink() == 1 && (geteuid().is_root() || geteuid().as_raw() == found.uid())
 }
 
-/// Gives the version `tag` of `path` the mode and time of `file`. `None` if that version is not there. A file that must not
-/// be changed in place is denied, so that the caller replaces it.
+/// Gives the version `tag` of `path` the mode and time of `file`. Returns `None` if that version is not there. Fails
+/// with `PermissionDenied` if the file must not be changed in place, so that the caller replaces it instead.
 pub(super) fn set_mode_and_time(root: &Path, path: &RelativePath, tag: &Tag, file: &File) -> io::Result<Option<Tag>> {
     let Some((_, _, opened)) = open_version(root, path, tag)? else { return Ok(None) };
     let found = opened.metadata()?;

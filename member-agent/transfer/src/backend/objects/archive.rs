@@ -38,8 +38,8 @@ impl Bucket for Objects {
         }
     }
 
-    /// If the store restores in place, no new restore is requested. A lifecycle rule would archive the object again,
-    /// and each further restore would be billed.
+    /// If the store restores an object by changing its storage class, no second restore is requested. A lifecycle rule
+    /// that has archived the object again would keep doing so, and each further restore would be billed.
     async fn restore_again(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError> {
         if !self.dialect.store.restores_in_place {
             return self.restore(path, tier, days).await;

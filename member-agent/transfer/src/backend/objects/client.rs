@@ -138,7 +138,8 @@ impl Client {
         Ok(attributes)
     }
 
-    /// Asks for the tags of an object that is not known to have any. A refusal is therefore no loss to report.
+    /// Reads the tags of an object for which the store gave no tag count. The object may well have no tags, so a
+    /// refusal is not reported as lost metadata.
     async fn uncounted_tags(&self, key: &str) -> Result<BTreeMap<String, String>, TransferError> {
         let mut found = Attributes::default();
         let request = self.request("read tags", Method::GET, key).flag(self.dialect.tagging);
@@ -182,7 +183,7 @@ impl Client {
         TransferError::Server { op, backend, path, status, code: code.to_owned() }
     }
 
-    /// The store has dropped an upload, as lifecycle rules do: the file has to be sent again.
+    /// The error for an upload that the store has dropped, as lifecycle rules do. The file has to be sent again.
     pub(super) fn lost_upload(&self, key: &str) -> TransferError {
         self.server_error("write", key, 404, "NoSuchUpload")
     }

@@ -170,8 +170,9 @@ impl Objects {
             let request = self.client.request("lock", Method::PUT, &key).flag(query).query("versionId", &version.id);
             let request = request.header("content-type", "application/xml").document(document);
             match request.send().await {
-                // Some stores take even the change to compliance mode for a bypass. That needs one more permission, so it
-                // is the second choice. It cannot weaken the lock, since the new date is never earlier.
+                // Some stores treat even a change from governance to compliance mode as bypassing the retention. The
+                // bypass header needs one more permission, so it is sent only after a refusal. It cannot weaken the
+                // lock, since the new date is never earlier.
                 Err(error) if query == "retention" && changes_mode && error.backend_refusing_file().is_some() => {
                     request.header("x-amz-bypass-governance-retention", "true").send().await?
                 }
@@ -214,7 +215,7 @@ mod tests {
             (until("GOVERNANCE", 35), until(COMPLIANCE, 30), until(COMPLIANCE, 35)),
             (until(COMPLIANCE, 35), until("GOVERNANCE", 30), until(COMPLIANCE, 35)),
             (until("GOVERNANCE", 30), until(COMPLIANCE, 35), Locks::default()),
-            // A retention that has ended passes its mode on to no other.
+            // An expired retention is ignored, so its compliance mode does not make the other retention stricter.
             (until("GOVERNANCE", 35), until(COMPLIANCE, 5), until("GOVERNANCE", 35)),
             (until(COMPLIANCE, 5), until("GOVERNANCE", 35), Locks::default()),
         ] {

@@ -1,5 +1,5 @@
 //! Server-side copies that the store's checksums can verify, and the check of an object against the store's own
-//! checksum. `copy/server_side.rs` decides which files of a mirror are copied in this way.
+//! checksum. `copy/write/server_side.rs` decides which files of a mirror are copied in this way.
 //!
 //! The agent sees none of the bytes of a server-side copy, and a store's success says nothing about them. The proof is a
 //! checksum of the whole object that is the same for the source and the copy. [`Checksum::of`] chooses it:
@@ -175,7 +175,8 @@ impl Objects {
                 .map(|Object { version, crc, .. }| Created { version, crc })
                 .filter(|found| source.is_proven_by(found));
         }
-        // If the CRC has proven this copy, later objects skip the attempt in the same parts.
+        // This copy was made to be verified by its CRC. If that has worked, later objects use the CRC at once, without
+        // first trying a copy in the source's part size.
         if is_second_choice {
             self.prefers_crc.store(copy.is_some(), Ordering::Relaxed);
         }

@@ -28,8 +28,8 @@ use crate::backend::types::{Found, PROBE, is_hidden};
 const VALIDITY: Duration = Duration::from_hours(1);
 
 impl Objects {
-    /// From now on, listings include the raw keys, and their paths name them. No other backend turns a path into
-    /// another key, so a path that a user gives cannot reach such a key.
+    /// Makes this backend list raw keys from now on, and translate their escaped paths back into keys. Backends without
+    /// this call take every path literally, so a path that a user gives cannot reach a raw key.
     pub(crate) fn allow_raw_keys(&self) {
         self.raw_keys.are_allowed.store(true, Ordering::Relaxed);
     }
@@ -61,8 +61,8 @@ impl Objects {
         Ok([directory, self.listed_file(path, Object { archive, ..object }, wanted).await?])
     }
 
-    /// The path of an object that is listed as a raw key. Only the whole listing shows which other objects have the
-    /// name of a directory.
+    /// The escaped path of an object whose key is no valid path in the tree. An object `a` beside `a/b` is a raw key
+    /// too, but is not recognized here, because that takes the whole listing.
     fn raw_path(&self, object: &Object) -> Option<RelativePath> {
         let below = self.client.below(&object.key);
         let is_raw = self.has_raw_keys()
@@ -152,7 +152,8 @@ impl Objects {
             shape.probes().iter().map(|probe| format!("{prefix}{}", probe.replace('@', &name))).collect();
         // The delete is tried first, so that credentials which cannot delete leave nothing behind.
         match self.service.delete(&format!("{prefix}{name}")).await {
-            // A marker replaces no other object, and the end of the pass shows whether the store has kept it.
+            // Without the right to delete, no probe can be made. Assume that markers are kept: writing one replaces no
+            // other object, and the verification at the end of the pass shows whether the store has kept it.
             Err(TransferError::Denied { .. } | TransferError::Refused { .. }) if shape == Shape::Marker => {
                 return Ok(Support::Kept);
             }

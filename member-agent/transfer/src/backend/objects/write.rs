@@ -24,8 +24,8 @@ impl Objects {
         self.service.delete(&key).await
     }
 
-    /// Checks that objects can be written and deleted. The delete is tried first, so that keys which cannot delete leave
-    /// nothing behind.
+    /// Checks that objects can be written and deleted. The delete is tried first, so that credentials which cannot
+    /// delete leave no probe behind.
     pub(super) async fn probe_writes(&self) -> Result<(), TransferError> {
         let key = self.probe_key();
         let refusal = match self.service.delete(&key).await {
@@ -234,7 +234,8 @@ impl Objects {
         let key = &self.new_key(to)?;
         let copying = Copying { client: &self.client, from: &from.client, source, key };
         match Box::pin(copying.run(None)).await {
-            // One lost upload, or a lost answer to its completion, says nothing about the next copy.
+            // The store has lost the upload, or its answer to the completion. Transfer this file instead, but keep
+            // trying server-side copies for other files.
             Err(error) if error.lost_part() => Ok(None),
             Err(error) if error.refuses_file() && matches!(error, TransferError::Refused { .. }) => Ok(None),
             Err(error @ (TransferError::Denied { .. } | TransferError::Server { status: 400..=499 | 501, .. })) => {

@@ -196,7 +196,8 @@ impl Place {
         if let Some(tag) = if_present(self.publish(&self.sibling(upload), file).await)? {
             return Ok(tag);
         }
-        // The answer to the rename may have been lost. The caller reads the file back.
+        // An earlier attempt may have renamed the file and lost the answer. So accept a file at this path that
+        // resembles the wanted one; the caller verifies it by reading it back.
         if_present(self.stat().await)?.filter(|there| resembles(*there, file)).map(tag_of).ok_or(Error::NoSuchUpload)
     }
 

@@ -30,7 +30,8 @@ fn bucket(backend: &dyn Reader) -> Result<&Objects, TransferError> {
     Objects::behind(backend).ok_or_else(|| TransferError::BadJob { what: what() })
 }
 
-/// Fails, before anything is written, if the target cannot have the source's locks or the source would hide them.
+/// Fails before anything is written if the target's bucket has no Object Lock although a source's has, or if the
+/// credentials may not read a source's locks.
 pub(crate) async fn check(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let target = bucket(&*pass.target)?;
     for (number, mount) in pass.sources.iter().enumerate() {
@@ -72,7 +73,8 @@ fn row_name(mount: &RelativePath, name: &str) -> String {
     if mount.is_root() { name.to_owned() } else { format!("{mount}/{name}") }
 }
 
-/// Reports the locked versions that were overwritten or deleted at the source. They stay there, and only there.
+/// Reports the locked object versions that were overwritten or deleted at the source. They are not copied, so only the
+/// source has them.
 async fn report_old_versions(pass: &Pass) -> Result<(), TransferError> {
     for mount in &pass.sources {
         let source = bucket(&*mount.backend)?;
@@ -162,8 +164,8 @@ fn report_difference(pass: &Pass, path: &RelativePath, why: &str) -> Result<(), 
     let Some(earlier) = pass.listing.row_of(path.as_str())? else {
         return pass.report(path, FileReason::MetadataDropped, why);
     };
-    // Keep the earlier reason only if it marks a difference. One that only tells how the object was copied would hide
-    // this one.
+    // Keep the earlier reason only if it already says that something was left out. A reason that only tells how the
+    // object was copied would hide the lost metadata.
     let reason = if earlier.reason.is_left_out() { earlier.reason } else { FileReason::MetadataDropped };
     pass.report(path, reason, &format!("{}; {why}", earlier.message))
 }

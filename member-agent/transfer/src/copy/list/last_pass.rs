@@ -97,8 +97,9 @@ pub(crate) fn keep(
     listing.forget_changes()?;
     at_target.forget_changes()?;
     at_target.mark_changed(unsettled)?;
-    // The journal records which attributes objects have lost, so these rows can go, and the next pass need not look at
-    // those files. What a folder's entries lose is known only from its listing, so there the rows stay.
+    // If all sources are buckets, the journal records which attributes each object has lost. Drop those rows from the
+    // report, so that the next pass need not look at their files. The losses of a folder's entries are known only from
+    // its listing, so those rows must stay.
     if pass.sources.iter().all(|mount| mount.backend.keeps_attributes()) {
         listing.clear_reported(FileReason::MetadataDropped)?;
     }

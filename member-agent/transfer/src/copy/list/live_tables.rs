@@ -192,8 +192,8 @@ impl Live {
         Ok(is_same)
     }
 
-    /// Merges the later listings into the first. Returns the paths that were added or changed, but at most one more
-    /// than a pass may look up.
+    /// Merges the later listings into the first. Returns the paths that were added or changed. The list stops at one
+    /// path over the number that a pass may look up, which is enough to show that the limit is exceeded.
     fn merge(&self, second: &Listing, third: Option<&Listing>) -> Result<Vec<RelativePath>, TransferError> {
         let listing = &self.listing;
         let last = third.unwrap_or(second);
@@ -209,8 +209,8 @@ impl Live {
                 listing.put(&[row])
             }
         };
-        // Has each table for which the second listing shows a snapshot or a log. For a log, the value is its newest
-        // commit.
+        // The keys are the tables for which the second listing shows a snapshot or a log. For a table with a log, the
+        // value is its newest commit.
         let mut newest = HashMap::new();
         self.for_commits(second, |_, commit| {
             if matches!(commit.role, Role::Snapshot(_) | Role::Log(_)) {

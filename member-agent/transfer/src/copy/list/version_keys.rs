@@ -48,7 +48,7 @@ pub(crate) fn allow(run: &Run) -> Result<(), TransferError> {
 pub(crate) async fn select(run: &Run, version: &Listing) -> Result<bool, TransferError> {
     let Some((source, target)) = buckets(run) else { return Ok(false) };
     if KeptVersion::behind(&*run.sources[0].backend).is_some() {
-        // A kept version is listed from its manifest.
+        // A kept version is listed from its manifest, which has no raw keys. So list the copy itself to find them.
         let copy = [OpenMount { path: RelativePath::root(), backend: source.clone() }];
         let file = listing_file(&run.ctx.journal, &run.job.id, "second");
         if let Some(listed) = if_present(Listing::of(&file, &copy, Detail::Tags).await)? {
@@ -84,7 +84,7 @@ async fn keep_or_leave_out(
         return version.remove(&row.path);
     }
     if let Some(directory) = directory.filter(|_| marked.is_some()) {
-        // The tag shows that the directory has a marker.
+        // Give the directory a tag, because a non-empty tag is how a listing records that a directory has a marker.
         version.put(&[Listed { tag: row.revision(Detail::Tags), ..directory }])?;
     }
     if run.job.takes_all_keys || (!run.job.reads_earlier_version && was_copied(run, source, row).await?) {

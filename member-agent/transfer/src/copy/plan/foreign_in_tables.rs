@@ -1,5 +1,7 @@
-//! Files that Fluvial did not write and the source lacks. An exact mirror loses them all. In any other, they matter only
-//! inside a table or a marked directory that the source has.
+//! Handles *foreign* files: those at the target that Fluvial did not write and the source lacks.
+//!
+//! An exact mirror removes them all. In other mirrors they matter only inside a table of the source, or inside a
+//! directory of the source that has a marker such as `_SUCCESS`.
 //!
 //! Programs read such a directory as a whole, so they see these files too. A foreign commit is worse: together with the
 //! source's commits it would form a history that neither side had. Invariant: a pass writes nothing into a table that
@@ -42,7 +44,8 @@ fn is_own_record(path: &str) -> bool {
 pub(crate) struct ForeignInTables<'a> {
     pass: &'a Pass,
     rules: MirrorRules,
-    /// Whether all foreign entries are removed from a claim, which is what hubs of earlier releases ask for.
+    /// Whether the target is a Kubernetes volume from which all foreign entries are removed, as hubs of earlier
+    /// releases request.
     clears_volume: bool,
     tables: &'a Tables,
     /// The sources that have include or exclude patterns. A file that the patterns leave out may exist at the source

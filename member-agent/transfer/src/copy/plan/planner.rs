@@ -147,7 +147,8 @@ impl Planner<'_> {
         let pass @ Pass { job, journal, .. } = self.pass;
         let mut at_target = scope.rows(&pass.at_target);
         let mut wanted = scope.rows(&pass.listing);
-        // Entries come in path order, so each of these holds a path for as long as the loop is at or below it.
+        // Entries come in path order, so each of the next three variables holds a path while the loop is at or below
+        // it.
         // A path that is a file at one end and a directory at the other.
         let mut conflict = None;
         // A path that has been reported as somebody else's, so that its contents need no rows in the report.
@@ -325,7 +326,8 @@ impl Planner<'_> {
                     || match pass.target.verify_detail() {
                         Detail::Full if pass.may_be_default_mode(row, mode) => false,
                         Detail::Full => there.entry != Entry::Directory { mode: final_mode(pass, mode) },
-                        // A store keeps a directory that has lost its last file only if it gets a marker.
+                        // In an object store, an empty directory exists only as a marker object. So write one if it has
+                        // none.
                         Detail::Tags => there.tag.0.is_empty() && is_empty()?,
                     })
             }
@@ -345,7 +347,8 @@ impl Planner<'_> {
         let pass = self.pass;
         let previous = pass.in_previous(&row.path)?;
         self.in_previous += u64::from(previous.is_some());
-        // An intent counts too, because the process may have been killed between the file's write and its record.
+        // A recorded intent to write the path also makes the file Fluvial's, because the process may have been killed
+        // between writing the file and recording it.
         let is_ours = done.is_some() || (there.is_some() && pass.journal.has_intent(&pass.job.id, &row.path)?);
         self.changes.previous_files += u64::from(is_ours);
         let is_intact = |done: &DoneFile| there.as_ref().is_some_and(|there| there.tag == done.target_tag);

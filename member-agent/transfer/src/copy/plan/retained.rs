@@ -85,8 +85,8 @@ impl<'a> Retained<'a> {
     }
 }
 
-/// Saves the files that leave the manifest in the area of the kept versions, whose readers look for them there from now
-/// on.
+/// Saves the retained files for the kept versions that need them. These files stay at the target but leave its
+/// manifest, so readers of kept versions will look for them only among the saved files.
 pub(crate) async fn set_aside(pass: &Arc<Pass>, _: &Permit) -> Result<(), TransferError> {
     let mut after = None;
     loop {

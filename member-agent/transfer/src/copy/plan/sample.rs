@@ -1,7 +1,7 @@
 //! Reads a sample of the files that a plan would write, to estimate how much of them a relay would send.
 //!
-//! The slices are evenly spaced over all bytes, so each kind of file counts by its share of the bytes. The sample
-//! crosses the priced line, so it takes at most a hundredth of them.
+//! The slices are evenly spaced over all bytes, so each kind of file counts by its share of the bytes. Reading the
+//! sample is billed like any other transfer, so it is limited to a hundredth of the bytes.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ fn choose(pass: &Pass) -> Result<Vec<Slice>, TransferError> {
     }
     let step = total_bytes.div_ceil(count);
     let mut rows = Rows::of(&pass.steps.writes);
-    // The distance from the beginning of the current file to the next place.
+    // The distance in bytes from the beginning of the current file to the next position to sample.
     let mut ahead = step / 2;
     while let Some(row) = rows.next()? {
         let size = row.entry.totals().bytes;

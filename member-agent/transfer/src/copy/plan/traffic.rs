@@ -62,7 +62,7 @@ impl<'a> Estimate<'a> {
         self.traffic.reused += Payload { bytes: row.size(), requests: 1 };
     }
 
-    /// The previous copy has the file. That saves the transfer only if the target can copy from there.
+    /// Counts a file that the previous copy has. It needs no transfer if the target can copy it from there.
     pub(crate) fn take_from_previous(&mut self, row: &Listed) {
         let Pass { target, previous, .. } = self.pass;
         if target.capabilities().is_local || previous.as_ref().is_some_and(|mount| target.copies_from(&*mount.backend))

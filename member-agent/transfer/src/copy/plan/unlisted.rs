@@ -17,7 +17,8 @@ use crate::copy::state::pass::Pass;
 use crate::copy::state::verbatim;
 use crate::records::listing::Listed;
 
-/// Plans the removal of the entries that an exact mirror loses, and reports the others that are somebody else's.
+/// Plans the removal of the unlisted entries that an exact mirror must not keep. Of the remaining ones, reports those
+/// that are somebody else's.
 pub(crate) fn plan(
     pass: &Pass,
     retained: &Retained<'_>,
@@ -61,7 +62,8 @@ fn directories_around(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices('/').map(|(end, _)| &name[..end])
 }
 
-/// Whether the source certainly lacks an entry, and the target can remove it. The source has `row` under its name.
+/// Whether the source certainly lacks an entry, and the target can remove it. `row` is the source's entry of the same
+/// name, if there is one.
 fn is_removable(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Result<bool, TransferError> {
     let capabilities = pass.target.capabilities();
     let can_name = if capabilities.has_directories() {

@@ -72,8 +72,8 @@ pub(crate) async fn excuse(
     Ok(())
 }
 
-/// Counts the foreign files that the pass removes from the source's tables. They are often most of a table, as after an undo,
-/// and the option `deleteForeign` is the consent to their removal.
+/// Counts the foreign files that the pass removes from tables that the source has. They are exempt from the default
+/// limit: they are often most of a table, and the user has agreed to their removal with the option `deleteForeign`.
 fn foreign_in_tables(pass: &Pass, source_tables: &Tables) -> Result<u64, TransferError> {
     let mut count = 0;
     for early in [true, false] {

@@ -103,7 +103,8 @@ pub(crate) fn report_losses(pass: &Pass) -> Result<(), TransferError> {
     }
 }
 
-/// Whether a failure concerns an entry that only the target has, and so none of the source.
+/// Whether a failure is the target's refusal to remove an entry that only the target has. It then concerns no entry of
+/// the source.
 fn is_refused_removal(reason: FileReason, row: Option<&Listed>, there: Option<&Listed>) -> bool {
     reason == FileReason::Refused && row.is_none() && there.is_some()
 }
@@ -153,8 +154,8 @@ impl Extras<'_> {
         } else if !has_children && !self.at_target.has_marker(path)? {
             self.account.extra_directories += 1;
         }
-        // A cutover leaves each foreign path of the report out of the dataset. So a directory that merely holds foreign
-        // files gets no row, and those files are named one by one.
+        // A cutover excludes from the dataset every path that the report calls foreign, with everything below it. So a
+        // directory that merely holds foreign files gets no row, and those files are named one by one.
         let needs_row =
             own_row.is_none() && !(has_children && reason == FileReason::Foreign) && !self.is_covered(path, reason)?;
         if needs_row {
@@ -168,7 +169,8 @@ impl Extras<'_> {
 
     /// Whether the row of a directory around an entry says all that the entry's own row would.
     fn is_covered(&self, path: &RelativePath, reason: FileReason) -> Result<bool, TransferError> {
-        // A marker is listed apart from its directory.
+        // A marker's escaped path does not lie below its directory, so `enclosing` does not apply to it. Look up its
+        // directory and that directory's parents in the report instead.
         for directory in std::iter::successors(raw_keys::marked_directory(path), RelativePath::parent) {
             if let Some(above) = self.pass.listing.reported(&directory)? {
                 return Ok(above == reason);

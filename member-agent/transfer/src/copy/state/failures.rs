@@ -46,8 +46,8 @@ impl Pass {
         if self.job.is_read_only() || self.is_due_to_storage_class(error) {
             return None;
         }
-        // The error names its backend only by name, and a source and the target on different servers can share one.
-        // Both are then probed.
+        // The error identifies its backend only by name, and a source and the target on different servers can have the
+        // same name. In that case both are probed.
         let source = self.sources.iter().find(|mount| mount.backend.name() == backend);
         if let Some(source) = source {
             source.backend.probe(Access::Read).await.ok()?;

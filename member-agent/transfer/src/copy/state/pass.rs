@@ -164,7 +164,7 @@ impl Pass {
     /// The backend that has a row, and the row's path there.
     pub(crate) fn source(&self, row: &Listed) -> (&Arc<dyn Reader>, RelativePath) {
         let mount = &self.sources[row.mount];
-        // A kept version has no raw keys, but its copy does.
+        // A kept version has no raw keys, so those are read directly from the copy that keeps the version.
         let version = KeptVersion::behind(&*mount.backend).filter(|_| raw_keys::is_raw(&row.path));
         (version.map_or(&mount.backend, KeptVersion::shared_copy), mount.below(&row.path))
     }
@@ -271,7 +271,8 @@ impl Pass {
         Box::pin(keeper.set_aside(&*self.target, path, recorded, replacement, method)).await
     }
 
-    /// Runs a read of a file that the target had when the pass began, and tells damage of that file from an outage.
+    /// Runs a read of a file that the target had when the pass began. If the read keeps failing, a few other files are
+    /// tried, to distinguish a damaged file from an outage.
     pub(crate) async fn read_there<T, F>(
         &self,
         path: &RelativePath,

@@ -147,13 +147,14 @@ impl Steps {
         self.execute("REPLACE INTO obstacles VALUES (?1, ?2)", params![path.sort_key(), path.as_str()]).map(drop)
     }
 
-    /// Plans to remove an entry that only the report of the target's listing has.
+    /// Plans to remove an entry that a listing cannot hold, such as a special file, and that is therefore known only
+    /// from the report of the target's listing.
     pub(crate) fn remove_unlisted(&self, entry: &ReportedFile, in_the_way: bool) -> Result<(), TransferError> {
         self.execute("REPLACE INTO unlisted VALUES (?1, ?2, ?3)", params![entry.path, entry.message, in_the_way])
             .map(drop)
     }
 
-    /// A page of the early or of the late removals of such entries, whose names come after `after`.
+    /// A page of the early or of the late removals that `remove_unlisted` has planned, starting after the name `after`.
     pub(crate) fn unlisted(&self, early: bool, after: &str) -> Result<Vec<ReportedFile>, TransferError> {
         self.writes.with("read plan", |connection| {
             let sql = "SELECT name, message FROM unlisted WHERE name > ?1 AND is_early = ?2 ORDER BY name LIMIT ?3";

@@ -148,7 +148,8 @@ pub(crate) fn leave_out_if_refused(
     pass.listing.leave_out_raw(path, &format!("the target refuses this key: {}", chain(&error))).map(|()| None)
 }
 
-/// Enters the target's file `a` under the path of its raw key too, once the source has `a/b` beside it.
+/// If the source has both `a` and `a/b`, it lists `a` as a raw key. This repeats the target's plain file `a`, and its
+/// journal records, under that raw key's `path`, so that the plan sees them as the same object.
 fn follow_shadowed(pass: &Pass, path: &RelativePath) -> Result<(), TransferError> {
     let Pass { job, journal, at_target, .. } = pass;
     let Some(name) = raw_keys::shadowed_path(path) else { return Ok(()) };
@@ -223,8 +224,9 @@ fn has_file(pass: &Pass, name: &RelativePath) -> Result<bool, TransferError> {
     Ok(pass.listing.get(name)?.is_some_and(|row| !row.entry.is_directory()))
 }
 
-/// The raw keys of the target that become files of the tree, now that the entries at `removed` are gone. Until then the
-/// journal must know them as raw keys: a pass that keeps the directory would otherwise make them somebody else's.
+/// The raw keys of the target that become ordinary files, now that the directories of the same name at `removed` are
+/// gone. The journal must keep them as raw keys until then, or a pass that leaves such a directory in place would take
+/// them for foreign files.
 pub(crate) fn unshadowed(pass: &Pass, removed: &[RelativePath]) -> Result<Vec<RelativePath>, TransferError> {
     let mut keys = Vec::new();
     for name in removed.iter().filter(|_| bucket(pass).is_some()) {
@@ -342,8 +344,8 @@ pub(crate) fn note_plain_marker(pass: &Pass, row: &Listed) -> Result<(), Transfe
     Ok(())
 }
 
-/// Returns the plan's counts without directory markers, if only those counts break the limit on removals. Markers that
-/// stay must not make the loss of most files look small.
+/// Returns the plan's counts without directory markers if the limit on removals is exceeded only when markers are left
+/// out. Otherwise many unchanged markers could make the removal of most files look like a small share.
 pub(crate) fn without_markers_if_refused(pass: &Pass, planned: Changes) -> Result<Changes, TransferError> {
     let Some(rules) = pass.job.mode.rules().filter(|_| planned.removed > 0 && bucket(pass).is_some()) else {
         return Ok(planned);

@@ -41,7 +41,8 @@ use crate::records::table_formats::{Commit, is_temporary};
 /// The number of files that other nodes are invited for, since the true number is not known yet.
 const ASSUMED_FILES: u64 = 1_000_000;
 
-/// Writes until the listing has ended and its queued pages are done. Returns the steps, unless it has not begun.
+/// Writes until the listing has ended and its queued pages are done. Returns the steps that record these writes, or
+/// `None` if the pass writes nothing before its plan.
 pub(crate) async fn write(
     run: &Run,
     ownership: &mut Ownership,
@@ -154,8 +155,9 @@ async fn write_pages(
     settle_all(&mut set).await
 }
 
-/// A resumed pass must stop before any change if too many of the copy's files have left the source, as when the wrong disk is
-/// mounted. So pages are left to the plan until they have shown enough of those files. Returns the first page to write.
+/// Skips pages of the listing until the plan can no longer stop the pass, and returns the first page to write. A
+/// resumed pass must stop before any change if too many of the copied files have left the source, as when the wrong
+/// disk is mounted. So nothing is written until the pages have shown that enough of those files still exist.
 async fn skip_while_refusable(
     writer: &Arc<Writer>,
     first: Vec<Listed>,

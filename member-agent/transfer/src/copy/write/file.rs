@@ -406,7 +406,7 @@ impl Writer {
         if !self.pass.trusts(checked) && !slot.run(Step::Target, self.reads_back(&row.path, &tag, &file)).await? {
             return Err(self.pass.mismatch(&row.path).into());
         }
-        // The next file need not wait for the journal.
+        // Release the transfer slot now, so that the next file can start while this one waits for the journal.
         drop(slot);
         self.report_dropped(row, attributes).await?;
         self.done(row, Entry::File(file), tag).await?;

@@ -49,7 +49,7 @@ fn source_file(row: &Listed) -> SourceFile {
 }
 
 impl Writer {
-    /// Runs `write` with the help of as many nodes as `work` can keep busy, from when that amount is known.
+    /// Runs `write`. As soon as `work` yields the amount to copy, invites as many nodes as that amount can keep busy.
     pub(crate) async fn with_nodes<T>(&self, work: impl Future<Output = Payload>, write: impl Future<Output = T>) -> T {
         let Some(cluster) = self.cluster.clone() else { return write.await };
         let keep_nodes = async {

@@ -167,8 +167,8 @@ impl Writer {
         }
     }
 
-    /// Aborts the upload of a file that has failed. What refused the file may refuse this too, and the journal then
-    /// keeps the upload for the next pass.
+    /// Aborts the upload of a file that has failed. A store that refused the file may refuse the abort too. The journal
+    /// then keeps the upload for the next pass.
     pub(crate) async fn give_up_failed(&self, path: &RelativePath) -> Result<(), TransferError> {
         match self.give_up_any(path).await {
             Err(error) if error.backend_refusing_file().is_some() => {

@@ -64,8 +64,8 @@ pub(crate) fn recorder(
             let deadline = Instant::now() + LINGER;
             // Parts are committed at once, because a part blocks its stream while it waits.
             let is_part = |(done, _): &Waiting| matches!(done[..], [Done::Part(_)]);
-            // Batches of local files finish so quickly that few are ever in flight, although many more follow. Wait for
-            // a minimum number of them.
+            // Batches of local files finish so quickly that few are ever in flight, so `files_per_commit` is too low
+            // for them. Wait for a minimum number of batches, so that they still share a commit.
             let fewest = if batch.iter().any(|(done, _)| done.len() > 1) { flow.open_files() / 2 } else { 0 };
             while batch.len() < flow.files_per_commit().max(fewest) && !batch.iter().any(is_part) {
                 let Ok(1..) = timeout_at(deadline, receiver.recv_many(&mut batch, QUEUE)).await else { break };

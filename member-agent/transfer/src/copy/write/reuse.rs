@@ -337,8 +337,8 @@ impl Writer {
         // A table needs the old name until its commits have changed. Only an object store's rename, which copies the
         // object, leaves the old name in place.
         let is_in_table = equal.is_none() && self.pass.tables.around(&from.path).next().is_some();
-        // If a given version is copied, no source may have the file any more, and its attributes are then used as they
-        // are.
+        // When a given version is copied, the file may be missing from every source. `typed` is then `None`, and
+        // `attributes` is used without a guessed content type.
         let typed =
             self.pass.sources.get(row.mount).map(|mount| mount.backend.attributes_to_write(&row.path, attributes));
         let moved = self.pass.to_write(row, file, attributes, Some(&from)).await?;
@@ -399,7 +399,9 @@ impl Writer {
             if written.is_some_and(|written| written != File { digest: None, ..*file }) {
                 return Ok(true);
             }
-            // Another tool's object states no mode, so a private file or a program would come back as an ordinary file.
+            // The object lacks Fluvial's metadata, so it stores no mode. A private or executable file would get the
+            // default mode when it is downloaded. Rewrite the object if the journal records it, and otherwise report
+            // the loss.
             if written.is_none() && !is_object && file.mode != FILE_MODE {
                 if candidates.intact().is_some() {
                     return Ok(true);

@@ -49,7 +49,7 @@ impl Writer {
         drop(slot);
         self.pass.meter.copied(part.length);
         let (values, mut receipts): (Vec<_>, Vec<_>) = chunks.map(|chunk| (chunk.value, chunk.receipt)).unzip();
-        // A local file gives the same receipt for every write.
+        // Keep only the last receipt, because a local file gives the same one for every write.
         let value = subtree(part.length, CHUNK, &values);
         let receipt = receipts.pop().unwrap_or_default();
         self.record_part(part, value, receipt).await

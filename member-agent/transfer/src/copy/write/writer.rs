@@ -89,8 +89,8 @@ impl Writer {
         Ok(self.pass.at_target.get(&row.path)?.filter(|there| !there.entry.is_directory()))
     }
 
-    /// Records that `entry` was transferred to the target for a row. Report the attributes that it has lost first: only
-    /// then are they recorded with it, and outlast the pass.
+    /// Records that `entry` was transferred to the target for a row. The caller must first report any attributes that
+    /// the file has lost, so that the journal stores the loss with the file and later passes still report it.
     pub(super) async fn done(&self, row: &Listed, entry: Entry, target_tag: Tag) -> Result<(), TransferError> {
         let work = self.work_of_writing(row)?;
         self.done_by(work, row, entry, target_tag).await

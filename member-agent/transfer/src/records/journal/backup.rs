@@ -196,7 +196,7 @@ impl Journal {
         let needed: HashSet<&str> = head.parts.iter().map(String::as_str).chain([HEAD]).collect();
         for name in stored.iter().filter(|name| !needed.contains(name.as_str())) {
             match backend.remove(&RelativePath::parse(name).map_err(invalid)?).await {
-                // The backup is complete even if the keys cannot delete.
+                // The credentials may not delete. The new backup is complete anyway, so the obsolete parts can stay.
                 Err(TransferError::Denied { .. }) => break,
                 removed => removed?,
             }

@@ -19,7 +19,7 @@ pub(crate) struct Outcome {
     pub(crate) work: Changes,
     /// The attributes that its copy lacks.
     pub(crate) loss: Option<String>,
-    /// Nobody has looked at its attributes, so without a new loss it keeps the one that was recorded earlier.
+    /// Whether the file's earlier loss stays recorded if `loss` is `None`. Set if its attributes were not examined.
     pub(crate) keeps_loss: bool,
 }
 

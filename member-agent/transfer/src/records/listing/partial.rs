@@ -29,7 +29,8 @@ fn start_of(prefix: &str) -> &str {
     prefix.strip_suffix(EXACT).unwrap_or(prefix)
 }
 
-/// Prefixes that cover the reported ones without overlapping, and that all mounts understand: only folders know [`EXACT`].
+/// Reduces the `reported` prefixes to a set that covers the same paths without overlaps. The suffix [`EXACT`] is
+/// removed unless all mounts are local folders, because no other backend understands it.
 pub(crate) fn disjoint(reported: &[String], mounts: &[OpenMount]) -> Vec<String> {
     let are_folders = mounts.iter().all(|mount| mount.backend.capabilities().is_local);
     let prefixes = reported.iter().map(|prefix| if are_folders { prefix } else { prefix.trim_end_matches(EXACT) });

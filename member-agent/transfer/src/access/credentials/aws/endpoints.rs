@@ -67,13 +67,15 @@ pub(crate) fn is_aws(endpoint: &str) -> bool {
     PARTITIONS.iter().any(|(_, domain, _)| host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.')))
 }
 
-/// Whether an endpoint is R2's and would refuse this region, which then was meant for AWS.
+/// Whether the endpoint is Cloudflare R2's, and the region is not `us-east-1`. R2 refuses AWS's other regions, so the
+/// caller replaces such a region with R2's own.
 pub(super) fn is_r2_without(endpoint: &str, region: &str) -> bool {
     domain_of(endpoint).ends_with(".r2.cloudflarestorage.com") && region != "us-east-1"
 }
 
-/// Whether the bucket must be in the host name. Most of AWS's FIPS endpoints have no address of their own, but their
-/// certificates do not cover a bucket whose name has a dot.
+/// Whether the bucket must be in the host name. COS and OBS require that, and so do AWS's FIPS endpoints, most of which
+/// do not resolve without it. At a FIPS endpoint, a bucket whose name has a dot is exempt, because the certificate
+/// would not cover the resulting host name.
 pub(crate) fn needs_virtual_host(endpoint: &str, bucket: &str) -> bool {
     let is_fips = is_aws(endpoint) && domain_of(endpoint).starts_with("s3-fips.");
     vendor_region(endpoint).is_some() || (is_fips && !bucket.contains('.'))

@@ -130,7 +130,8 @@ fn describe(object: &mut Object, elements: &str) {
         let value = &elements[lowercase.find(&tag)? + tag.len()..];
         Some(value[..value.find('<')?].to_owned())
     });
-    // Listings have milliseconds, which the response to a HEAD lacks.
+    // An object without a valid `mtime` gets its upload time. That is rounded down to seconds, so that it equals the
+    // time from a HEAD, which has no milliseconds.
     object.mtime = object.mtime.take().filter(|text| parse_seconds(text).is_some());
     object.mtime.get_or_insert_with(|| object.modified_ns.div_euclid(1_000_000_000).to_string());
 }
