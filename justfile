@@ -73,9 +73,9 @@ release *ARGS: (release-dependencies 'restore') && (release-dependencies 'save')
 release-dependencies ACTION:
     tests/dependency-cache {{ACTION}} release
 
-# Fuzz one parser for longer than CI does. TARGET is a test in tests/tests/fuzz.rs.
+# Fuzz one parser for longer than CI does. TARGET is a test in tests/tests/project/fuzz.rs.
 fuzz TARGET SECONDS='600':
-    FLUVIAL_FUZZ_SECONDS={{SECONDS}} cargo test --release --locked -p fluvial-tests --test system -- --exact --nocapture fuzz::{{TARGET}}
+    FLUVIAL_FUZZ_SECONDS={{SECONDS}} cargo test --release --locked -p fluvial-tests --test system -- --exact --nocapture project::fuzz::{{TARGET}}
 
 # A real Kubernetes cluster with a real node, joined to a hub, until Ctrl-C (docs/guides/kubernetes.md). Needs root.
 cluster:

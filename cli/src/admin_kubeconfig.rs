@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use fluvial_certs::{files, kubeconfig};
 use fluvial_client::client::{self, write_private};
-use fluvial_client::commands::hubs;
+use fluvial_client::commands::fleet::hubs;
 use fluvial_hub::clock::{Clock as _, SystemClock};
 use fluvial_hub::run::admin_kubeconfig;
 use jiff::{SignedDuration, Timestamp};

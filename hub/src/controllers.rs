@@ -20,24 +20,24 @@ use futures::future::BoxFuture;
 use self::health_check::HealthCheck;
 use self::orphan_check::OrphanCheck;
 use self::write_check::WriteCheck;
-use crate::views::ViewsState;
+use crate::routes::RoutesState;
 
 /// Runs the write checks of Storages whenever this hub leads.
-pub(crate) fn run_write_checks(state: ViewsState) -> BoxFuture<'static, ()> {
+pub(crate) fn run_write_checks(state: RoutesState) -> BoxFuture<'static, ()> {
     storage_loop::run::<WriteCheck>(state)
 }
 
 /// Runs the health checks of Storages whenever this hub leads.
-pub(crate) fn run_health_checks(state: ViewsState) -> BoxFuture<'static, ()> {
+pub(crate) fn run_health_checks(state: RoutesState) -> BoxFuture<'static, ()> {
     storage_loop::run::<HealthCheck>(state)
 }
 
 /// Runs the checks of orphaned copies whenever this hub leads.
-pub(crate) fn run_orphan_checks(state: ViewsState) -> BoxFuture<'static, ()> {
+pub(crate) fn run_orphan_checks(state: RoutesState) -> BoxFuture<'static, ()> {
     storage_loop::run::<OrphanCheck>(state)
 }
 
 /// Compares the files of versions whenever this hub leads.
-pub(crate) fn run_version_comparisons(state: ViewsState) -> BoxFuture<'static, ()> {
+pub(crate) fn run_version_comparisons(state: RoutesState) -> BoxFuture<'static, ()> {
     Box::pin(unchanged_files::run(state))
 }

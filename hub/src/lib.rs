@@ -13,9 +13,9 @@
 mod controllers;
 pub mod hooks;
 pub mod metrics;
+pub mod routes;
 pub mod run;
 pub mod server;
-pub mod views;
 mod web;
 
 pub use fluvial_hub_api::{self as api, catalog};

@@ -80,11 +80,11 @@ use crate::reads::ReadCalls;
 use crate::recovery;
 use crate::revocations::RevocationWatcher;
 use crate::rights::AuthorizationCache;
+use crate::routes::{self, MetricSources, RoutesState};
 use crate::server::{self, Authenticator, RunningServer, Services};
 use crate::sessions::hubs::{HubCalls, forward_heartbeats};
 use crate::sessions::{Rates, Registry, SecretChanges, SessionContext, Sessions};
 use crate::snapshot::save::Saver;
-use crate::views::{self, MetricSources, ViewsState};
 
 /// Grace period for in-flight requests at shutdown.
 const GRACE: Duration = Duration::from_secs(5);
@@ -270,7 +270,7 @@ struct Components {
 struct Serving {
     server: RunningServer,
     postgres: fluvial_hub_sql::postgres::Server,
-    views: ViewsState,
+    routes_state: RoutesState,
     hook_task: BoxFuture<'static, ()>,
 }
 
@@ -389,7 +389,7 @@ impl Components {
             memory: memory.clone(),
             catalog: QueryEngine::open(Arc::new(store.clone()), Limits { connections: 1, ..Limits::default() }),
         };
-        let views = ViewsState::new(
+        let routes_state = RoutesState::new(
             context.issuer.clone(),
             context.blocks.clone(),
             context,
@@ -398,9 +398,10 @@ impl Components {
             Arc::new(metrics),
             (api.catalog.clone(), audit.clone()),
         );
-        // Each router answers its own routes and passes on the rest: web page, hooks, views, and finally the API.
+        // Each router answers its own routes and passes on the rest: web page, hooks, the hub's own, and finally the API.
         let api = crate::api::router(api);
-        let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views.clone(), api));
+        let (rest, hook_task) =
+            hooks::router(objects.clone(), clock.clone(), routes::router(routes_state.clone(), api));
         let splices = Arc::new(Splices::new(context.registry.clone(), peers.clone(), context.relay.as_ref()));
         let services = Services {
             grpc,
@@ -426,7 +427,7 @@ impl Components {
             grace_period,
         )
         .map_err(|source| RunError::Listen { address: record.listen.to_string(), source })?;
-        Ok(Serving { server, postgres, views, hook_task: hook_task.boxed() })
+        Ok(Serving { server, postgres, routes_state, hook_task: hook_task.boxed() })
     }
 
     /// Starts the background tasks, which completes the start of the hub.
@@ -434,7 +435,7 @@ impl Components {
         let Self { foundation, context, files, saver, sessions, audit, rights, namespaces, revocations, .. } = self;
         let Foundation { record, keys, certificate, dialler, store, clock } = foundation;
         let SessionContext { objects, liveness, secrets, rates, blocks, peers, denied_changed, .. } = context;
-        let Serving { server, postgres, views, hook_task } = serving;
+        let Serving { server, postgres, routes_state, hook_task } = serving;
         let cancel = CancellationToken::new();
         let mut tasks = Tasks { set: JoinSet::new(), cancel: cancel.clone() };
         if let Some(listener) = options.postgres_listener {
@@ -489,10 +490,10 @@ impl Components {
             tasks.spawn(planner::run_liveness(planning));
         } else if options.plans {
             tasks.spawn(elections::report(store.clone(), objects.clone(), clock).boxed());
-            tasks.spawn(controllers::run_write_checks(views.clone()));
-            tasks.spawn(controllers::run_orphan_checks(views.clone()));
-            tasks.spawn(controllers::run_version_comparisons(views.clone()));
-            tasks.spawn(controllers::run_health_checks(views));
+            tasks.spawn(controllers::run_write_checks(routes_state.clone()));
+            tasks.spawn(controllers::run_orphan_checks(routes_state.clone()));
+            tasks.spawn(controllers::run_version_comparisons(routes_state.clone()));
+            tasks.spawn(controllers::run_health_checks(routes_state));
             tasks.set.spawn(planner::run(planning, cancel.clone()));
         }
         tracing::info!(id = record.node_id, address = %server.address(), "hub started");

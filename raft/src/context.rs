@@ -6,16 +6,16 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use crate::catalog::machine::{self, Catalog, Raft};
+use crate::catalog::snapshot::Snapshots;
+use crate::catalog::watch::Shared;
 use crate::config::Timings;
 use crate::health::Health;
 use crate::log::LogStore;
-use crate::machine::{self, Catalog, Raft};
-use crate::snapshot::Snapshots;
 use crate::space::Space;
 use crate::store::{Leadership, StoreError};
 use crate::transport::Peers;
 use crate::types::{Applied, Command, StoredMembership};
-use crate::watch::Shared;
 
 /// State shared by a node's components.
 pub(crate) struct Inner {
@@ -31,7 +31,7 @@ pub(crate) struct Inner {
     pub changing: tokio::sync::Mutex<()>,
     /// Whether the catalog has again reached the state that it had before this node last stopped.
     pub recovered: watch::Sender<bool>,
-    /// Whether another node has called since [`crate::handover`] last looked.
+    /// Whether another node has called since [`crate::consensus::handover`] last looked.
     pub was_called: std::sync::atomic::AtomicBool,
     pub history: u64,
     pub space: Space,

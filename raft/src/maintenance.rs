@@ -14,14 +14,15 @@ use prost::Message as _;
 use tokio::sync::watch;
 
 use crate::blocking::blocking;
+use crate::catalog::machine::{self, Catalog};
+use crate::catalog::retention::Retention;
+use crate::catalog::{audit_log, query};
+use crate::consensus::propose;
 use crate::context::Inner;
 use crate::log::LogStore;
-use crate::machine::{self, Catalog};
-use crate::retention::Retention;
 use crate::space::{PeerSpace, Volume};
 use crate::store::StoreError;
 use crate::types::Command;
-use crate::{audit_log, propose, query};
 
 /// The pause between two rounds while writes arrive, and while none do.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);

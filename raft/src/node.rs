@@ -21,20 +21,22 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::blocking::{blocking, is_simulated, known_bug};
+use crate::catalog::machine::{Catalog, MachineError, Raft, StateMachine};
+use crate::catalog::query;
+use crate::catalog::snapshot::Snapshots;
+use crate::catalog::watch::{LocalWatch, Shared};
 use crate::config::Config;
+use crate::consensus::membership::{self, Change, Member, MembershipError};
+use crate::consensus::{handover, propose, read};
 use crate::context::{Inner, OpenFiles};
 use crate::health::{self, Failure, FailureKind, Health};
 use crate::log::{LogError, LogStore};
-use crate::machine::{Catalog, MachineError, Raft, StateMachine};
 use crate::marker::{self, MarkerError};
-use crate::membership::{self, Change, Member, MembershipError};
-use crate::snapshot::Snapshots;
 use crate::space::Space;
 use crate::store::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch, check_key, check_txn};
 use crate::transport::{Network, PeerConnector, Peers};
 use crate::types::{Applied, Command};
-use crate::watch::{LocalWatch, Shared};
-use crate::{handover, maintenance, propose, query, read, seed};
+use crate::{maintenance, seed};
 
 /// How long a snapshot may take to be sent and installed: 2 GiB at 10 MiB/s, times three.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);

@@ -19,16 +19,17 @@ use fluvial_base::table::Projection;
 use rusqlite::{Connection, OptionalExtension as _};
 use tokio::sync::watch;
 
+use crate::catalog::machine::{Catalog, MachineError, file_name, record};
+use crate::catalog::retention::Retention;
+use crate::catalog::schema::{self, StateRow, read_state, replace_rows, write_state};
+use crate::catalog::watch::{LocalWatch, Shared};
+use crate::catalog::{audit_log, query};
 use crate::database::{signed, unsigned};
 use crate::health::{self, Failure};
-use crate::machine::{Catalog, MachineError, file_name, record};
+use crate::maintenance;
 use crate::marker::{self, MarkerError};
-use crate::retention::Retention;
-use crate::schema::{self, StateRow, read_state, replace_rows, write_state};
 use crate::space::Space;
 use crate::store::{ListRequest, Listing, StoreError, Watch};
-use crate::watch::{LocalWatch, Shared};
-use crate::{audit_log, maintenance, query};
 
 /// Changes between checks of the history's size: 1% of the default retention.
 const TRIM_INTERVAL: usize = 1000;

@@ -19,14 +19,14 @@ use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{BasicNode, Membership};
 use rusqlite::{Connection, params};
 
+use crate::catalog::machine::file_name;
+use crate::catalog::position::Position;
+use crate::catalog::schema::{self, replace_rows, write_state};
+use crate::catalog::shutdown_checksum;
+use crate::catalog::snapshot::{self, Snapshots};
 use crate::database::signed;
 use crate::log::{self, LogError};
-use crate::machine::file_name;
 use crate::marker::{self, MarkerError};
-use crate::position::Position;
-use crate::schema::{self, replace_rows, write_state};
-use crate::shutdown_checksum;
-use crate::snapshot::{self, Snapshots};
 use crate::store::{StoreError, check_key};
 use crate::types::{LogId, StoredMembership, Vote};
 

@@ -20,8 +20,8 @@ use openraft::raft::{
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::blocking::blocking;
+use crate::catalog::machine::Raft;
 use crate::context::Inner;
-use crate::machine::Raft;
 use crate::node::RaftStore;
 use crate::transport::{
     MAX_MESSAGE, PEER_METADATA_CLUSTER, PEER_METADATA_FROM, PEER_METADATA_PROTOCOL, PEER_METADATA_TO, append_result_out,
@@ -264,7 +264,7 @@ impl PeerService for PeerServer {
         &self,
         request: Request<v1::PeerProposeRequest>,
     ) -> Result<Response<v1::PeerProposeResponse>, Status> {
-        use crate::propose::{ProposalOutcome, write_here};
+        use crate::consensus::propose::{ProposalOutcome, write_here};
         use v1::peer_propose_result::Result as Out;
         let raft = self.check(&request)?;
         let commands = request.into_inner().commands.into_iter().map(Command).collect();
@@ -287,7 +287,7 @@ impl PeerService for PeerServer {
         request: Request<v1::PeerReadIndexRequest>,
     ) -> Result<Response<v1::PeerReadIndexResponse>, Status> {
         let raft = self.check(&request)?;
-        let index = crate::read::confirm_here(raft).await.map_err(Status::unavailable)?;
+        let index = crate::consensus::read::confirm_here(raft).await.map_err(Status::unavailable)?;
         Ok(Response::new(v1::PeerReadIndexResponse { index }))
     }
 
@@ -298,11 +298,11 @@ impl PeerService for PeerServer {
         use v1::peer_change_members_request::Change;
         self.check(&request)?;
         let change = match request.into_inner().change {
-            Some(Change::Add(node)) => crate::membership::Change::Add { id: node.id, address: node.address },
-            Some(Change::Remove(id)) => crate::membership::Change::Remove { id },
+            Some(Change::Add(node)) => crate::consensus::membership::Change::Add { id: node.id, address: node.address },
+            Some(Change::Remove(id)) => crate::consensus::membership::Change::Remove { id },
             None => return Err(Status::invalid_argument("a membership change must add or remove a member")),
         };
-        crate::membership::change_here(&self.inner, change).await.map_err(|error| error.to_status())?;
+        crate::consensus::membership::change_here(&self.inner, change).await.map_err(|error| error.to_status())?;
         Ok(Response::new(v1::PeerChangeMembersResponse {}))
     }
 }

@@ -8,7 +8,7 @@ use crate::common::{cluster, leader_of, steady};
 async fn a_single_node_passes_the_contract_suite() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = cluster(1, dir.path(), |_| {}).await;
-    fluvial_raft::contract::run(&nodes[0].store).await;
+    fluvial_raft::testing::contract::run(&nodes[0].store).await;
     for node in nodes {
         node.stop().await;
     }
@@ -20,7 +20,7 @@ async fn the_leader_of_three_passes_the_contract_suite() {
     let nodes = cluster(3, dir.path(), steady).await;
     let leader = leader_of(&nodes[0].store).await;
     let store = nodes.iter().find(|node| node.id == leader).unwrap().store.clone();
-    fluvial_raft::contract::run(&store).await;
+    fluvial_raft::testing::contract::run(&store).await;
     for node in nodes {
         node.stop().await;
     }
@@ -33,7 +33,7 @@ async fn a_follower_of_three_passes_the_contract_suite() {
     let nodes = cluster(3, dir.path(), steady).await;
     let leader = leader_of(&nodes[0].store).await;
     let store = nodes.iter().find(|node| node.id != leader).unwrap().store.clone();
-    fluvial_raft::contract::run(&store).await;
+    fluvial_raft::testing::contract::run(&store).await;
     for node in nodes {
         node.stop().await;
     }

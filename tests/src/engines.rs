@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use crate::bed::{bed_bin, repo_root};
-use crate::minio::Minio;
+use crate::servers::minio::Minio;
 
 /// The directory that a program of the test bed is installed in.
 pub fn home(program: &str) -> PathBuf {

@@ -17,8 +17,8 @@ use tempfile::TempDir;
 
 use crate::bed::{bed_bin, fluvial_bin, free_port};
 use crate::connection::CALL_LIMIT;
-use crate::disk::Disk;
-use crate::network::Network;
+use crate::machines::disk::Disk;
+use crate::machines::network::Network;
 use crate::polling;
 use crate::wait::wait_for;
 

@@ -1,5 +1,5 @@
 //! A real Kubernetes cluster for one test: etcd, the API server (TLS, RBAC, Node authorizer), the scheduler and the
-//! controller manager, on their own machine in a test [`Network`](crate::network::Network). It starts without nodes: [`Cluster::node`] adds a
+//! controller manager, on their own machine in a test [`Network`](crate::machines::network::Network). It starts without nodes: [`Cluster::node`] adds a
 //! real one that runs pods, and [`Cluster::fake_nodes`] adds simulated ones.
 //!
 //! Invariants: ready when `start` returns; isolated from other clusters, of which a test may have three; removed on

@@ -7,7 +7,7 @@ use std::process::Command;
 pub use nix::sys::signal::Signal;
 
 use crate::federation::{Api, DEADLINE};
-use crate::minio::Minio;
+use crate::servers::minio::Minio;
 use crate::steps::{file_uri, s3_options};
 use crate::wait::wait_for;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::federation::{Api, DEADLINE};
-use crate::minio::Minio;
+use crate::servers::minio::Minio;
 use crate::wait::wait_for;
 
 /// The CLI arguments for accessing a server's buckets.

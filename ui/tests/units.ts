@@ -73,7 +73,7 @@ test('the advice to repair names the control, in the words of any hub', () => {
     assert.equal(withControls(`it is damaged; ${advice}`), 'it is damaged; the dataset’s “Verify” can repair it');
 });
 
-// The cases are those of model/kinds/src/display.rs and model/base/src/text.rs.
+// The cases are those of model/kinds/src/display.rs and model/base/src/helpers/text.rs.
 test('sizes, times and counts read as on the command line', () => {
   const sizes = [0, 1023, 1024, 64_614, 120_376_525, 2 ** 30 - 1].map(bytes);
   assert.deepEqual(sizes, ['0 B', '1023 B', '1.0 KiB', '63.1 KiB', '115 MiB', '1.0 GiB']);

@@ -6,11 +6,13 @@ use anyhow::Result;
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 use futures::future::LocalBoxFuture;
 
-use crate::commands::{
-    apply, audit, backup, catalog, cluster, completion, cutover, dataset, delete, describe, doctor, edit, flow, get,
-    grant, hook, kubeconfig, load, migrate, mount, namespace, op, placement, process, protect, query, repository,
-    search, status, storage, sync, token, ui, user, verify, watch,
-};
+use crate::commands::access::{audit, grant, namespace, user};
+use crate::commands::copies::{backup, cutover, protect, repository, storage, sync, verify};
+use crate::commands::data::{catalog, dataset, hook, search};
+use crate::commands::fleet::{cluster, doctor, kubeconfig, status, token, ui};
+use crate::commands::objects::{apply, delete, describe, edit, get, query, watch};
+use crate::commands::work::{flow, load, mount, op, placement, process};
+use crate::commands::{completion, migrate};
 use crate::nouns;
 
 #[derive(Debug, Subcommand)]

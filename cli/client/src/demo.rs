@@ -20,9 +20,15 @@ use kube::Client;
 
 pub use self::endpoint::Endpoint;
 pub use self::show::Show;
-use crate::commands::options::{self, SplitOptions};
-use crate::commands::progress::Progress;
-use crate::commands::{cluster, dataset, migrate, operation, placement, query, storage};
+use crate::commands::common::operation;
+use crate::commands::common::options::{self, SplitOptions};
+use crate::commands::common::progress::Progress;
+use crate::commands::copies::storage;
+use crate::commands::data::dataset;
+use crate::commands::fleet::cluster;
+use crate::commands::migrate;
+use crate::commands::objects::query;
+use crate::commands::work::placement;
 use crate::{objects, output};
 
 const NAMESPACE: &str = "default";

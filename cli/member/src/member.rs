@@ -3,11 +3,11 @@
 
 mod adopt;
 mod cluster;
-mod grants;
 mod image;
 mod install;
 mod manifest;
 pub mod metrics;
+mod namespace_roles;
 pub mod parse;
 mod s3;
 
@@ -50,7 +50,7 @@ pub enum Command {
     /// Print the manifest that installs a member into Kubernetes, for `kubectl apply --server-side`.
     Manifest(manifest::Options),
     /// Print the Roles by which namespaces let the agent read their Secrets and job logs, for `kubectl apply`.
-    Grants(grants::Options),
+    Grants(namespace_roles::Options),
     /// Take over the Datasets, claims and finalizers of a Kubernetes cluster from which Fluid was uninstalled.
     Adopt(adopt::Options),
     /// Write a container image of this program.

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
 use fluvial_certs::TrustDomain;
 use fluvial_client::args::join_token;
-use fluvial_client::commands::hubs;
+use fluvial_client::commands::fleet::hubs;
 use fluvial_hub::data_dir::DataDirectory;
 use fluvial_hub::run::{self, InitOptions, JoinOptions};
 use secrecy::SecretString;

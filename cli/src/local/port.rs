@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use fluvial_client::client;
-use fluvial_client::commands::kubeconfig::with_server;
+use fluvial_client::commands::fleet::kubeconfig::with_server;
 use fluvial_hub::run::RunningHub;
 use fluvial_member_agent::state::identity::DataDir;
 use tokio::net::TcpListener;

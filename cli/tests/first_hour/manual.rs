@@ -9,11 +9,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use fluvial_tests::azurite::Azurite;
 use fluvial_tests::bed::{bed_bin, free_port, repo_root};
-use fluvial_tests::etcd::Etcd;
-use fluvial_tests::issuer::{Issuer, unix_now};
-use fluvial_tests::minio::Minio;
+use fluvial_tests::servers::azurite::Azurite;
+use fluvial_tests::servers::etcd::Etcd;
+use fluvial_tests::servers::issuer::{Issuer, unix_now};
+use fluvial_tests::servers::minio::Minio;
 use fluvial_tests::wait::wait_for;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -184,7 +184,7 @@ fn the_guide_copies_a_bucket_from_s3_to_r2_gcs_and_azure() {
         .replace("GUIDE_R2\n", &to_r2.replace("https://ACCOUNT_ID.r2.cloudflarestorage.com", "$STAND_IN_R2"))
         .replace("GUIDE_GCS\n", &to_gcs)
         .replace("GUIDE_AZURE\n", &to_azure.replace("ACCOUNT", "devstoreaccount1").replace("//archive", "//container"));
-    let stand_ins = repo_root().join("tests/tests/cloud_accounts/other_clouds.py");
+    let stand_ins = repo_root().join("tests/tests/copies/cloud_accounts/other_clouds.py");
     let variables = [
         ("STAND_INS", stand_ins.to_str().unwrap()),
         ("S3_URL", &s3.endpoint),
@@ -194,7 +194,7 @@ fn the_guide_copies_a_bucket_from_s3_to_r2_gcs_and_azure() {
         ("R2_KEY", &r2.access_key),
         ("R2_SECRET", &r2.secret_key),
         ("BLOB_URL", &azurite.endpoint),
-        ("BLOB_SAS", fluvial_tests::azurite::TOKEN),
+        ("BLOB_SAS", fluvial_tests::servers::azurite::TOKEN),
         ("BLOB_KEY", Azurite::KEY),
     ];
     run(script, &variables);

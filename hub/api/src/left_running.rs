@@ -15,8 +15,8 @@ use http::Extensions;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::checks::allowed;
-use super::write::warn;
+use super::request::checks::allowed;
+use super::verbs::write::warn;
 
 /// The maximum number of objects that get a warning each, because clients limit the number of headers.
 const MAX_NAMED: usize = 20;

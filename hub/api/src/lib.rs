@@ -1,8 +1,8 @@
 //! ① The Kubernetes-style REST API: discovery, CRUD and watch for every registered kind, and catalog queries.
 //!
-//! Reading order: [`path`] parses the URL, [`fluvial_hub_core::access`] authorizes, [`body`] decodes; [`read`],
-//! [`watch`], [`mod@write`] and [`delete_request`] implement the verbs; [`fluvial_hub_core::status`] renders errors.
-//! [`discovery`], [`openapi`] and [`table`] describe the kinds to clients, and [`catalog`] answers SQL.
+//! Reading order: [`path`] parses the URL, [`fluvial_hub_core::access`] authorizes, [`request::body`] decodes; [`verbs::read`],
+//! [`verbs::watch`], [`mod@verbs::write`] and [`verbs::delete_request`] implement the verbs; [`fluvial_hub_core::status`] renders errors.
+//! [`describing::discovery`], [`describing::openapi`] and [`table`] describe the kinds to clients, and [`catalog`] answers SQL.
 //!
 //! Invariants: unauthenticated callers get only probes and the version; every replica serves every call; every error is
 //! a `Status`.
@@ -10,52 +10,22 @@
 //! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current
 //! [`AuthorizationCache`] to the request).
 
-mod as_written;
-pub mod body;
 pub mod catalog;
-mod checks;
-mod cluster_datasets;
-pub mod continuation;
-mod copies;
-mod creator;
-mod definitions;
-mod delete_request;
 pub mod deleted_runtimes;
-pub mod discovery;
-mod field_set;
-mod fleet_keys;
-mod flow_steps;
+pub mod describing;
+mod fields;
 mod grant_warnings;
-pub mod grants;
-mod identities;
-pub mod impersonation;
-mod last_caches;
-mod left_bindings;
+pub mod guards;
 pub mod left_running;
 pub mod namespaces;
-pub mod negotiate;
-pub mod openapi;
-pub mod options;
-mod ownership;
-mod pages;
-pub mod patch;
-pub mod protobuf;
-pub mod read;
-mod restore_scope;
-pub mod reviews;
-mod scale;
-pub mod selection;
+pub mod request;
 pub mod sending;
-mod shared_inputs;
-mod shared_mounts;
 mod sql;
 mod state;
 mod table;
-mod trust;
-mod visible;
-pub mod watch;
+pub mod verbs;
+mod warnings;
 pub mod watches;
-pub mod write;
 
 #[cfg(test)]
 mod tests;
@@ -76,12 +46,12 @@ use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
 use http::{Method, StatusCode};
 
-use self::checks::wrong_method;
-pub use self::checks::{allowed, caller};
-use self::options::Options;
+pub use self::guards::trust::{is_administrator, withdraw as withdraw_trust};
+use self::request::checks::wrong_method;
+pub use self::request::checks::{allowed, caller};
+use self::request::options::Options;
 pub use self::sql::QUERY_PATH;
 pub use self::state::{ApiState, RuntimeCheck, Starting};
-pub use self::trust::{is_administrator, withdraw as withdraw_trust};
 use crate::catalog::RowFilter;
 
 /// The API router. Other routers may be merged into it; unmatched paths fall back to [`not_found`].
@@ -137,7 +107,7 @@ async fn ready(State(state): State<ApiState>, request: Request) -> Response {
 }
 
 async fn version() -> Response {
-    json_response(StatusCode::OK, &discovery::version())
+    json_response(StatusCode::OK, &describing::discovery::version())
 }
 
 /// The RBAC resource for catalog queries. Callers see only the rows that they may list.
@@ -152,7 +122,7 @@ async fn query(State(state): State<ApiState>, request: Request) -> Response {
             return Err(wrong_method(request.method(), "query: send it with POST"));
         }
         let (parts, body) = request.into_parts();
-        let bytes = body::read_document(body, &parts.headers, &state.memory).await?;
+        let bytes = request::body::read_document(body, &parts.headers, &state.memory).await?;
         let (caller, rights) = caller(&parts.extensions);
         sql::query(&state, &parts, bytes, &RowFilter::of(&rights, &caller)).await
     };
@@ -184,7 +154,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     let segments = path::segments(&path)?;
     let texts: Vec<&str> = segments.iter().map(String::as_str).collect();
     let (group, version, skip) = match texts.as_slice() {
-        ["apis", definitions::GROUP, definitions::VERSION, definitions::PLURAL] => {
+        ["apis", describing::definitions::GROUP, describing::definitions::VERSION, describing::definitions::PLURAL] => {
             may_discover()?;
             return describe(&parts, &path, &texts);
         }
@@ -196,8 +166,8 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
         }
     };
     let rest = segments.get(skip..).unwrap_or_default();
-    if let Some(review) = reviews::requested_review(group, version, &texts[skip..]) {
-        return reviews::answer(review, &parts, body, &state.memory).await;
+    if let Some(review) = describing::reviews::requested_review(group, version, &texts[skip..]) {
+        return describing::reviews::answer(review, &parts, body, &state.memory).await;
     }
     // Only a caller who may use discovery is told that a path does not exist.
     let target = path::target(group, version, rest, &path).or_else(|error| may_discover().and(Err(error)))?;
@@ -208,12 +178,12 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     // for the visible part of a read, and for the mount of a shared dataset.
     let body = match allowed(&parts.extensions, verb, target.on(), Some(Subject::new(&target.kind.info, name))) {
         Ok(()) => body,
-        Err(_) if fleet_keys::allows(&parts.extensions, &target, verb) => body,
+        Err(_) if guards::fleet_keys::allows(&parts.extensions, &target, verb) => body,
         Err(denied) if matches!(verb, Verb::Get | Verb::List) && options.flag("visible")? => {
-            return Box::pin(visible::answer(state, &target, &options, &parts)).await?.ok_or(denied);
+            return Box::pin(verbs::visible::answer(state, &target, &options, &parts)).await?.ok_or(denied);
         }
         Err(denied) => {
-            Box::pin(shared_mounts::admit(&state.objects, &parts, &target, verb, body)).await?.ok_or(denied)?
+            Box::pin(guards::shared_mounts::admit(&state.objects, &parts, &target, verb, body)).await?.ok_or(denied)?
         }
     };
     tracing::debug!(verb = verb.as_str(), kind = target.kind.info.kind, name = ?target.name, "API call");
@@ -221,12 +191,12 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     // The warning lists the Datasets that go with the cluster, so it must be made before the removal begins.
     let removes_cluster = verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::Cluster>(&target.kind.info);
     let warning = if removes_cluster {
-        Box::pin(cluster_datasets::removal_warning(state, &parts.extensions, name)).await
+        Box::pin(warnings::cluster_datasets::removal_warning(state, &parts.extensions, name)).await
     } else {
         None
     };
     let mut response = act(recorded.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await?;
-    write::warn(&mut response, warning.as_slice());
+    verbs::write::warn(&mut response, warning.as_slice());
     if verb.changes() && AuthorizationCache::holds(&target.kind.info.prefix()) {
         // The caller's next request must already see the rights that this one has changed.
         caller(&parts.extensions).1.catch_up(&*state.objects.store).await;
@@ -238,8 +208,8 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     }
     if verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::User>(&target.kind.info) {
         Box::pin(left_running::warn_of_work(&state.objects, &parts.extensions, name, &mut response)).await;
-        let roles = Box::pin(left_bindings::warnings(&state.objects, &parts.extensions, name)).await;
-        write::warn(&mut response, &roles);
+        let roles = Box::pin(warnings::left_bindings::warnings(&state.objects, &parts.extensions, name)).await;
+        verbs::write::warn(&mut response, &roles);
     }
     Ok(response)
 }
@@ -270,17 +240,17 @@ async fn act(
 ) -> Result<Response, ApiError> {
     let headers = &parts.headers;
     let name = target.name.as_deref().unwrap_or_default();
-    let document = body::read_document(body, headers, &state.memory);
+    let document = request::body::read_document(body, headers, &state.memory);
     match verb {
-        Verb::Get => read::get(state, target, name, options, headers).await,
-        Verb::List => read::list(state, target, options, headers).await,
-        Verb::Watch => watch::watch(state, target, options, parts).await,
-        Verb::Create => write::create(state, target, options, parts, &document.await?).await,
-        Verb::Update => write::update(state, target, name, options, parts, &document.await?).await,
-        Verb::Patch => write::patch(state, target, name, options, parts, &document.await?).await,
-        Verb::Delete => delete_request::delete(state, target, name, options, headers, &document.await?).await,
+        Verb::Get => verbs::read::get(state, target, name, options, headers).await,
+        Verb::List => verbs::read::list(state, target, options, headers).await,
+        Verb::Watch => verbs::watch::watch(state, target, options, parts).await,
+        Verb::Create => verbs::write::create(state, target, options, parts, &document.await?).await,
+        Verb::Update => verbs::write::update(state, target, name, options, parts, &document.await?).await,
+        Verb::Patch => verbs::write::patch(state, target, name, options, parts, &document.await?).await,
+        Verb::Delete => verbs::delete_request::delete(state, target, name, options, headers, &document.await?).await,
         Verb::DeleteCollection => {
-            delete_request::delete_collection(state, target, options, headers, &document.await?).await
+            verbs::delete_request::delete_collection(state, target, options, headers, &document.await?).await
         }
         Verb::Query | Verb::Bind | Verb::Escalate | Verb::Impersonate => {
             Err(wrong_method(&Method::POST, target.kind.info.plural))
@@ -295,19 +265,27 @@ fn describe(parts: &Parts, path: &str, segments: &[&str]) -> Result<Response, Ap
         return Err(wrong_method(method, path));
     }
     let found = match segments {
-        ["api"] => Some(discovery::core_versions()),
-        ["apis"] => Some(discovery::group_list()),
-        ["api", version] => discovery::resource_list("", version),
-        ["apis", group] => discovery::group(group),
-        ["apis", group, version] => discovery::resource_list(group, version),
-        ["apis", definitions::GROUP, definitions::VERSION, definitions::PLURAL] => Some(definitions::list()),
-        ["openapi", "v2"] if negotiate::accepts(&parts.headers, openapi::VERSION_2_MESSAGE) => {
-            return Ok(([(CONTENT_TYPE, openapi::VERSION_2_ANSWER)], openapi::version_2_message()).into_response());
+        ["api"] => Some(describing::discovery::core_versions()),
+        ["apis"] => Some(describing::discovery::group_list()),
+        ["api", version] => describing::discovery::resource_list("", version),
+        ["apis", group] => describing::discovery::group(group),
+        ["apis", group, version] => describing::discovery::resource_list(group, version),
+        ["apis", describing::definitions::GROUP, describing::definitions::VERSION, describing::definitions::PLURAL] => {
+            Some(describing::definitions::list())
         }
-        ["openapi", "v2"] => return Ok(([(CONTENT_TYPE, "application/json")], openapi::version_2()).into_response()),
-        ["openapi", "v3"] => Some(openapi::index().clone()),
-        ["openapi", "v3", "api", version] => openapi::document("", version),
-        ["openapi", "v3", "apis", group, version] => openapi::document(group, version),
+        ["openapi", "v2"] if request::negotiate::accepts(&parts.headers, describing::openapi::VERSION_2_MESSAGE) => {
+            return Ok((
+                [(CONTENT_TYPE, describing::openapi::VERSION_2_ANSWER)],
+                describing::openapi::version_2_message(),
+            )
+                .into_response());
+        }
+        ["openapi", "v2"] => {
+            return Ok(([(CONTENT_TYPE, "application/json")], describing::openapi::version_2()).into_response());
+        }
+        ["openapi", "v3"] => Some(describing::openapi::index().clone()),
+        ["openapi", "v3", "api", version] => describing::openapi::document("", version),
+        ["openapi", "v3", "apis", group, version] => describing::openapi::document(group, version),
         _ => None,
     };
     let found = found.ok_or_else(|| ApiError::NoSuchPath { path: printable(path) })?;

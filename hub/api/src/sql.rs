@@ -10,8 +10,8 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use serde::Deserialize;
 
-use super::body::{self, BodyFormat};
-use super::negotiate::content_type;
+use super::request::body::{self, BodyFormat};
+use super::request::negotiate::content_type;
 use super::state::ApiState;
 use crate::catalog::{Format, QueryError, RowFilter};
 
@@ -70,7 +70,7 @@ pub async fn query(
     };
     let mut response = Response::new(Body::from(answer.bytes));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(answer.media_type));
-    super::write::warn(&mut response, warning.as_slice());
+    super::verbs::write::warn(&mut response, warning.as_slice());
     Ok(response)
 }
 

@@ -8,7 +8,7 @@ use http::header::USER_AGENT;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::as_written;
+use super::fields::as_written;
 
 /// The column that every table begins with.
 const NAME: PrinterColumn = PrinterColumn { name: "Name", kind: "string", pointer: "/metadata/name", priority: 0 };

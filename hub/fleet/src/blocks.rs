@@ -1,6 +1,6 @@
 //! The manifest block store: this hub's disk, falling back to other hubs on a miss, and then to agents.
 //!
-//! Agents push a version's blocks before reporting its root. The hub's `views` list and compare trees from the blocks,
+//! Agents push a version's blocks before reporting its root. The hub's `routes` list and compare trees from the blocks,
 //! and [`maintenance`] replicates blocks between hubs and garbage-collects them. [`repair`] restores the
 //! blocks that all hubs have lost.
 

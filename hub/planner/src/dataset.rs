@@ -155,7 +155,7 @@ async fn plan(
         }
         desired.insert((cluster, id));
     }
-    desired.extend(dataset_controller::descriptions::being_written(&next.status));
+    desired.extend(dataset_controller::copies::descriptions::being_written(&next.status));
     retire_work(&mut change, informer, name, desired)?;
     for at in informer.mounts_of(name) {
         if let Some(status) = next.mounts.get(&at.value.metadata.name) {

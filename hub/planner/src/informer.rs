@@ -1,11 +1,12 @@
 //! The planner's informer cache: a view of the store kept current by watch events, which also feed the work queue.
 //!
-//! Reading order: [`names`], [`datasets`], [`work`] and [`locations`] are compact indexes of up to a million entries
+//! Reading order: [`names`], [`datasets`], [`work`] and [`cache_locations`] are compact indexes of up to a million entries
 //! each; this file applies events and caches all other objects whole; [`initial_list`] fills the cache; [`enqueue`]
 //! decides what to enqueue; [`work_queue`] is the work queue.
 //!
 //! Deliberately absent: decisions. An undecodable object is logged and skipped so that it does not block the others.
 
+mod cache_locations;
 mod datasets;
 mod drains;
 mod enqueue;
@@ -13,7 +14,6 @@ mod entry;
 mod grants;
 mod initial_list;
 mod loans;
-mod locations;
 mod names;
 mod operations;
 mod orphans;
@@ -45,10 +45,10 @@ use fluvial_model::store::{EPOCH_KEY, Event, KeyValue, Revision};
 use fluvial_model::tenancy::lending::{self, Loans};
 use tracing::warn;
 
+pub(super) use self::cache_locations::Locations;
 pub(super) use self::datasets::{Datasets, StorageUsage};
 use self::drains::Drains;
 pub(super) use self::entry::{NamespacedName, Revisioned};
-pub(super) use self::locations::Locations;
 pub(super) use self::names::DatasetName;
 pub(super) use self::operations::{AnyOperation, CachedOperation, Decoder, Dependent, OperationKey, Operations, Slots};
 use self::orphans::Orphans;

@@ -13,9 +13,9 @@ use serde::Deserialize;
 
 use super::store::{query, update};
 use crate::clock::fresh_uid;
+use crate::routes::RoutesState;
+use crate::routes::storages::adopt::inventory_page;
 use crate::status::ApiError;
-use crate::views::ViewsState;
-use crate::views::adopt::inventory_page;
 
 /// How many damaged copies of a Storage are searched for a conflict. Finding one conflict is enough, because the
 /// inventory that follows covers all copies in the Storage.
@@ -30,7 +30,7 @@ struct Row {
 /// Takes an inventory of the Storage if one of its copies has a new conflict. `inventoried` holds the URIs of the
 /// conflicting copies that an earlier inventory has covered.
 pub(super) async fn run(
-    state: &ViewsState,
+    state: &RoutesState,
     storage: &Storage,
     clusters: &BTreeMap<String, Cluster>,
     inventoried: &mut BTreeSet<String>,
@@ -59,7 +59,7 @@ pub(super) async fn run(
 }
 
 /// The URIs of the Storage's copies that are damaged because their claims disagree with the hub.
-async fn conflicts(state: &ViewsState, storage: &Storage) -> Result<BTreeSet<String>, ApiError> {
+async fn conflicts(state: &RoutesState, storage: &Storage) -> Result<BTreeSet<String>, ApiError> {
     let sql = format!(
         "select namespace, dataset from copies where state = 'Damaged' and kind != 'kept' \
          and storage = {} limit {MAX_DAMAGED}",

@@ -34,9 +34,9 @@ use super::catch_up;
 use super::storage_loop::StorageController;
 use super::store::{query, update};
 use crate::reads::{clusters, lend, secrets};
+use crate::routes::RoutesState;
+use crate::routes::agents::{AgentRequestError, ask};
 use crate::status::ApiError;
-use crate::views::ViewsState;
-use crate::views::agents::{AgentRequestError, ask};
 
 /// The default pause between two checks of a folder, and how many of its copies each check takes in turn.
 const FOLDER_PACE: Pace = Pace { pause: Duration::from_secs(5), copies: 64 };
@@ -124,7 +124,7 @@ impl StorageController for HealthCheck {
         self.next.unwrap_or(now)
     }
 
-    fn check<'a>(&'a mut self, state: &'a ViewsState, storage: &'a Storage) -> BoxFuture<'a, ()> {
+    fn check<'a>(&'a mut self, state: &'a RoutesState, storage: &'a Storage) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             self.next = Some(Instant::now() + pace(storage).pause);
             if let Err(error) = Box::pin(check_once(state, storage, self)).await {
@@ -143,7 +143,7 @@ pub(super) fn pace(storage: &Storage) -> Pace {
 
 /// The Storage's own cluster and, if another cluster may have to run the check, the clusters that are allowed to.
 pub(super) async fn relevant_clusters(
-    state: &ViewsState,
+    state: &RoutesState,
     storage: &Storage,
 ) -> Result<BTreeMap<String, Cluster>, ApiError> {
     let own =
@@ -162,7 +162,7 @@ pub(super) async fn relevant_clusters(
 }
 
 /// Asks an agent to check the Storage and the next batch of its copies, and stores what has changed.
-async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthCheck) -> Result<(), ApiError> {
+async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCheck) -> Result<(), ApiError> {
     let began = state.issuer.clock.now();
     let clusters = relevant_clusters(state, storage).await?;
     let is_empty = storage.status.as_ref().is_none_or(|status| status.homes == 0 && status.outage.is_none());
@@ -241,7 +241,7 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
 
 /// Whether checking the Storage would only cost requests, because nothing would react to an outage or a lost copy. A
 /// Storage with a suspected fault is never idle.
-async fn is_idle(state: &ViewsState, storage: &Storage, check: &mut HealthCheck) -> Result<bool, ApiError> {
+async fn is_idle(state: &RoutesState, storage: &Storage, check: &mut HealthCheck) -> Result<bool, ApiError> {
     let may_have_fault = check.found_change || check.failing_since.is_some() || storage.outage().is_some();
     if may_have_fault || storage.spec.check_every.is_some() {
         return Ok(false);
@@ -275,7 +275,7 @@ pub(super) fn path_in(storage: &Storage, uri: &str) -> Option<String> {
 /// Asks a cluster's agent to find one file in each copy, as evidence that the copy still exists. The inner error means
 /// that the request to the agent failed.
 pub(super) async fn look_for(
-    state: &ViewsState,
+    state: &RoutesState,
     cluster: &str,
     storage: &Storage,
     copies: &[CheckedCopy],
@@ -299,7 +299,7 @@ pub(super) async fn look_for(
 
 /// The next `limit` copies after the cursor. After the last copy, the cursor starts again from the first.
 async fn next_copies(
-    state: &ViewsState,
+    state: &RoutesState,
     storage: &Storage,
     check: &mut HealthCheck,
     limit: usize,
@@ -324,7 +324,7 @@ async fn next_copies(
 
 /// Stores the beginning or the end of an outage. Nothing is written while the reason stays the same, because the
 /// message may differ with every failure.
-async fn record_outage(state: &ViewsState, checked: &Storage, outage: Option<Outage>) -> Result<(), ApiError> {
+async fn record_outage(state: &RoutesState, checked: &Storage, outage: Option<Outage>) -> Result<(), ApiError> {
     let reason = |outage: Option<&Outage>| outage.map(|outage| outage.reason.clone());
     if reason(checked.outage()) == reason(outage.as_ref()) {
         return Ok(());

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use super::health_check::{MAX_FILES, look_for, pace, path_in, relevant_clusters};
 use super::storage_loop::StorageController;
+use crate::routes::RoutesState;
 use crate::status::ApiError;
-use crate::views::ViewsState;
 
 /// What the leader remembers between the checks of one Storage's orphans.
 pub(super) struct OrphanCheck {
@@ -49,7 +49,7 @@ impl StorageController for OrphanCheck {
         self.last + pace(storage).pause
     }
 
-    fn check<'a>(&'a mut self, state: &'a ViewsState, storage: &'a Storage) -> BoxFuture<'a, ()> {
+    fn check<'a>(&'a mut self, state: &'a RoutesState, storage: &'a Storage) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if let Err(error) = Box::pin(self.check_next(state, storage)).await {
                 tracing::debug!(storage = storage.metadata.name, %error, "cannot check a Storage's orphaned copies");
@@ -60,7 +60,7 @@ impl StorageController for OrphanCheck {
 }
 
 impl OrphanCheck {
-    async fn check_next(&mut self, state: &ViewsState, storage: &Storage) -> Result<(), ApiError> {
+    async fn check_next(&mut self, state: &RoutesState, storage: &Storage) -> Result<(), ApiError> {
         let clusters = relevant_clusters(state, storage).await?;
         let HealthChecker::Agent(cluster) = choose_checker(storage, &clusters) else { return Ok(()) };
         let request = ListRequest {

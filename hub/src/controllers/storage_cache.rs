@@ -4,7 +4,7 @@ use fluvial_model::kinds::Storage;
 use fluvial_model::store::Revision;
 use fluvial_raft::Consistency;
 
-use crate::views::ViewsState;
+use crate::routes::RoutesState;
 
 /// The Storages that pass a filter, as of one revision of the store.
 pub(super) struct StorageCache {
@@ -20,7 +20,7 @@ impl StorageCache {
 
     /// Returns the Storages, after listing them again if the store has changed. Returns `None` if this hub is not the
     /// leader or the listing fails.
-    pub(super) async fn if_leader(&mut self, state: &ViewsState) -> Option<&[Storage]> {
+    pub(super) async fn if_leader(&mut self, state: &RoutesState) -> Option<&[Storage]> {
         if !state.objects.store.leadership().borrow().is_self {
             return None;
         }

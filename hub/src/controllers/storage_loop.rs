@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::storage_cache::StorageCache;
-use crate::views::ViewsState;
+use crate::routes::RoutesState;
 
 /// How often the leader looks for Storages whose check is due.
 const TICK: Duration = Duration::from_secs(1);
@@ -39,11 +39,11 @@ pub(super) trait StorageController: Send + 'static {
     fn due_time(&mut self, storage: &Storage, now: Instant) -> Instant;
 
     /// Checks the Storage, stores the result and schedules the next check.
-    fn check<'a>(&'a mut self, state: &'a ViewsState, storage: &'a Storage) -> BoxFuture<'a, ()>;
+    fn check<'a>(&'a mut self, state: &'a RoutesState, storage: &'a Storage) -> BoxFuture<'a, ()>;
 }
 
 /// Runs the controller `C` whenever this hub leads. Never returns.
-pub(super) fn run<C: StorageController>(state: ViewsState) -> BoxFuture<'static, ()> {
+pub(super) fn run<C: StorageController>(state: RoutesState) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         // A slot is `None` while its check runs, because the check owns the controller.
         let mut slots: HashMap<C::Key, Option<C>> = HashMap::new();

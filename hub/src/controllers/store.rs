@@ -6,12 +6,12 @@ use fluvial_raft::Consistency;
 use serde::de::DeserializeOwned;
 
 use crate::catalog::{Format, RowFilter};
+use crate::routes::RoutesState;
 use crate::status::ApiError;
-use crate::views::ViewsState;
 
 /// Runs a query on the connection that serves metrics, so that controllers and users' queries do not wait for each
 /// other.
-pub(super) async fn query<R: DeserializeOwned>(state: &ViewsState, sql: &str) -> Result<Vec<R>, ApiError> {
+pub(super) async fn query<R: DeserializeOwned>(state: &RoutesState, sql: &str) -> Result<Vec<R>, ApiError> {
     let failed = |error: &dyn std::error::Error| ApiError::Internal { message: error.to_string() };
     let answer =
         state.metrics.catalog.query(sql, Format::Json, &RowFilter::All).await.map_err(|error| failed(&error))?;
@@ -21,7 +21,7 @@ pub(super) async fn query<R: DeserializeOwned>(state: &ViewsState, sql: &str) ->
 /// Applies `change` to a stored object, and retries a few times on a conflict. `change` returns whether it modified the
 /// object. Returns whether a modification was stored.
 pub(super) async fn update<R: Resource>(
-    state: &ViewsState,
+    state: &RoutesState,
     (namespace, name): (&str, &str),
     change: impl Fn(&mut R) -> bool,
 ) -> Result<bool, ApiError> {

@@ -12,14 +12,14 @@ use fluvial_raft::Consistency;
 
 use super::store::update;
 use crate::objects::visit_all;
+use crate::routes::RoutesState;
 use crate::status::ApiError;
-use crate::views::ViewsState;
 
 /// The pause after an error, and between two looks at who leads.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs whenever this hub leads. Never returns.
-pub(super) async fn run(state: ViewsState) {
+pub(super) async fn run(state: RoutesState) {
     loop {
         if is_leader(&state)
             && let Err(error) = Box::pin(follow(&state)).await
@@ -30,12 +30,12 @@ pub(super) async fn run(state: ViewsState) {
     }
 }
 
-fn is_leader(state: &ViewsState) -> bool {
+fn is_leader(state: &RoutesState) -> bool {
     state.objects.store.leadership().borrow().is_self
 }
 
 /// Handles all datasets, and then each one that changes, until another hub leads.
-async fn follow(state: &ViewsState) -> Result<(), ApiError> {
+async fn follow(state: &RoutesState) -> Result<(), ApiError> {
     let store = &*state.objects.store;
     let prefix = Dataset::INFO.prefix();
     let mut due = BTreeSet::new();
@@ -54,13 +54,13 @@ async fn follow(state: &ViewsState) -> Result<(), ApiError> {
 
 /// A dataset's namespace and name, if it needs a comparison. Most datasets have neither jobs nor tags, and are not
 /// decoded.
-fn if_due(state: &ViewsState, stored: &KeyValue) -> Option<(String, String)> {
+fn if_due(state: &RoutesState, stored: &KeyValue) -> Option<(String, String)> {
     str::from_utf8(&stored.value).ok().filter(|text| text.contains("\"madeBy\"") || text.contains("\"tags\""))?;
     let Dataset { metadata, status, .. } = state.objects.decode::<Dataset>(stored).ok()?.object;
     unchanged_files::is_due(&status?).then_some((metadata.namespace, metadata.name))
 }
 
-async fn compare(state: &ViewsState, namespace: &str, name: &str) -> Result<(), ApiError> {
+async fn compare(state: &RoutesState, namespace: &str, name: &str) -> Result<(), ApiError> {
     let found = state.objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
     let Some(Dataset { metadata, status: Some(mut status), .. }) = found.map(|stored| stored.object) else {
         return Ok(());

@@ -13,8 +13,8 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::storage_loop::StorageController;
-use crate::views::ViewsState;
-use crate::views::storage::{CANNOT_DELETE, check_own};
+use crate::routes::RoutesState;
+use crate::routes::storages::storage::{CANNOT_DELETE, check_own};
 
 /// The pauses between the checks of a Storage that its agent cannot write to.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
@@ -57,7 +57,7 @@ impl StorageController for WriteCheck {
         self.next
     }
 
-    fn check<'a>(&'a mut self, state: &'a ViewsState, storage: &'a Storage) -> BoxFuture<'a, ()> {
+    fn check<'a>(&'a mut self, state: &'a RoutesState, storage: &'a Storage) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let was_tried = check_own(state, storage).await;
             let pause = if was_tried { self.backoff.next_delay() } else { PAUSE_WITHOUT_AGENT };

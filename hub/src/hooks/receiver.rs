@@ -14,8 +14,8 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::api::body::BODY_TIMEOUT;
-use crate::api::options::Options;
+use crate::api::request::body::BODY_TIMEOUT;
+use crate::api::request::options::Options;
 use crate::clock::SharedClock;
 use crate::objects::{Objects, Stored};
 use crate::status::ApiError;

@@ -18,7 +18,7 @@ use super::access::{Denial, Family, decide, is_grpc, precedes_deny_list, takes_t
 use super::services::Services;
 use super::{expired, tokens};
 use crate::access::{Bearer, Caller};
-use crate::api::impersonation::acts_as;
+use crate::api::guards::impersonation::acts_as;
 use crate::api::sending::within_budget;
 use crate::api::{QUERY_PATH, Starting};
 use crate::audit::call::Call;

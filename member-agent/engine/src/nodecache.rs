@@ -21,6 +21,7 @@
 
 mod access_order;
 mod blocking;
+mod cached_files;
 mod checksums;
 mod config;
 mod context;
@@ -28,7 +29,6 @@ mod fill;
 mod filler;
 mod index;
 mod integrity;
-mod locations;
 mod maintenance;
 mod objects;
 mod open;
@@ -268,7 +268,7 @@ impl Engine for NodeCache {
 
     async fn locations(&self, uid: &str, root: Root) -> Result<std::fs::File, EngineError> {
         let uid = uid.to_owned();
-        self.blocking("list cached files", move |shared| locations::write(&shared.store, &uid, root)).await
+        self.blocking("list cached files", move |shared| cached_files::write(&shared.store, &uid, root)).await
     }
 
     async fn locate(
@@ -283,7 +283,7 @@ impl Engine for NodeCache {
             paths.iter().for_each(|path| pattern_prefetch::opened(&self.shared, uid, root, path.as_str(), false));
         }
         let uid = uid.to_owned();
-        self.blocking("locate", move |shared| locations::find(&shared.store, &uid, root, &paths, opened)).await
+        self.blocking("locate", move |shared| cached_files::find(&shared.store, &uid, root, &paths, opened)).await
     }
 
     async fn verify(&self, uid: &str, request: &str) -> Result<(), EngineError> {

@@ -33,6 +33,7 @@
 //! inode uses passthrough and daemon reads at the same time. Deliberately absent: other engines' own mounts, deciding
 //! what is mounted where (the hub).
 
+mod cached_files;
 pub mod client;
 pub mod device;
 mod directories;
@@ -40,7 +41,6 @@ pub mod files;
 pub mod fs;
 mod interrupt;
 mod invalidation;
-mod locations;
 pub mod lock_file;
 pub mod machine;
 mod opens;

@@ -11,8 +11,8 @@ use fluvial_base::manifest::{Item, RelativePath, Root};
 use fluvial_base::poison::Locked as _;
 use tokio::runtime::Handle;
 
+use crate::cached_files::Locations;
 use crate::files::Files;
-use crate::locations::Locations;
 use crate::siblings::{BATCH, SMALL_BYTES, Siblings};
 use crate::tree::Inode;
 

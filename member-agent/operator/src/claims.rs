@@ -26,7 +26,7 @@ use crate::claim_sharing::{self, ClaimUsers};
 use crate::context::{Context, REREGISTER_INTERVAL, RETRY, delete, read};
 use crate::dataset::{EXPORTER_NOT_READY, Obstacle, SOURCE_CLAIM_IN_USE, SOURCE_CLAIM_MISSING, is_from_hub};
 use crate::error::Error;
-use crate::namespaces::security;
+use crate::pods::namespaces::security;
 
 /// The `pvc://` URIs among these mounts. Each names a claim and a folder in it.
 fn named(mounts: &[Mount]) -> BTreeSet<Uri> {

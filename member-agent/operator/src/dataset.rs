@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use fluvial_model::datasets::dataset_controller::writes::{self, WriteAccess};
+use fluvial_model::datasets::dataset_controller::caching::writes::{self, WriteAccess};
 use fluvial_model::datasets::dataset_controller::{cache_states, cache_status, derive_size_texts};
 use fluvial_model::display::fluid_bytes;
 use fluvial_model::engines;

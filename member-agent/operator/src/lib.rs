@@ -5,54 +5,39 @@
 //!
 //! `controller` registers Datasets with the hub and serves them to pods, and `inventory` syncs the list of them.
 //! `placed_claims` finds the claim that shows a dataset of the hub.
-//! `runtime` writes runtime statuses, `machines` evaluates node constraints, [`shared`] serves reference Datasets, and
+//! `runtime` writes runtime statuses, `machines` evaluates node constraints, [`controllers::shared`] serves reference Datasets, and
 //! `claims` runs PVC exporters, and `claim_sharing` keeps them out of the way of other pods.
 //! `hub_operations` forwards operations to the hub, and `processes` runs DataProcesses as
-//! [`jobs`]. [`webhook`] steers new pods to their data. `binding` keeps volumes and claims bound, `owners` sets owner
+//! [`work::jobs`]. [`webhook`] steers new pods to their data. `binding` keeps volumes and claims bound, `owners` sets owner
 //! references, `events` records Events, and [`leave()`] cleans up when the cluster is removed. `obstacles` says why a
 //! pod does not run. [`chart_settings`] and `namespaces` decide what the pods of the operator look like.
 //! [`engine_choice`] decides whether an external engine serves a Dataset, and [`engines`] runs its pods. [`kueue`]
-//! holds Kueue's Workloads until their datasets are cached. [`grants`] renders what a namespace lets the agent read,
-//! and [`fluid`] takes over what Fluid has left.
+//! holds Kueue's Workloads until their datasets are cached. [`namespace_roles`] renders what a namespace lets the agent read,
+//! and [`controllers::fluid`] takes over what Fluid has left.
 //!
 //! Deliberately absent: mounts. Pods get those from the agent's CSI driver.
 
 pub mod agent;
-mod binding;
 pub mod chart_settings;
 pub mod claim_sharing;
 mod claims;
 mod context;
-mod controller;
+pub mod controllers;
 pub mod crd;
 pub mod dataset;
 pub mod engine_choice;
 pub mod engines;
 mod error;
 mod events;
-pub mod fluid;
-pub mod grants;
-mod hub_operations;
 mod informer;
-mod inventory;
-pub mod jobs;
 pub mod kueue;
-mod leave;
-pub mod machines;
-mod named_claims;
-mod namespaces;
+pub mod namespace_roles;
 mod node_selector;
-mod obstacles;
-mod operations;
-mod owners;
-mod placed_claims;
-mod processes;
-mod released;
+pub mod pods;
 pub mod runtime;
 mod service;
-pub mod shared;
-mod version_claims;
 pub mod webhook;
+pub mod work;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -73,14 +58,14 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use self::agent::Agent;
 use self::context::{Context, Operations};
-use self::controller::Triggers;
+use self::controllers::controller::Triggers;
 use self::informer::Informer;
 
 pub use self::claims::receiver;
 pub use self::context::apply_params;
+pub use self::controllers::leave::{RemainingObjects, leave};
 pub use self::error::Error as ObjectError;
 pub use self::informer::resource;
-pub use self::leave::{RemainingObjects, leave};
 pub use self::service::Service;
 
 /// Capacity of the queue of Datasets to reconcile after agent updates.
@@ -212,24 +197,24 @@ async fn run_controllers(
     });
     let triggers = Triggers { datasets: touched, runtimes: changed, volumes: of_volumes, claims: of_claims };
     tokio::join!(
-        controller::run(context.clone(), triggers, ReceiverStream::new(waiting)),
-        inventory::follow(context.clone()),
-        inventory::keep(context.clone()),
-        hub_operations::run::<DataLoad>(context.clone(), of_loads),
-        hub_operations::run::<DataMigrate>(context.clone(), of_migrations),
-        hub_operations::run::<DataBackup>(context.clone(), of_backups),
-        processes::run(context.clone(), of_processes),
+        controllers::controller::run(context.clone(), triggers, ReceiverStream::new(waiting)),
+        controllers::inventory::follow(context.clone()),
+        controllers::inventory::keep(context.clone()),
+        work::hub_operations::run::<DataLoad>(context.clone(), of_loads),
+        work::hub_operations::run::<DataMigrate>(context.clone(), of_migrations),
+        work::hub_operations::run::<DataBackup>(context.clone(), of_backups),
+        work::processes::run(context.clone(), of_processes),
         async {
             // Where Fluid serves the Datasets, nodes, claims and pods are left to it.
             if service == Service::Ours {
                 let (nodes, of_nodes) = informer::nodes(&client);
                 tokio::join!(
-                    machines::follow(context.clone(), nodes.clone(), of_nodes),
-                    version_claims::keep(context.clone()),
-                    placed_claims::report(context.clone()),
+                    pods::machines::follow(context.clone(), nodes.clone(), of_nodes),
+                    controllers::version_claims::keep(context.clone()),
+                    controllers::placed_claims::report(context.clone()),
                     kueue::check::run(context.clone()).boxed(),
-                    owners::report_unused_runtimes(context.clone()),
-                    fluid::release_finalizers(context.clone()),
+                    controllers::owners::report_unused_runtimes(context.clone()),
+                    controllers::fluid::release_finalizers(context.clone()),
                     place_pods(context, nodes, webhook)
                 );
             }

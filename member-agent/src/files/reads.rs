@@ -10,11 +10,11 @@
 //! Deliberately absent: creating caches. A dataset that has none in this cluster is read from its source.
 
 mod body;
+mod cached_files;
 mod error;
 mod files;
-mod grants;
+mod key_rights;
 mod listing;
-mod locations;
 mod s3;
 mod server;
 mod socket;

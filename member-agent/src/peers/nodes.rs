@@ -28,7 +28,7 @@ use fluvial_model::protocol::report::{
     merge_loads,
 };
 use fluvial_model::reason::Reason;
-use fluvial_operator::machines::UNTAINTED;
+use fluvial_operator::pods::machines::UNTAINTED;
 use fluvial_transfer::BlockStore;
 use jiff::Timestamp;
 use tokio::sync::{broadcast, mpsc, watch};

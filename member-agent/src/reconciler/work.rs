@@ -5,43 +5,19 @@
 //! before the task ends. Transient failures are reported and retried indefinitely, with backoff up to
 //! [`MAX_RETRY_DELAY`]; failures that need user action end the work.
 
-mod archived;
-mod backup;
-mod cache;
-mod cache_relay;
 mod cache_routes;
-mod cache_versions;
-mod claim_target;
-mod comparison;
-mod contents;
+mod caching;
 mod context;
-mod engine;
-mod engine_cache;
-mod engine_mount;
+mod copying;
 mod failover;
-mod fluid;
-mod gates;
-mod inspections;
-mod inventory;
-mod kept;
-mod locations;
-mod migrate;
-mod mount;
-mod old_place;
-mod private_stores;
 mod process;
+mod reading;
 mod reads;
 mod relay;
-mod replacements;
-mod scan;
 mod selection;
-mod source_users;
 mod sources;
-mod stall;
-mod tables;
 mod tasks;
 mod trace;
-mod watch;
 
 use std::time::Duration;
 
@@ -55,7 +31,7 @@ use fluvial_model::protocol::report::{
 use fluvial_model::reason::Reason;
 use tokio_util::sync::CancellationToken;
 
-use self::migrate::copy_of;
+use self::copying::migrate::copy_of;
 use super::folders;
 use super::report::WorkError;
 use crate::state::ledger::{Assignment, Secrets};
@@ -63,7 +39,7 @@ use crate::state::locate::is_on_machines;
 
 pub(super) use self::context::ticker;
 pub(crate) use self::context::{Core, TaskEnvironment};
-pub(crate) use self::inspections::Inspections;
+pub(crate) use self::reading::inspections::Inspections;
 pub(crate) use self::reads::CachedAt;
 pub(super) use self::tasks::CacheTasks;
 pub use self::tasks::Dispatcher;
@@ -85,7 +61,7 @@ impl Dispatcher {
         let mut changed_attempts = 0;
         let mut reported = None;
         let mut failing_since = None;
-        let mut stall = stall::Stall::new(&self.core, id);
+        let mut stall = copying::stall::Stall::new(&self.core, id);
         loop {
             let started = tokio::time::Instant::now();
             let is_copy = self
@@ -301,7 +277,7 @@ impl Dispatcher {
             Work::Watch(watch) => self.watches.watch(id, generation, watch, secrets).await,
             Work::Backup(backup) => self.backups.backup(id, generation, backup, secrets, cancel).await,
             Work::Restore(restore) if restore.copy.cancel => {
-                self.copies.discard(&restore.copy, secrets).await.map(backup::unfinished)
+                self.copies.discard(&restore.copy, secrets).await.map(copying::backup::unfinished)
             }
             Work::Restore(restore) => self.backups.restore(id, generation, restore, secrets, cancel).await,
             Work::Repository(repository) => self.backups.repository(repository, secrets, cancel).await,
@@ -348,7 +324,7 @@ impl Dispatcher {
                 let phase = if problem.retrying { CachePhase::Filling } else { CachePhase::Failed };
                 Report::Cache(CacheReport { phase, problem: Some(problem), ..held })
             }
-            Work::Contents(work) => contents::failed(work, problem),
+            Work::Contents(work) => reading::contents::failed(work, problem),
             Work::Engine(engine) => self.engines.engine_failed(id, engine, problem),
             Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) => {
                 let phase = if problem.retrying { MigratePhase::Copying } else { MigratePhase::Failed };
@@ -363,7 +339,11 @@ impl Dispatcher {
                     kept,
                     ..MigrateReport::unfinished(phase, progress, Some(problem))
                 };
-                if matches!(work, Work::Migrate(_)) { Report::Migrate(report) } else { backup::unfinished(report) }
+                if matches!(work, Work::Migrate(_)) {
+                    Report::Migrate(report)
+                } else {
+                    copying::backup::unfinished(report)
+                }
             }
             Work::Backup(_) => {
                 let progress = self.last_progress(id);
@@ -382,7 +362,7 @@ impl Dispatcher {
                 let problem = Problem { retrying: !problem.is_refusal(), ..problem };
                 Report::Claim(ClaimReport { problem: Some(problem), ..ClaimReport::default() })
             }
-            Work::Watch(_) => Report::Watch(watch::failed(problem)),
+            Work::Watch(_) => Report::Watch(reading::watch::failed(problem)),
             Work::Serve(_) => Report::Serve(ServeReport { problem: Some(problem), source_users: None }),
             Work::Load(load) => self.caches.load_failed(id, load, problem),
             Work::Process(_) | Work::Paused(_) => process::failed(problem),
@@ -481,7 +461,9 @@ fn is_polled(work: &Work, problem: &Problem) -> bool {
         Work::Scan(_) | Work::Contents(_) | Work::Watch(_) => true,
         Work::Serve(serve) => serve.cache.is_some(),
         Work::Claim(_) => !problem.is_refusal(),
-        Work::Cache(cache) if cache.external.is_none() && !cache.served_by_fluid => cache_versions::may_pass(problem),
+        Work::Cache(cache) if cache.external.is_none() && !cache.served_by_fluid => {
+            caching::cache_versions::may_pass(problem)
+        }
         _ => false,
     }
 }

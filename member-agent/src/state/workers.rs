@@ -12,7 +12,7 @@ use std::sync::Arc;
 use fluvial_model::caching::peer_cache::{self, Node, WorkerRequirements};
 use fluvial_model::kinds::NodeUsage;
 use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint};
-use fluvial_operator::machines::folder_rule;
+use fluvial_operator::pods::machines::folder_rule;
 use tokio::sync::watch;
 
 /// The dataset placement rules that each node fails, by node.

@@ -30,7 +30,7 @@ use self::ranges::Ranges;
 use self::window::{Ticket, Window};
 use crate::TransferError;
 use crate::backend::Reader;
-use crate::backend::signals::{self, Signal};
+use crate::backend::transport::signals::{self, Signal};
 
 /// Memory permits are counted in units of this size.
 const MEMORY_UNIT: u64 = 64 << 10;

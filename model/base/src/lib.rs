@@ -7,40 +7,25 @@
 //!
 //! Deliberately absent: API kinds, decisions, I/O, clocks, randomness and logging.
 
-pub mod account;
-pub mod archive;
 pub mod audit;
-pub mod backends;
-pub mod backoff;
 pub mod cache;
-pub mod causes;
-pub mod claim;
-pub mod command_environment;
 pub mod contents;
-pub mod copy_options;
-pub mod file_report;
-pub mod folder_access;
+mod copies;
 pub mod footprint;
-pub mod health;
+mod helpers;
 pub mod incarnation;
 pub mod limits;
 pub mod manifest;
 pub mod memory;
-pub mod modes;
-pub mod old_messages;
-pub mod own_names;
 pub mod owner;
-pub mod place;
-pub mod poison;
-pub mod problem;
-pub mod proxy;
-pub mod quoting;
-pub mod reason;
-pub mod source_filter;
-pub mod storage_check;
+mod reporting;
+mod storage;
 pub mod store;
 pub mod table;
-pub mod text;
-pub mod transfer;
 pub mod usage;
-pub mod yaml;
+
+// The folders group the files by subject. Users of these modules need not know the groups.
+pub use self::copies::{account, archive, claim, copy_options, file_report, modes, own_names, storage_check, transfer};
+pub use self::helpers::{backoff, poison, proxy, quoting, text, yaml};
+pub use self::reporting::{causes, health, old_messages, problem, reason};
+pub use self::storage::{backends, command_environment, folder_access, place, source_filter};

@@ -1,48 +1,22 @@
 //! ① The table of kinds. To add one, see `docs/extending/add-a-kind.md`.
 
-pub mod accessgrant;
-pub mod backuprepository;
-pub mod cachelocation;
-pub mod cacheruntime;
-pub mod cacheruntimeclass;
-pub mod cachetiers;
-pub mod cluster;
-pub mod clusterissuer;
-mod common_spec;
-pub mod copyrule;
 pub mod core;
-pub mod databackup;
-pub mod dataflow;
-pub mod dataload;
-pub mod datamigrate;
-pub mod dataprocess;
-pub mod datarestore;
-pub mod dataset;
-pub mod datasetmount;
-mod duration;
-pub mod embedded;
-pub mod fluid_runtimes;
-pub mod identitygrant;
-pub mod identityprovider;
-pub mod join_policy;
-pub mod jointoken;
-mod json_spec;
-pub mod link;
-pub mod nodecacheruntime;
-pub mod operation;
-mod operation_ref;
-mod outage;
-pub mod placement;
-pub mod quota;
-pub mod rbac;
-pub mod runtime;
-pub mod site;
-pub mod source;
-pub mod sourcehook;
-pub mod storage;
-pub mod trigger;
-pub mod user;
-pub mod window;
+mod data;
+mod engines;
+mod fleet;
+mod identity;
+mod operations;
+mod parts;
+
+// The folders group the files by subject. Users of these modules need not know the groups.
+pub use self::data::{backuprepository, copyrule, dataset, datasetmount, placement, sourcehook, storage};
+use self::engines::json_spec;
+pub use self::engines::{cacheruntime, cacheruntimeclass, cachetiers, fluid_runtimes, nodecacheruntime, runtime};
+pub use self::fleet::{cachelocation, cluster, clusterissuer, join_policy, jointoken, link, site};
+pub use self::identity::{accessgrant, identitygrant, identityprovider, quota, rbac, user};
+pub use self::operations::{databackup, dataflow, dataload, datamigrate, dataprocess, datarestore};
+use self::parts::{common_spec, duration, operation_ref, outage};
+pub use self::parts::{embedded, operation, source, trigger, window};
 
 pub use self::accessgrant::{AccessGrant, AccessGrantSpec, GrantedFolder, GrantedPath};
 pub use self::backuprepository::{

@@ -6,42 +6,32 @@
 //!
 //! Deliberately absent: decisions other than validation and [`access`], I/O, clocks, randomness and logging.
 
-pub mod about;
 pub mod access;
-pub mod binding;
+mod answers;
 pub mod catalog;
-pub mod cloud_variables;
 pub mod cloudevent;
 pub mod credentials;
-pub mod cutover_plan;
-pub mod default_roles;
-pub mod dialect;
+mod decoding;
 pub mod display;
-pub mod field;
-pub mod filter_flags;
 pub mod grants;
-pub mod keys;
 pub mod kinds;
-pub mod last_caches;
-pub mod lending;
-pub mod loans;
-pub mod locations;
 pub mod meta;
-pub mod names;
-pub mod orphan;
-pub mod readiness;
-pub mod redundancy;
 pub mod registration;
 pub mod resource;
 pub mod rule_change;
-pub mod schema;
-pub mod search;
 pub mod selector;
-pub mod shared_inputs;
-pub mod source_warnings;
+mod sources;
+mod status;
 pub mod substitution;
+mod tenancy;
 pub mod tolerant;
-mod untracked;
 pub mod uri;
 pub mod usage;
-mod value_deserializer;
+
+// The folders group the files by subject. Users of these modules need not know the groups.
+pub use self::answers::{about, cutover_plan, keys, locations, search};
+use self::decoding::value_deserializer;
+pub use self::decoding::{field, names, schema};
+pub use self::sources::{cloud_variables, dialect, filter_flags, lending, loans, source_warnings};
+pub use self::status::{last_caches, orphan, readiness, redundancy};
+pub use self::tenancy::{binding, default_roles, shared_inputs};

@@ -7,12 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use self::caches::cache_status;
-use self::caches::fraction;
+pub use self::caching::caches::cache_status;
+use self::caching::caches::fraction;
+pub use self::caching::mounts::paused_mount;
 pub use self::context::{Inputs, JobInput, Plan, WorkById};
-pub use self::mounts::paused_mount;
-pub use self::removals::leaving;
-pub(crate) use self::removals::removal_problem;
+pub use self::copies::removals::leaving;
+pub(crate) use self::copies::removals::removal_problem;
 use crate::copies::{records, versions};
 use crate::display::fluid_bytes;
 use crate::kinds::{CacheLocation, CacheLocationStatus, DatasetPhase, DatasetStatus};
@@ -20,38 +20,16 @@ use crate::protocol::report::CachePhase;
 use crate::routing::availability;
 use crate::tenancy::folders;
 
-mod areas;
-mod caches;
-mod candidates;
+pub mod caching;
 pub(crate) mod changes;
-mod complete_caches;
-mod contents;
 mod context;
-pub mod descriptions;
-mod desired_caches;
-mod eligible;
-pub(crate) mod first_sync;
-mod followed;
+pub mod copies;
 mod granted;
 pub mod hold;
 mod identities;
-mod mountable;
-mod mounts;
-mod notices;
 mod old_agents;
-mod ownership;
-mod pins;
-mod placed_claims;
-mod reader_requests;
-mod removals;
 pub mod rescan;
-mod routes;
-mod runtimes;
-mod scan;
-mod scanners;
-mod watches;
-mod write_reach;
-pub mod writes;
+pub(crate) mod scanning;
 
 /// The key in `status.operationRef` for the unfinished migrations, whose names are joined by commas.
 const MIGRATIONS: &str = "DataMigrate";
@@ -76,39 +54,41 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
         crate::copies::cutover::end(&mut next.status);
     }
     next.status.write_hold.take_if(|hold| !inputs.active.contains(&hold.operation.as_str()));
-    next.status.first_sync.take_if(|sync| !first_sync::is_under_way(inputs, sync));
+    next.status.first_sync.take_if(|sync| !scanning::first_sync::is_under_way(inputs, sync));
     rescan::forget_future_times(&mut next.status, inputs.now);
     versions::start_history(&mut next.status, inputs.now);
-    writes::record_change(inputs, &mut next.status);
-    reader_requests::record(inputs, &mut next.status);
+    caching::writes::record_change(inputs, &mut next.status);
+    scanning::reader_requests::record(inputs, &mut next.status);
     // Engines come before the scan, because a change of engine makes the sources be listed again.
-    runtimes::plan(inputs, &mut next);
+    caching::runtimes::plan(inputs, &mut next);
     folders::reconcile(inputs.dataset, &mut next.status);
-    watches::read_queues(inputs, &mut next, |sources| scanners::in_order(inputs, sources).ok()?.into_iter().next());
-    scan::plan(inputs, &mut next);
+    scanning::watches::read_queues(inputs, &mut next, |sources| {
+        scanning::scanners::in_order(inputs, sources).ok()?.into_iter().next()
+    });
+    scanning::scan::plan(inputs, &mut next);
     versions::reported::record_scanned(&mut next.status);
     // Plan the copies: their state, their owners, their removal and their descriptions.
     records::reconcile(&mut next.status, inputs.storages, inputs.now);
     availability::reconcile(inputs.dataset, &mut next.status, inputs.storages, inputs.clusters, inputs.now);
-    ownership::plan(inputs, &mut next);
-    removals::decide(inputs, &mut next);
-    areas::plan(inputs, &mut next);
-    removals::carry_out(inputs, &mut next);
-    descriptions::plan(inputs, &mut next);
-    contents::plan(inputs, &mut next);
+    copies::ownership::plan(inputs, &mut next);
+    copies::removals::decide(inputs, &mut next);
+    copies::areas::plan(inputs, &mut next);
+    copies::removals::carry_out(inputs, &mut next);
+    copies::descriptions::plan(inputs, &mut next);
+    scanning::contents::plan(inputs, &mut next);
     // Plan the readers. Caches and mounts need the pins, and the pins need the routes.
-    let routes = routes::Routes::new(inputs, &next);
-    complete_caches::find_last_copies(inputs, &routes, &mut next);
-    complete_caches::confirm_sources(inputs, &routes, &mut next);
-    let pins = pins::resolve(inputs, &routes, &mut next);
-    caches::plan(inputs, &routes, &pins, &mut next);
-    mounts::plan(inputs, &routes, &pins, &mut next);
-    watches::plan(inputs, &mut next);
-    placed_claims::explain(inputs, &mut next);
+    let routes = caching::routes::Routes::new(inputs, &next);
+    caching::complete_caches::find_last_copies(inputs, &routes, &mut next);
+    caching::complete_caches::confirm_sources(inputs, &routes, &mut next);
+    let pins = caching::pins::resolve(inputs, &routes, &mut next);
+    caching::caches::plan(inputs, &routes, &pins, &mut next);
+    caching::mounts::plan(inputs, &routes, &pins, &mut next);
+    scanning::watches::plan(inputs, &mut next);
+    caching::placed_claims::explain(inputs, &mut next);
     identities::explain(inputs, &mut next);
     // No step after this one may add an assignment, because it would escape the check of the grants.
     granted::enforce(inputs, &mut next);
-    complete_caches::record(inputs, &routes, &mut next);
+    caching::complete_caches::record(inputs, &routes, &mut next);
     hold::confirm(inputs, &mut next);
     old_agents::explain(inputs, &mut next);
     // Old versions are dropped only now, after the pins have marked those that are in use.
@@ -118,7 +98,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
 }
 
 fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLocation]) {
-    if runtimes::holds_objects(status) {
+    if caching::runtimes::holds_objects(status) {
         status.files = status.engines.iter().filter_map(|engine| engine.objects).sum();
         status.total_bytes = locations.iter().flat_map(|location| &location.status).map(|held| held.cached_bytes).sum();
     }
@@ -131,7 +111,7 @@ fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLo
     }
     derive_phase_and_sizes(status, inputs.dataset.metadata.generation);
     status.cache_states = cache_states(locations.iter().filter_map(|location| location.status.as_ref()));
-    if runtimes::holds_objects(status) {
+    if caching::runtimes::holds_objects(status) {
         status.cache_states.remove("cachedPercentage");
     }
 }

@@ -1,12 +1,12 @@
 //! Writing without a mount: where a path of a dataset is written, and the calls that an agent carries out there.
 //!
-//! The rules are those of [writable mounts](crate::datasets::dataset_controller::writes).
+//! The rules are those of [writable mounts](crate::datasets::dataset_controller::caching::writes).
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::datasets::dataset_controller::writes::{self, WriteAccess, WriteTargets};
+use crate::datasets::dataset_controller::caching::writes::{self, WriteAccess, WriteTargets};
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase};
 use crate::manifest::RelativePath;
 use crate::protocol::desired::{DatasetKey, Endpoint};

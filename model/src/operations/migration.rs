@@ -1,7 +1,7 @@
 //! ③ The controller of DataMigrates: migrations, syncs, verifications and cutovers.
 //!
-//! An operation is a series of passes, each done by one agent. The operation's mode chooses the next pass ([`new_copy`],
-//! [`mirror`], [`check`], [`cutover`]). [`start`] routes and prices the pass, [`running`] tracks it, and the mode
+//! An operation is a series of passes, each done by one agent. The operation's mode chooses the next pass ([`modes::new_copy`],
+//! [`modes::mirror`], [`modes::check`], [`modes::cutover`]). [`start`] routes and prices the pass, [`running`] tracks it, and the mode
 //! handles its result.
 //!
 //! Invariants: a copy is Ready only after an agent has reported all its files copied and verified; copies are retired only
@@ -21,40 +21,26 @@ use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 
-mod abandoned;
 mod accounts;
 mod buckets;
-mod cheapest;
-mod check;
 mod context;
-mod cutover;
 pub mod external;
 pub mod fan_out;
 pub mod follow;
-mod going_back;
-mod import;
 mod location;
 mod location_sync;
-mod lost_files;
-mod mirror;
-mod new_copy;
-mod old_sources;
+mod modes;
 pub mod order;
-mod outage;
 mod preconditions;
-mod private_stores;
 mod protection;
 mod readers;
-mod relocation;
+mod routes;
 mod rules;
 mod running;
 mod selection;
-mod source_lost;
 mod space;
 mod start;
 mod synced_claims;
-mod through;
-mod volume;
 
 /// Decides the next state.
 pub fn step(inputs: &Inputs<'_>) -> Plan {
@@ -64,7 +50,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         // An agent may still hold the work; unassigning makes it drop its state.
         _ if state.status.operation.phase.is_final() => Next::Idle,
         Some((cluster, work)) => advance(&mut state, cluster, work),
-        None if state.status.passes.result.is_some() => cutover::await_scan(&mut state),
+        None if state.status.passes.result.is_some() => modes::cutover::await_scan(&mut state),
         None if state.is_stopping() && state.status.passes.ended > 0 => state.cancel("stopped between two passes"),
         None if state.is_stopping() => state.cancel("cancelled before it began"),
         None => Next::Continue,
@@ -84,7 +70,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         synced_claims::begin(&mut state, cluster, work);
     }
     follow::conclude(&mut state);
-    cutover::release_writers(&mut state);
+    modes::cutover::release_writers(&mut state);
     state.into_plan(next)
 }
 
@@ -99,7 +85,7 @@ fn begin(state: &mut State<'_>) -> Next {
         return Next::Idle;
     }
     if operation.follows() {
-        private_stores::forget_if_old(state);
+        routes::private_stores::forget_if_old(state);
     }
     if let Some(earlier) = earlier {
         return state.wait(format!("waits for {earlier}, which migrates the same dataset"));
@@ -116,10 +102,10 @@ fn begin(state: &mut State<'_>) -> Next {
     // The first arm that applies decides. The first four actions make their own checks. The others must pass the
     // refusals and waits that follow before they begin to copy.
     match state.action {
-        MigrateAction::VerifyOldSource(_) => old_sources::begin(state, &dataset),
-        MigrateAction::Verify(options) => check::verify(state, &dataset, options.repair),
-        MigrateAction::UndoCutover(_) => cutover::undo(state, &dataset),
-        MigrateAction::ReplaceLostSource(_) => source_lost::begin(state, &dataset),
+        MigrateAction::VerifyOldSource(_) => modes::old_sources::begin(state, &dataset),
+        MigrateAction::Verify(options) => modes::check::verify(state, &dataset, options.repair),
+        MigrateAction::UndoCutover(_) => modes::cutover::undo(state, &dataset),
+        MigrateAction::ReplaceLostSource(_) => modes::source_lost::begin(state, &dataset),
         _ if let Some(storage) = state.storage().filter(|storage| storage.spec.draining) => {
             let message = format!("Storage {} is being drained, and takes no copies", storage.metadata.name);
             follow::end_pass(state, OperationPhase::Failed, Reason::Draining, &message)
@@ -141,7 +127,9 @@ fn begin(state: &mut State<'_>) -> Next {
         {
             begin_copy(state, &dataset)
         }
-        MigrateAction::Copy | MigrateAction::Sync(_) if reads_sources && volume::lists_for_itself(state, &dataset) => {
+        MigrateAction::Copy | MigrateAction::Sync(_)
+            if reads_sources && modes::volume::lists_for_itself(state, &dataset) =>
+        {
             begin_copy(state, &dataset)
         }
         // The dataset has no version yet, or its spec has changed since the last scan.
@@ -150,7 +138,7 @@ fn begin(state: &mut State<'_>) -> Next {
             location_sync::await_listing(state)
         }
         MigrateAction::Copy | MigrateAction::Move | MigrateAction::Sync(_) => begin_copy(state, &dataset),
-        MigrateAction::Cutover(_) => cutover::begin(state, &dataset),
+        MigrateAction::Cutover(_) => modes::cutover::begin(state, &dataset),
     }
 }
 
@@ -166,13 +154,13 @@ fn begin_copy(state: &mut State<'_>, dataset: &Dataset) -> Next {
         state.status.version = state.chosen.as_ref().map(|chosen| chosen.version.number);
     }
     if operation.target_claim().is_some() {
-        volume::begin(state, dataset)
+        modes::volume::begin(state, dataset)
     } else if operation.spec.mode.makes_new_copy() {
-        new_copy::begin(state, dataset)
+        modes::new_copy::begin(state, dataset)
     } else if operation.metadata.annotations.contains_key(KEEP_ONLY) && !operation.spec.common.dry_run {
-        import::begin(state, dataset)
+        modes::import::begin(state, dataset)
     } else {
-        mirror::begin(state, dataset)
+        modes::mirror::begin(state, dataset)
     }
 }
 
@@ -187,7 +175,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         Ok(report) => report,
         Err(next) => return next,
     };
-    let report = mirror::with_advice(state, &work, report);
+    let report = modes::mirror::with_advice(state, &work, report);
     state.status.passes.ended = work.pass_number();
     state.status.passes.estimated = false;
     preconditions::ended(state, cluster, &work, &report);
@@ -199,46 +187,47 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     // overcome, and dry runs come first, so that the last arms see only the results of real copies.
     match work.task() {
         _ if work.writes_tables() => {
-            relocation::ended(state, &report).err().unwrap_or_else(|| cutover::await_scan(state))
+            modes::relocation::ended(state, &report).err().unwrap_or_else(|| modes::cutover::await_scan(state))
         }
-        _ if private_stores::record(state, cluster, &work, &report) => fail_over(state, &work, &report),
-        _ if state.action.reads_old_sources() => match old_sources::ended(state, &report) {
+        _ if routes::private_stores::record(state, cluster, &work, &report) => fail_over(state, &work, &report),
+        _ if state.action.reads_old_sources() => match modes::old_sources::ended(state, &report) {
             Next::Continue if matches!(state.action, MigrateAction::UndoCutover(_)) => {
-                abandoned::ended(state, &work, &report)
+                modes::abandoned::ended(state, &work, &report)
             }
             next => next,
         },
-        Task::Check if work.imports_kept() => import::ended(state, &work, &report),
-        Task::Check => check::ended(state, &work, &report),
-        _ if outage::fails_over(state, &work, &report) => fail_over(state, &work, &report),
-        Task::Mirror { .. } if mirror::falls_back(state, &work, &report) => Next::Continue,
+        Task::Check if work.imports_kept() => modes::import::ended(state, &work, &report),
+        Task::Check => modes::check::ended(state, &work, &report),
+        _ if routes::outage::fails_over(state, &work, &report) => fail_over(state, &work, &report),
+        Task::Mirror { .. } if modes::mirror::falls_back(state, &work, &report) => Next::Continue,
         _ if work.is_dry_run()
             && let Some((reason, why)) = selection::refusal(state, &work, &report) =>
         {
             follow::end_pass(state, OperationPhase::Failed, reason, &why)
         }
         _ if work.is_dry_run() => start::estimated(state, &report),
-        Task::Create | Task::Continue => new_copy::ended(state, cluster, &work, &report),
-        Task::Mirror { .. } if work.target.uri.is_claim() => volume::ended(state, cluster, &work, &report),
-        Task::Mirror { .. } if lost_files::has_any(&report) => lost_files::ended(state, &work, &report),
-        Task::Mirror { .. } => match mirror::ended(state, &work, &report) {
-            Ok(_) if work.without_lost().is_some() => lost_files::continue_with_rest(state, &work),
+        Task::Create | Task::Continue => modes::new_copy::ended(state, cluster, &work, &report),
+        Task::Mirror { .. } if work.target.uri.is_claim() => modes::volume::ended(state, cluster, &work, &report),
+        Task::Mirror { .. } if modes::lost_files::has_any(&report) => modes::lost_files::ended(state, &work, &report),
+        Task::Mirror { .. } => match modes::mirror::ended(state, &work, &report) {
+            Ok(_) if work.without_lost().is_some() => modes::lost_files::continue_with_rest(state, &work),
             Ok(_) if state.action.replaces_lost_source() => Next::Continue,
-            Ok(_) if matches!(state.action, MigrateAction::Cutover(_)) => cutover::passed(state, &work, &report),
+            Ok(_) if matches!(state.action, MigrateAction::Cutover(_)) => modes::cutover::passed(state, &work, &report),
             Ok(message) => {
                 protection::note_unkept_version(state, &work);
                 if state.inputs.operation.spec.copy.keep_owners
-                    && let Some(remark) = volume::source_use(state, &work, &report)
+                    && let Some(remark) = modes::volume::source_use(state, &work, &report)
                 {
                     // With `keepOwners` the copy is a volume on its way to another PersistentVolumeClaim, so the user
                     // must know whether pods were still using the source.
                     state.note(remark);
                 }
-                let reason = if mirror::is_stale(state, &work) { Reason::SyncedFromCopy } else { Reason::Synced };
+                let reason =
+                    if modes::mirror::is_stale(state, &work) { Reason::SyncedFromCopy } else { Reason::Synced };
                 follow::end_pass(state, OperationPhase::Complete, reason, &message)
             }
             Err((reason, message)) => {
-                outage::doubt_source(state, &reason);
+                routes::outage::doubt_source(state, &reason);
                 follow::end_pass(state, OperationPhase::Failed, reason, &message)
             }
         },
@@ -250,7 +239,7 @@ fn fail_over(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) 
     if matches!(work.task(), Task::Mirror { .. }) {
         running::interrupt_mirror(state, work, report.kept);
     } else if report.kept {
-        new_copy::keep_incomplete(state, work, report);
+        modes::new_copy::keep_incomplete(state, work, report);
     }
     Next::Continue
 }

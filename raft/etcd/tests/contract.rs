@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use fluvial_etcd::{EtcdStore, OpenError, Settings};
 use fluvial_raft::StoreError;
-use fluvial_raft::contract::{self, Numbering};
-use fluvial_tests::etcd::{Etcd, USER};
+use fluvial_raft::testing::contract::{self, Numbering};
+use fluvial_tests::servers::etcd::{Etcd, USER};
 
 use crate::common::{config, led_by, open, settings};
 

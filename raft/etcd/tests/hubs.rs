@@ -6,7 +6,7 @@ use std::time::Duration;
 use fluvial_base::store::{Event, Op, Revision, Txn};
 use fluvial_etcd::{EtcdStore, OpenError, Settings};
 use fluvial_raft::{Consistency, ListRequest, Store as _, StoreError};
-use fluvial_tests::etcd::Etcd;
+use fluvial_tests::servers::etcd::Etcd;
 use fluvial_tests::wait::wait_for_async;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};

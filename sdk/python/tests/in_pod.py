@@ -1,4 +1,4 @@
-"""Runs in a pod of the system test `kubernetes_flow`, which checks the output. The argument is an image with Python."""
+"""Runs in a pod of the system test `kubernetes::flow`, which checks the output. The argument is a Python image."""
 
 import sys
 from collections import Counter

@@ -7,7 +7,7 @@ import pytest
 
 from fluvial._specs import _SCHEMES, location_uri
 
-TABLE = Path(__file__).parents[3] / "model/base/src/backends/table.rs"
+TABLE = Path(__file__).parents[3] / "model/base/src/storage/backends/table.rs"
 # The package takes a mistyped URI with one of these schemes for a folder.
 LOCAL = {"file", "local"}
 # fsspec's name for `gs`. The program has no such scheme, but the text is no folder either.

@@ -14,7 +14,7 @@ use super::machine::Machine;
 use super::node::{Node, Plan};
 use crate::bed::bed_bin;
 use crate::federation::{Api, DEADLINE, Process};
-use crate::network::Network;
+use crate::machines::network::Network;
 use crate::wait::wait_for;
 
 /// The control plane's machine number.

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::balancer::Balancer;
 use super::cluster::Cluster;
 use super::node::Node;
-use crate::minio::Minio;
+use crate::servers::minio::Minio;
 
 /// The machine number of a cluster's first node.
 const NODE: usize = 2;

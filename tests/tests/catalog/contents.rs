@@ -2,7 +2,7 @@
 
 use fluvial_model::manifest::Digest;
 use fluvial_tests::federation::{Api, DEADLINE, Up};
-use fluvial_tests::memory_s3::MemoryS3;
+use fluvial_tests::servers::memory_s3::MemoryS3;
 use fluvial_tests::wait::wait_for;
 use serde_json::Value;
 

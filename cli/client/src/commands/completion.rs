@@ -10,7 +10,7 @@ use clap::{Args, ValueEnum};
 use clap_complete::Shell;
 use fluvial_kinds::kinds::OPERATIONS;
 
-use super::hubs;
+use super::fleet::hubs;
 use crate::kinds::Kinds;
 use crate::{client, nouns, objects, output};
 

@@ -22,8 +22,8 @@ use http::Method;
 use kube::Client;
 use serde_json::Value;
 
-use super::progress::{CommonStatus, Progress};
-use super::{operation, report};
+use super::common::progress::{CommonStatus, Progress};
+use super::common::{operation, report};
 use crate::client;
 use crate::kinds::in_path;
 use crate::location::is_location;
@@ -285,7 +285,7 @@ pub(super) async fn create(
 ) -> Result<Created> {
     let mut request = new(in_path("namespace", start.namespace.of(client))?, spec, schedule, start);
     let (namespace, name) = request.dataset().unwrap_or_default();
-    super::times::explain_time(client, namespace, (name, Some(&request.spec.version))).await;
+    super::common::times::explain_time(client, namespace, (name, Some(&request.spec.version))).await;
     if request.metadata.name.is_empty() {
         request.metadata.generate_name = format!("{}-", in_path("dataset", request.dataset().unwrap_or_default().1)?);
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_client::output;
+use fluvial_operator::controllers::fluid::plan::{self, Action, Inventory, Obstacle, Step};
 use fluvial_operator::crd;
-use fluvial_operator::fluid::plan::{self, Action, Inventory, Obstacle, Step};
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, Patch, PatchParams, Preconditions};
 use kube::core::{GroupVersion, GroupVersionKind};
 use kube::{Client, ResourceExt as _};
@@ -149,7 +149,7 @@ async fn take_once(api: &Api<DynamicObject>, planned: &DynamicObject, action: &A
         Action::ClearStatus => {
             api.patch_status(&name, &params, &Patch::Merge(json!({ "status": null }))).await.map(drop)
         }
-        Action::Release => fluvial_operator::fluid::release(api, &current).await,
+        Action::Release => fluvial_operator::controllers::fluid::release(api, &current).await,
         Action::Delete => {
             let only = Preconditions { uid: current.uid(), resource_version: None };
             let Some(left) = api.delete(&name, &DeleteParams::background().preconditions(only)).await?.left() else {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use fluvial_client::wait::{self, Check};
+use fluvial_operator::controllers::fluid::plan::CONTROLLER;
 use fluvial_operator::crd::PART_OF;
-use fluvial_operator::fluid::plan::CONTROLLER;
-use fluvial_operator::grants::CLUSTER_ROLE;
+use fluvial_operator::namespace_roles::CLUSTER_ROLE;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Namespace, Pod, Secret};
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, LogParams, Patch, PatchParams, TypeMeta};

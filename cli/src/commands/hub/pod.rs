@@ -18,7 +18,7 @@ use clap::Args;
 use fluvial_certs::TrustDomain;
 use fluvial_client::args::listen_address;
 use fluvial_client::client::{self, Failure, MERGE_PATCH, write_private};
-use fluvial_client::commands::hubs;
+use fluvial_client::commands::fleet::hubs;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_hub::data_dir::DataDirectory;
 use fluvial_hub::run::{self, InitOptions, JoinOptions};

@@ -18,8 +18,8 @@ use serde_json::{Value, json};
 
 use fluvial_client::args::duration;
 use fluvial_client::client;
-use fluvial_client::commands::hubs::HUBS;
-use fluvial_client::commands::options::{SecretValue, secret_value};
+use fluvial_client::commands::common::options::{SecretValue, secret_value};
+use fluvial_client::commands::fleet::hubs::HUBS;
 use fluvial_client::output;
 
 pub(super) use self::save::read_stopped_hub;

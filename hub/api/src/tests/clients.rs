@@ -5,7 +5,7 @@ use fluvial_hub_core::access::Caller;
 use serde_json::{Value, json};
 
 use super::harness::*;
-use crate::ownership::MEDIA_TYPE;
+use crate::fields::ownership::MEDIA_TYPE;
 
 async fn apply(hub: &Hub, path: &str, manager: &str, body: &Value) -> Reply {
     hub.call("PATCH", &format!("{path}?fieldManager={manager}"), MEDIA_TYPE, body.to_string()).await

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use fluvial_model::copies::versions::retention;
-use fluvial_model::datasets::dataset_controller::{descriptions, rescan};
+use fluvial_model::datasets::dataset_controller::copies::descriptions;
+use fluvial_model::datasets::dataset_controller::rescan;
 use fluvial_model::datasets::protection;
 use fluvial_model::kinds::{Dataset, DatasetChoice};
 use fluvial_model::selector::Labels;

@@ -145,8 +145,8 @@ mod tests {
     use fluvial_model::protocol::report::{CacheReport, Report, report_key};
     use fluvial_model::resource::Resource as _;
     use fluvial_model::store::{EPOCH_KEY, Op, Txn};
-    use fluvial_raft::single_node;
     use fluvial_raft::store::MAX_TXN_OPS;
+    use fluvial_raft::testing::single_node;
 
     use super::*;
 

@@ -18,8 +18,9 @@ use fluvial_model::meta::ObjectMeta;
 use fluvial_model::protocol::desired::{DatasetKey, LoadWork, Work, assignment_key};
 use fluvial_model::resource::{DecodeError, KindInfo, Resource};
 use fluvial_model::store::{Op, Txn};
+use fluvial_raft::Consistency;
 use fluvial_raft::store::MAX_TXN_OPS;
-use fluvial_raft::{Consistency, single_node};
+use fluvial_raft::testing::single_node;
 use serde_json::{Value, json};
 
 use super::handler::{Handler, Plan};

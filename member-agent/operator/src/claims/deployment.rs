@@ -14,7 +14,7 @@ use crate::claim_sharing::{CLAIMS_OF, FOLLOWS_NODE, RECEIVER};
 use crate::context::{apply_params, now};
 use crate::dataset::{MANAGED_BY, MANAGER};
 use crate::error::Error;
-use crate::obstacles::{is_active, pod_obstacle};
+use crate::pods::obstacles::{is_active, pod_obstacle};
 use crate::webhook::affinity::{REQUIRED, require};
 use crate::webhook::sidecar::{INJECTED_VOLUMES, Sidecar};
 

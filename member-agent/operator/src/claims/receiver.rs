@@ -19,7 +19,7 @@ use crate::claim_sharing::{self, RECEIVER};
 use crate::context::delete;
 use crate::dataset::{MANAGED_BY, MANAGER};
 use crate::error::Error;
-use crate::namespaces::{KEEP_OWNERS, Security, security};
+use crate::pods::namespaces::{KEEP_OWNERS, Security, security};
 use crate::webhook::sidecar::Sidecar;
 
 /// The annotation of a claim that names the dataset which may be synced into it, by its name on the hub.

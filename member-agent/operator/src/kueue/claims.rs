@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use fluvial_model::datasets::dataset_controller::writes::{self, WriteAccess};
+use fluvial_model::datasets::dataset_controller::caching::writes::{self, WriteAccess};
 use fluvial_model::engines::holds_objects;
 use fluvial_model::fleet::kueue::admission::{self, Demand, Finding};
 use fluvial_model::fleet::kueue::workload::Claim;
@@ -16,10 +16,10 @@ use tokio::time::Instant;
 
 use crate::agent::NamespacedName;
 use crate::context::{Context, read};
+use crate::controllers::shared::{refers_to, version_of};
 use crate::dataset::{self, SOURCE_UNREADABLE};
 use crate::error::Error;
 use crate::informer::reference;
-use crate::shared::{refers_to, version_of};
 
 /// How long the API server's answer about a claim is reused.
 const LOOKUP_TTL: Duration = Duration::from_secs(5);

@@ -29,8 +29,8 @@ use quick_cache::sync::Cache;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
+use super::cached_files::LocationTables;
 use super::error::ReadError;
-use super::locations::LocationTables;
 use super::source::Sources;
 use super::tree::Trees;
 use crate::files::writes::Writes;

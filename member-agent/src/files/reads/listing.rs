@@ -5,7 +5,7 @@ use fluvial_model::routing::reads::http::etag;
 
 use super::error::ReadError;
 use super::files::View;
-use super::grants::Grants;
+use super::key_rights::Grants;
 
 /// What to list.
 pub(super) struct Query {

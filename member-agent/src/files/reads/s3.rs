@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use super::body::Chunks;
 use super::error::ReadError;
 use super::files::View;
-use super::grants::Grants;
+use super::key_rights::Grants;
 use super::listing::{self, Query};
 
 /// Default and maximum entries in a page, as in S3.

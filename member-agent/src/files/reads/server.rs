@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::error::ReadError;
 use super::files::Files;
-use super::grants::Grants;
+use super::key_rights::Grants;
 use super::{body, s3, socket};
 use crate::state::blocks::HubLink;
 

@@ -21,7 +21,7 @@ use tokio_seqpacket::UnixSeqpacket;
 
 use super::body::Chunks;
 use super::error::ReadError;
-use super::grants::Grants;
+use super::key_rights::Grants;
 
 /// How long a client may take to send a request or accept a reply.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);

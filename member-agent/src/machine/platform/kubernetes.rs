@@ -7,8 +7,8 @@
 mod engines;
 mod fluid;
 pub mod gate;
-mod grants;
 pub mod installation;
+mod missing_roles;
 mod probe;
 mod process;
 mod receivers;

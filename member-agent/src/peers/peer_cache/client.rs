@@ -12,7 +12,7 @@ use fluvial_engine::{FromPeer, Peers, SharedRange};
 use fluvial_macros::dyn_async;
 use fluvial_model::caching::peer_cache::{self, Node};
 use fluvial_model::poison::Locked as _;
-use fluvial_operator::machines::UNTAINTED;
+use fluvial_operator::pods::machines::UNTAINTED;
 use fluvial_proto::clients::ShareServiceClient;
 use fluvial_proto::transport::Connector;
 use fluvial_proto::v1;

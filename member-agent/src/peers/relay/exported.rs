@@ -13,7 +13,7 @@ use fluvial_model::manifest::{Digest, Entry, RelativePath};
 use fluvial_model::protocol::desired::DatasetKey;
 use fluvial_model::protocol::features::SOURCE_FILTERS;
 use fluvial_model::uri::Uri;
-use fluvial_operator::machines::folder_rule;
+use fluvial_operator::pods::machines::folder_rule;
 use fluvial_transfer::backend::owners::{Owners, Ownership};
 use fluvial_transfer::backend::readonly::Source;
 use fluvial_transfer::backend::skipped::SkipLog;

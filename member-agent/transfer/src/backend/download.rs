@@ -3,8 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use tokio::time::timeout;
 
-use super::http::{REQUEST_LIMIT, innermost};
-use super::signals::{self, Signal};
+use super::transport::http::{REQUEST_LIMIT, innermost};
+use super::transport::signals::{self, Signal};
 
 /// The result of `Reader::download`. The default is a download without any bytes.
 #[derive(Default)]

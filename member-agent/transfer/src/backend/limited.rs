@@ -26,7 +26,7 @@ pub use super::types::Rate;
 use super::types::{Detail, Found, Tag};
 use crate::TransferError;
 use crate::access::location::Access;
-use crate::backend::signals::{self, Signal};
+use crate::backend::transport::signals::{self, Signal};
 
 /// Burst allowance, so that millisecond-long reads of small files lose no throughput to timer granularity.
 const BURST: Duration = Duration::from_millis(50);

@@ -51,11 +51,11 @@ use self::service::Service;
 use self::types::{Object, SYMLINK, Wanted};
 use super::attributes::Attributes;
 use super::bucket::Bucket;
-use super::http::DOT_SEGMENT;
 use super::owners::Owners;
 use super::relay::Relay;
 use super::selector::Selector;
 use super::skipped::SkipLog;
+use super::transport::http::DOT_SEGMENT;
 use super::types::{
     Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link_target, if_possible, is_hidden,
     listed_file,

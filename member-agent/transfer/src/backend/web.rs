@@ -18,9 +18,9 @@ use reqwest::{Method, Response, StatusCode};
 use tokio::sync::{OnceCell, mpsc};
 use url::Url;
 
-use super::http::{REQUEST_LIMIT, client_of, innermost, retried, timed_out};
 use super::readonly::Source;
 use super::selector::Selector;
+use super::transport::http::{REQUEST_LIMIT, client_of, innermost, retried, timed_out};
 use super::types::{Detail, Found, Tag, if_present};
 use crate::TransferError;
 use crate::access::location::Location;

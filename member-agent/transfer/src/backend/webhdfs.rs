@@ -14,10 +14,10 @@ use futures::TryStreamExt;
 use opendal::{Metadata, Operator, services};
 use tokio::sync::mpsc;
 
-use super::dal::{Dal, mtime_of};
-use super::http::{REQUEST_LIMIT, body_limit, retried};
 use super::readonly::Source;
 use super::selector::Selector;
+use super::transport::dal::{Dal, mtime_of};
+use super::transport::http::{REQUEST_LIMIT, body_limit, retried};
 use super::types::{Detail, Found, Tag};
 use crate::TransferError;
 use crate::access::location::Location;

@@ -16,7 +16,7 @@ use crate::gate::claims::{Records, journal_key};
 use crate::gate::{Gate, disks};
 use crate::inspect::inventory::check_manifests;
 use crate::records::description;
-use crate::records::journal::locations::Mirror;
+use crate::records::journal::earlier_syncs::Mirror;
 use crate::records::journal::{Done, DoneFile, Stage};
 use crate::records::listing::PAGE;
 use crate::{BlockStore, Journal, Location, TransferError};

@@ -6,7 +6,7 @@
 mod accounting;
 mod backup;
 mod claims;
-pub(crate) mod locations;
+pub(crate) mod earlier_syncs;
 mod outcomes;
 mod ownership;
 

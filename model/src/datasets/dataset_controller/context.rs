@@ -105,7 +105,7 @@ pub(super) fn report<'a>(inputs: &Inputs<'a>, cluster: &str, work: &Work) -> Opt
 
 /// The node selection and per-node quota from a dataset's runtime.
 #[derive(Clone, Default)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     pub(super) replicas: Option<u32>,
     pub(super) worker_nodes: Option<WorkerNodes>,
     pub(super) quota_bytes: Option<u64>,

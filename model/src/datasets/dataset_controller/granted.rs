@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::contents;
 use super::context::{Inputs, Plan, WorkById, condition};
+use super::scanning::contents;
 use crate::grants::{self, Need};
 use crate::kinds::dataset::{OutsidePlace, scanned};
 use crate::kinds::{CacheLocationStatus, DatasetMount, DatasetMountPhase};

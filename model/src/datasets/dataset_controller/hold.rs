@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::caching::writes::{self, Refusal, WriteAccess};
 use super::context::{Inputs, Plan, WorkById, report};
-use super::writes::{self, Refusal, WriteAccess};
 use crate::engines::{self, EngineMount};
 use crate::kinds::{
     Cluster, DataMigrate, Dataset, DatasetMount, DatasetMountPhase, Operation as _, OperationPhase, Storage,

@@ -13,7 +13,9 @@ mod tree;
 
 use self::tree::{has_failed, is_unstarted};
 use super::context::{Inputs, Next, Plan, State};
-use super::{cheapest, follow, location, location_sync, new_copy, protection, rules};
+use super::modes::new_copy;
+use super::routes::cheapest;
+use super::{follow, location, location_sync, protection, rules};
 use crate::copy_options::CopyOptions;
 use crate::kinds::datamigrate::{MIGRATE_FINALIZER, RECENTLY_REMOVED, TARGET_OF, TargetStatus};
 use crate::kinds::{

@@ -3,7 +3,8 @@
 use jiff::SignedDuration;
 
 use super::context::{Inputs, Next, State};
-use super::{buckets, external, follow, outage, space};
+use super::routes::outage;
+use super::{buckets, external, follow, space};
 use crate::copies::copy_state;
 use crate::kinds::{OperationPhase, Progress};
 use crate::protocol::desired::{MigrateWork, Task};

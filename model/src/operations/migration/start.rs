@@ -2,7 +2,8 @@
 //! limits.
 
 use super::context::{Next, State, failure};
-use super::{buckets, cheapest, external, follow, location_sync, outage, private_stores, readers, rules, through};
+use super::routes::{cheapest, outage, private_stores, through};
+use super::{buckets, external, follow, location_sync, readers, rules};
 use crate::copies::cutover::QUIET_SECONDS;
 use crate::copy_options::CopyOptions;
 use crate::datasets::dataset_controller::rescan;

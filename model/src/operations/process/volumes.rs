@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::inputs::{Inputs, runs_jobs_on_hosts};
 use crate::copies::versions;
+use crate::datasets::dataset_controller::caching::writes::{self, WriteAccess, access};
 use crate::datasets::dataset_controller::rescan;
-use crate::datasets::dataset_controller::writes::{self, WriteAccess, access};
 use crate::kinds::dataprocess::{ClaimedDataset, JobVolume, VolumeMode};
 use crate::kinds::dataset::history::VersionId;
 use crate::kinds::{Cluster, Dataset};

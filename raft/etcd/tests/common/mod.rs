@@ -8,7 +8,7 @@ use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
 use fluvial_etcd::{Config, EtcdStore, Settings};
 use fluvial_model::catalog::PROJECTION;
 use fluvial_raft::{Consistency, Store as _};
-use fluvial_tests::etcd::Etcd;
+use fluvial_tests::servers::etcd::Etcd;
 use fluvial_tests::wait::wait_for_async;
 
 /// The timeout for any condition. A loaded two-core machine needs a few seconds at most.

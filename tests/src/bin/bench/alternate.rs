@@ -8,7 +8,7 @@ use clap::Args;
 use serde::Deserialize;
 use tokio::process::Command;
 
-use crate::figures::{Case, Report, Unit};
+use crate::common::figures::{Case, Report, Unit};
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {

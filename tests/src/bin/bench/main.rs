@@ -1,6 +1,6 @@
 //! `bench AREA`: compares Fluvial with peer programs in one run on one machine.
 //!
-//! Prints one JSON line per case to stdout ([`figures::Line`]), and progress and a table to stderr. Both sides
+//! Prints one JSON line per case to stdout ([`common::figures::Line`]), and progress and a table to stderr. Both sides
 //! alternate with the same disk, payload and client count; each result is the median of the rounds.
 //! `docs/benchmarks.md` describes the cases and the fairness rules.
 //!
@@ -10,50 +10,17 @@
 #![allow(clippy::print_stdout, reason = "this program reports on stdout")]
 
 mod alternate;
-mod azure;
-mod backup;
-mod bind;
-mod catalog;
-mod copy_once;
-mod crowds;
-mod downloads;
-mod engines;
-mod etcd;
-mod figures;
-mod files;
-mod fill;
-mod fill_protected;
-mod fleet;
-mod footprint;
-mod hub;
+mod caches;
+mod common;
+mod copies;
 mod hubs;
-mod idle_fs;
-mod load;
-mod measured;
-mod model;
-mod mount;
-mod mounted;
-mod movers;
-mod outage;
-mod place;
-mod programs;
-mod rclone;
-mod resync;
-mod rules;
-mod side;
-mod size;
-mod starts;
-mod tables;
-mod transfer;
-mod wan;
-mod watchers;
 
 use anyhow::{Context as _, Result};
 use clap::{Parser, Subcommand};
 
-use figures::Report;
+use common::figures::Report;
 
-use self::size::Size;
+use self::common::size::Size;
 
 #[derive(Debug, Parser)]
 #[command(name = "bench", about = "Measures one area of Fluvial against its peers")]
@@ -70,15 +37,15 @@ enum Area {
     /// Three hubs against three etcd members: writes, linearizable reads, watches, a killed leader.
     Hub,
     /// Verified copies of trees between paths, S3 and Azure against rclone.
-    Transfer(transfer::Arguments),
+    Transfer(copies::transfer::Arguments),
     /// Copies, relays, listings, mounts and hubs across long lines, against tuned peers.
-    Wan(wan::Arguments),
+    Wan(copies::wan::Arguments),
     /// Mounted S3 datasets: warm reads against the local disk, cold reads against rclone mount, s3fs and JuiceFS.
-    Mount(mount::Arguments),
+    Mount(caches::mount::Arguments),
     /// The native cache against Alluxio, JuiceFS and mount programs, all run by Fluvial.
     Engines,
     /// Backups and restores of large files and of real folders, against restic.
-    Backup(backup::Arguments),
+    Backup(copies::backup::Arguments),
     /// Time to bind Datasets in a Kubernetes cluster with thousands of nodes.
     Bind,
     /// Scheduling locality of 1,000 pods that read a dataset.
@@ -87,26 +54,26 @@ enum Area {
     Model,
     /// Thousands of members with one and three hubs: memory, change propagation, full restart, and 10% of members
     /// flapping. 100,000 datasets under a CopyRule: an idle hub, and the loss of a Storage.
-    Fleet(fleet::Arguments),
+    Fleet(hubs::fleet::Arguments),
     /// A hub with a million datasets, against PostgreSQL with the same tables; ten million files, against DuckDB.
-    Catalog(catalog::Arguments),
+    Catalog(hubs::catalog::Arguments),
     /// Any of the areas with two builds in turn, against each other.
     Alternate(alternate::Arguments),
     /// Fills a hub's store, in a process of its own.
     #[command(hide = true)]
-    Fill(fill::Arguments),
+    Fill(hubs::fill::Arguments),
     /// Fills a hub's store with datasets under a CopyRule, in a process of its own.
     #[command(hide = true)]
-    FillProtected(fill_protected::Arguments),
+    FillProtected(hubs::fill_protected::Arguments),
     /// Runs a subset of the simulated members.
     #[command(hide = true)]
-    Members(crowds::Arguments),
+    Members(hubs::crowds::Arguments),
     /// One backup, in a process of its own.
     #[command(hide = true)]
-    BackupOnce(backup::Once),
+    BackupOnce(copies::backup::Once),
     /// Runs one copy in a separate process, to measure its memory and CPU time.
     #[command(hide = true)]
-    CopyOnce(copy_once::Arguments),
+    CopyOnce(copies::copy_once::Arguments),
 }
 
 fn main() -> Result<()> {
@@ -120,26 +87,26 @@ async fn run() -> Result<()> {
     let mut report = Report::default();
     let area = async {
         match area {
-            Area::Hub => hub::run(size, &mut report).await,
-            Area::Transfer(arguments) => transfer::run(size, arguments, &mut report).await,
-            Area::Wan(arguments) => wan::run(size, arguments, &mut report).await,
-            Area::Mount(arguments) => mount::run(size, arguments, &mut report).await,
-            Area::Engines => engines::run(size, &mut report),
-            Area::Backup(arguments) => Box::pin(backup::run(size, arguments, &mut report)).await,
-            Area::Bind => bind::run(size, &mut report).await,
-            Area::Place => place::run(size, &mut report).await,
-            Area::Model => model::run(size, &mut report).await,
-            Area::Fleet(arguments) => fleet::run(size, arguments, &mut report).await,
+            Area::Hub => hubs::hub::run(size, &mut report).await,
+            Area::Transfer(arguments) => copies::transfer::run(size, arguments, &mut report).await,
+            Area::Wan(arguments) => copies::wan::run(size, arguments, &mut report).await,
+            Area::Mount(arguments) => caches::mount::run(size, arguments, &mut report).await,
+            Area::Engines => caches::engines::run(size, &mut report),
+            Area::Backup(arguments) => Box::pin(copies::backup::run(size, arguments, &mut report)).await,
+            Area::Bind => caches::bind::run(size, &mut report).await,
+            Area::Place => caches::place::run(size, &mut report).await,
+            Area::Model => caches::model::run(size, &mut report).await,
+            Area::Fleet(arguments) => hubs::fleet::run(size, arguments, &mut report).await,
             Area::Catalog(arguments) if arguments.is_for_starts() => {
-                Box::pin(starts::run(arguments.datasets(size), &mut report)).await
+                Box::pin(hubs::starts::run(arguments.datasets(size), &mut report)).await
             }
-            Area::Catalog(arguments) => catalog::run(size, arguments, &mut report).await,
+            Area::Catalog(arguments) => hubs::catalog::run(size, arguments, &mut report).await,
             Area::Alternate(arguments) => alternate::run(arguments, &mut report).await,
-            Area::Fill(arguments) => return fill::run(arguments).await,
-            Area::FillProtected(arguments) => return fill_protected::run(arguments).await,
-            Area::Members(arguments) => return crowds::serve(arguments).await,
-            Area::BackupOnce(arguments) => return backup::once(arguments).await,
-            Area::CopyOnce(arguments) => return copy_once::run(arguments).await,
+            Area::Fill(arguments) => return hubs::fill::run(arguments).await,
+            Area::FillProtected(arguments) => return hubs::fill_protected::run(arguments).await,
+            Area::Members(arguments) => return hubs::crowds::serve(arguments).await,
+            Area::BackupOnce(arguments) => return copies::backup::once(arguments).await,
+            Area::CopyOnce(arguments) => return copies::copy_once::run(arguments).await,
         }?;
         eprint!("{}", report.table());
         Ok(())

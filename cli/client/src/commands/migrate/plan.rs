@@ -15,7 +15,7 @@ use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::json;
 
-use crate::commands::{operation, outcome, report};
+use crate::commands::common::{operation, outcome, report};
 use crate::output::{self, Line, Tone};
 use crate::{client, objects};
 

@@ -12,7 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use fluvial_client::client::{self, Call, Failure, JSON};
-use fluvial_client::commands::hubs::HUBS;
+use fluvial_client::commands::fleet::hubs::HUBS;
 use fluvial_client::output;
 use fluvial_hub::run::{Consistency, Hub, HubConfig};
 use fluvial_hub::snapshot::key::{Derivation, SnapshotKey};

@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use fluvial_base::poison::Locked as _;
-use fluvial_raft::{CatalogReader, shutdown_checksum};
+use fluvial_raft::CatalogReader;
+use fluvial_raft::catalog::shutdown_checksum;
 use futures::future::BoxFuture;
 use rusqlite::Connection;
 

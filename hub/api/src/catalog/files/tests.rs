@@ -12,7 +12,8 @@ use fluvial_base::store::{Op, Txn};
 use fluvial_kinds::catalog::PROJECTION;
 use fluvial_kinds::kinds::Dataset;
 use fluvial_kinds::resource::Resource as _;
-use fluvial_raft::{RaftStore, Store as _, database, single_node};
+use fluvial_raft::testing::single_node;
+use fluvial_raft::{RaftStore, Store as _, database};
 use serde_json::{Value, json};
 
 use super::index::{BUSY, FileIndex};

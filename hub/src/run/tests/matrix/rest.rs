@@ -5,7 +5,7 @@ use fluvial_model::kinds::KINDS;
 use fluvial_model::resource::Scope;
 
 use super::callers::{Callers, Outcome, TestIdentity};
-use crate::{api, hooks, views};
+use crate::{api, hooks, routes};
 
 /// Who may call a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -268,10 +268,10 @@ fn matrix_covers_every_kind_and_route() {
     assert!(missing.is_empty(), "add a row to EXPECTED_WRITERS for {missing:?}");
     assert_eq!(EXPECTED_WRITERS.len(), KINDS.len(), "EXPECTED_WRITERS has an entry for an unknown kind");
     let api = api::routes().into_iter().map(|(path, _)| path);
-    let views = views::routes().into_iter().map(|(path, _)| path).chain(crate::web::ROUTES);
+    let own_routes = routes::routes().into_iter().map(|(path, _)| path).chain(crate::web::ROUTES);
     let has_line = |path: &str| LINES.iter().any(|(_, _, route, ..)| filled(route) == path);
     let missing: Vec<&str> =
-        api.chain(views).chain([hooks::ROUTE, hooks::events::ROUTE]).filter(|path| !has_line(path)).collect();
+        api.chain(own_routes).chain([hooks::ROUTE, hooks::events::ROUTE]).filter(|path| !has_line(path)).collect();
     assert!(missing.is_empty(), "add a row to the matrix for {missing:?}");
 }
 

@@ -11,7 +11,7 @@ use crate::engine::EngineError;
 
 /// Which objects to check.
 #[derive(Clone)]
-pub(in super::super) enum Due {
+pub(in crate::nodecache) enum Due {
     /// Those that were last checked before this time, or in the future.
     CheckedBefore { time: i64, now: i64 },
     /// Those of the dataset with this uid.
@@ -19,14 +19,14 @@ pub(in super::super) enum Due {
 }
 
 /// A file of a dataset that uses an object.
-pub(in super::super) struct Use {
+pub(in crate::nodecache) struct Use {
     pub uid: String,
     pub dataset: String,
     pub path: String,
 }
 
 impl Index {
-    pub(in super::super) fn checksums(&self, id: &str) -> Result<Option<Checksums>, EngineError> {
+    pub(in crate::nodecache) fn checksums(&self, id: &str) -> Result<Option<Checksums>, EngineError> {
         let sql = "SELECT digest, blocks FROM objects LEFT JOIN checksums ON object = id WHERE id = ?1";
         let read = || self.connection.prepare_cached(sql)?.query_row([id], |row| row.try_into()).optional();
         let found: Option<(String, Option<Vec<u8>>)> = read().map_err(failed("look up checksums"))?;
@@ -38,7 +38,7 @@ impl Index {
     }
 
     /// Stores the checksums of the blocks of an object, if it exists.
-    pub(in super::super) fn set_blocks(&self, id: &str, blocks: &[u32]) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn set_blocks(&self, id: &str, blocks: &[u32]) -> Result<(), EngineError> {
         if blocks.is_empty() {
             return Ok(());
         }
@@ -47,20 +47,20 @@ impl Index {
         self.connection.execute(sql, params![id, bytes]).map(drop).map_err(failed("record checksums"))
     }
 
-    pub(in super::super) fn set_checked(&self, id: &str, now: i64) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn set_checked(&self, id: &str, now: i64) -> Result<(), EngineError> {
         let sql = "UPDATE objects SET checked = ?2 WHERE id = ?1";
         self.connection.execute(sql, params![id, now]).map(drop).map_err(failed("record a check"))
     }
 
     /// Returns the objects that an earlier release cached, and records them as seen, so that each is returned only
     /// once.
-    pub(in super::super) fn take_unmarked(&self) -> Result<Vec<Object>, EngineError> {
+    pub(in crate::nodecache) fn take_unmarked(&self) -> Result<Vec<Object>, EngineError> {
         self.rows("list objects", "UPDATE objects SET checked = 1 WHERE checked = 0 RETURNING id, tier, bytes")
     }
 
     /// Examines the next `limit` objects after the id `after`. Returns the id of the last one examined, and the objects
     /// among them that are due for verification.
-    pub(in super::super) fn due_for_check(
+    pub(in crate::nodecache) fn due_for_check(
         &self,
         due: &Due,
         after: &str,
@@ -84,7 +84,7 @@ impl Index {
     }
 
     /// Lists the datasets that use an object, each with one of the paths at which it does.
-    pub(in super::super) fn uses(&self, id: &str) -> Result<Vec<Use>, EngineError> {
+    pub(in crate::nodecache) fn uses(&self, id: &str) -> Result<Vec<Use>, EngineError> {
         let sql = "SELECT uid, name, min(path) FROM uses JOIN datasets USING (uid) WHERE object = ?1 GROUP BY uid";
         let of_row = |row: &rusqlite::Row<'_>| {
             let key: String = row.get(0)?;
@@ -96,25 +96,25 @@ impl Index {
     }
 
     /// The tag (such as an ETag) of a source file that has the same contents as this cached object, if one is known.
-    pub(in super::super) fn tag_of(&self, id: &str) -> Result<Option<String>, EngineError> {
+    pub(in crate::nodecache) fn tag_of(&self, id: &str) -> Result<Option<String>, EngineError> {
         let sql = "SELECT tag FROM objects WHERE id = ?1";
         let read = || self.connection.prepare_cached(sql)?.query_row([id], |row| row.get(0)).optional();
         Ok(read().map_err(failed("look up tag"))?.flatten())
     }
 
-    pub(in super::super) fn set_tag(&self, id: &str, tag: &str) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn set_tag(&self, id: &str, tag: &str) -> Result<(), EngineError> {
         let sql = "UPDATE objects SET tag = ?2 WHERE id = ?1";
         self.connection.execute(sql, [id, tag]).map(drop).map_err(failed("record tag"))
     }
 
     /// The result of a dataset's last verification.
-    pub(in super::super) fn verification(&self, uid: &str) -> Result<Option<CacheVerification>, EngineError> {
+    pub(in crate::nodecache) fn verification(&self, uid: &str) -> Result<Option<CacheVerification>, EngineError> {
         let sql = "SELECT body FROM verifications WHERE uid = ?1";
         let read = || self.connection.prepare_cached(sql)?.query_row([uid], |row| row.get::<_, String>(0)).optional();
         Ok(read().map_err(failed("look up verification"))?.and_then(|body| serde_json::from_str(&body).ok()))
     }
 
-    pub(in super::super) fn set_verification(
+    pub(in crate::nodecache) fn set_verification(
         &self,
         uid: &str,
         result: Option<&CacheVerification>,

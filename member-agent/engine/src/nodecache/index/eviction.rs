@@ -10,7 +10,7 @@ const EVICTABLE: &str = "SELECT id, tier, bytes FROM objects o WHERE tier = ?1
 
 impl Index {
     /// Visits a tier's on-demand objects, least recently opened first, until `visit` breaks.
-    pub(in super::super) fn visit_evictable(
+    pub(in crate::nodecache) fn visit_evictable(
         &self,
         tier: &str,
         mut visit: impl FnMut(Object) -> Result<ControlFlow<()>, EngineError>,
@@ -26,33 +26,33 @@ impl Index {
     }
 
     /// The most that eviction can free in a tier, if that is known.
-    pub(in super::super) fn max_evictable(&self, tier: &str) -> Option<u64> {
+    pub(in crate::nodecache) fn max_evictable(&self, tier: &str) -> Option<u64> {
         self.memo.borrow().max_evictable.get(tier).copied()
     }
 
     /// Records how many bytes a search of the whole tier found evictable, and which objects it skipped because they are
     /// open.
-    pub(in super::super) fn set_max_evictable(&self, tier: String, bytes: u64, open: Vec<String>) {
+    pub(in crate::nodecache) fn set_max_evictable(&self, tier: String, bytes: u64, open: Vec<String>) {
         let mut memo = self.memo.borrow_mut();
         memo.max_evictable.insert(tier, bytes);
         memo.open.extend(open);
     }
 
     /// Call this when an object's last reader is gone.
-    pub(in super::super) fn closed(&self, object: &str) {
+    pub(in crate::nodecache) fn closed(&self, object: &str) {
         if self.memo.borrow_mut().open.remove(object) {
             self.clear_max_evictable();
         }
     }
 
     /// Call this when objects become evictable without a change to the index.
-    pub(in super::super) fn clear_max_evictable(&self) {
+    pub(in crate::nodecache) fn clear_max_evictable(&self) {
         self.memo.borrow_mut().max_evictable.clear();
     }
 
     /// The number of eviction searches so far.
     #[cfg(test)]
-    pub(in super::super) fn eviction_scans(&self) -> i32 {
+    pub(in crate::nodecache) fn eviction_scans(&self) -> i32 {
         self.connection.prepare_cached(EVICTABLE).unwrap().get_status(rusqlite::StatementStatus::Run)
     }
 }

@@ -10,13 +10,13 @@ const ORDERS: i64 = 256;
 
 impl Index {
     /// A dataset's stored access order.
-    pub(in super::super) fn order(&self, uid: &str) -> Result<Option<String>, EngineError> {
+    pub(in crate::nodecache) fn order(&self, uid: &str) -> Result<Option<String>, EngineError> {
         let found = self.connection.query_row("SELECT body FROM orders WHERE uid = ?1", [uid], |row| row.get(0));
         found.optional().map_err(failed("look up access pattern"))
     }
 
     /// Whether a version has a file at a path.
-    pub(in super::super) fn has_path(&self, uid: &str, path: &str) -> Result<bool, EngineError> {
+    pub(in crate::nodecache) fn has_path(&self, uid: &str, path: &str) -> Result<bool, EngineError> {
         let find = || {
             let mut find =
                 self.connection.prepare_cached("SELECT EXISTS(SELECT 1 FROM uses WHERE uid = ?1 AND path = ?2)")?;
@@ -26,7 +26,7 @@ impl Index {
     }
 
     /// Stores an order, and drops the least recently updated ones beyond the limit.
-    pub(in super::super) fn store_order(&self, uid: &str, body: &str) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn store_order(&self, uid: &str, body: &str) -> Result<(), EngineError> {
         let keep = || {
             self.connection.execute("INSERT OR REPLACE INTO orders(uid, body) VALUES(?1, ?2)", params![uid, body])?;
             self.connection

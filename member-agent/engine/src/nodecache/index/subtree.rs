@@ -8,7 +8,7 @@ use crate::engine::EngineError;
 
 impl Index {
     /// How many files are below the paths, and their bytes.
-    pub(in super::super) fn sum_below(&self, key: &str, paths: &PathRanges) -> Result<(u64, u64), EngineError> {
+    pub(in crate::nodecache) fn sum_below(&self, key: &str, paths: &PathRanges) -> Result<(u64, u64), EngineError> {
         let sql = "SELECT COUNT(*), COALESCE(SUM(bytes), 0) FROM uses WHERE uid = ?1 AND path >= ?2 AND path < ?3";
         let sums = paths.after("").try_fold((0, 0), |(files, bytes), (start, end)| {
             let mut statement = self.connection.prepare_cached(sql)?;
@@ -19,7 +19,7 @@ impl Index {
 
     /// Lists the files below `paths` in order, starting after the path `after`. Each comes with the tier that caches
     /// it, if any.
-    pub(in super::super) fn files_below(
+    pub(in crate::nodecache) fn files_below(
         &self,
         key: &str,
         paths: &PathRanges,
@@ -47,7 +47,7 @@ impl Index {
     }
 
     /// Sets the last open time of the on-demand files after the path `after`, up to and including `last`.
-    pub(in super::super) fn mark_range_opened(
+    pub(in crate::nodecache) fn mark_range_opened(
         &self,
         uid: &str,
         after: &str,
@@ -60,7 +60,12 @@ impl Index {
     }
 
     /// Whether an object is a file below one of the paths, in any version of a dataset.
-    pub(in super::super) fn is_below(&self, uid: &str, paths: &PathRanges, object: &str) -> Result<bool, EngineError> {
+    pub(in crate::nodecache) fn is_below(
+        &self,
+        uid: &str,
+        paths: &PathRanges,
+        object: &str,
+    ) -> Result<bool, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare_cached(
                 "SELECT path FROM uses INDEXED BY uses_by_object

@@ -11,7 +11,7 @@ use crate::engine::EngineError;
 
 impl Index {
     /// All checkpoints.
-    pub(in super::super) fn unfinished(&self) -> Result<Vec<Unfinished>, EngineError> {
+    pub(in crate::nodecache) fn unfinished(&self) -> Result<Vec<Unfinished>, EngineError> {
         let read = || {
             let mut statement =
                 self.connection.prepare("SELECT object, tier, file, bytes, tag, parts FROM unfinished")?;
@@ -31,7 +31,7 @@ impl Index {
     }
 
     /// Writes checkpoints for parts that have been synced.
-    pub(in super::super) fn write_checkpoints(&mut self, files: &[&Unfinished]) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn write_checkpoints(&mut self, files: &[&Unfinished]) -> Result<(), EngineError> {
         let mut note = || {
             let transaction = self.connection.transaction()?;
             {
@@ -50,14 +50,14 @@ impl Index {
     }
 
     /// Deletes the checkpoint of a partial file. A checkpoint of another file for the same object is kept.
-    pub(in super::super) fn forget_unfinished(&self, object: &str, file: &str) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn forget_unfinished(&self, object: &str, file: &str) -> Result<(), EngineError> {
         let forgotten =
             self.connection.execute("DELETE FROM unfinished WHERE object = ?1 AND file = ?2", params![object, file]);
         forgotten.map(drop).map_err(failed("remove unfinished file record"))
     }
 
     /// Durably deletes the checkpoint of a corrupt file.
-    pub(in super::super) fn delete_checkpoint(&mut self, object: &str) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn delete_checkpoint(&mut self, object: &str) -> Result<(), EngineError> {
         let discard_checkpoint = |connection: &mut rusqlite::Connection| {
             connection.execute("DELETE FROM unfinished WHERE object = ?1", [object]).map(drop)
         };
@@ -65,14 +65,14 @@ impl Index {
     }
 
     /// Whether any dataset has the object in its version.
-    pub(in super::super) fn is_used(&self, object: &str) -> Result<bool, EngineError> {
+    pub(in crate::nodecache) fn is_used(&self, object: &str) -> Result<bool, EngineError> {
         let found =
             self.connection.query_row("SELECT EXISTS(SELECT 1 FROM uses WHERE object = ?1)", [object], |r| r.get(0));
         found.map_err(failed("look up uses"))
     }
 
     /// How many of a dataset's paths use the object.
-    pub(in super::super) fn uses_of(&self, uid: &str, object: &str) -> Result<u64, EngineError> {
+    pub(in crate::nodecache) fn uses_of(&self, uid: &str, object: &str) -> Result<u64, EngineError> {
         let counted = self.connection.query_row(
             "SELECT COUNT(*) FROM uses WHERE object = ?1 AND uid = ?2",
             params![object, uid],

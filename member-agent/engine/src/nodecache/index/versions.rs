@@ -44,7 +44,7 @@ struct Donor {
 
 impl Index {
     /// Looks up a prepared version. `path` is used only in the error message.
-    pub(in super::super) fn prepared(&self, uid: &str, root: Root, path: &str) -> Result<Prepared, EngineError> {
+    pub(in crate::nodecache) fn prepared(&self, uid: &str, root: Root, path: &str) -> Result<Prepared, EngineError> {
         let read = || {
             self.connection
                 .prepare_cached("SELECT uid, name FROM datasets WHERE uid IN (?1, ?1 || '@' || ?2) AND root = ?2")?
@@ -61,13 +61,13 @@ impl Index {
     }
 
     /// The keys of a dataset's versions, the main one first.
-    pub(in super::super) fn keys(&self, uid: &str) -> Result<Vec<String>, EngineError> {
+    pub(in crate::nodecache) fn keys(&self, uid: &str) -> Result<Vec<String>, EngineError> {
         Ok(versions_of(&self.connection, uid).map_err(failed("look up dataset"))?.into_keys().collect())
     }
 
     /// Replaces the versions held for a dataset with the requested ones, of which the first is the main version.
     /// Returns the objects that are now unreferenced; their rows are already deleted.
-    pub(in super::super) fn set_versions(
+    pub(in crate::nodecache) fn set_versions(
         &mut self,
         uid: &str,
         requests: &[CacheRequest],

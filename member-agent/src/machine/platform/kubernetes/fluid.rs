@@ -10,7 +10,7 @@ use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
 use fluvial_operator::agent::FluidStatus;
 use fluvial_operator::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
-use fluvial_operator::jobs::OPERATION;
+use fluvial_operator::work::jobs::OPERATION;
 use kube::api::{Api, DeleteParams, DynamicObject, ListParams, PostParams};
 use kube::core::ApiResource;
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
 use fluvial_operator::apply_params;
 use fluvial_operator::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
-use fluvial_operator::jobs::{DATASETS, OPERATION, VERSIONS};
+use fluvial_operator::work::jobs::{DATASETS, OPERATION, VERSIONS};
 use futures::AsyncReadExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;

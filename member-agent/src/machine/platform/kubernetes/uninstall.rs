@@ -4,7 +4,7 @@
 //! dependents of its ClusterRole, which it deletes last. Invariant: only objects that the chart names are deleted. The
 //! namespace never is, because it may hold other people's objects.
 
-use fluvial_operator::grants::{BROAD_ROLE, CLUSTER_ROLE};
+use fluvial_operator::namespace_roles::{BROAD_ROLE, CLUSTER_ROLE};
 use fluvial_operator::webhook::CONFIGURATION;
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, Patch, PatchParams};
 use kube::core::GroupVersionKind;

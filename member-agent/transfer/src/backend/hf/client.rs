@@ -17,8 +17,8 @@ use url::Url;
 use crate::TransferError;
 use crate::access::location::Location;
 use crate::backend::advice;
-use crate::backend::exchange::{Connection, Expected, Reply};
-use crate::backend::http::{REQUEST_LIMIT, client_of};
+use crate::backend::transport::exchange::{Connection, Expected, Reply};
+use crate::backend::transport::http::{REQUEST_LIMIT, client_of};
 
 const DEFAULT_ENDPOINT: &str = "https://huggingface.co";
 const MAX_REDIRECTS: usize = 10;

@@ -12,8 +12,8 @@ use url::Url;
 use super::client::{Answer, Client, Want};
 use crate::TransferError;
 use crate::access::location::Location;
-use crate::backend::exchange::Reply;
-use crate::backend::http::retried;
+use crate::backend::transport::exchange::Reply;
+use crate::backend::transport::http::retried;
 use crate::backend::types::is_hex;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

@@ -26,9 +26,9 @@ use super::service::Service;
 use super::types::{Created, Object, Page, has_retrieval_fee, is_archive, nanoseconds, unquoted};
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
-use crate::backend::exchange::Reply;
-use crate::backend::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE};
 use crate::backend::key_ranges::{self, KeyRange};
+use crate::backend::transport::exchange::Reply;
+use crate::backend::transport::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE};
 use crate::backend::types::{if_possible, if_present};
 
 /// The metadata key that is `true` on an empty blob that stands for a directory.

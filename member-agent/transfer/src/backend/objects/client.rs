@@ -27,8 +27,8 @@ use crate::backend::advice::UNPACKED;
 use crate::backend::attributes::{AttributeSupport, Attributes};
 use crate::backend::checksum_probe::ChecksumProbes;
 use crate::backend::download::Download;
-use crate::backend::exchange::{Connection, Expected, MAX_BUFFERED, Reply, element, is_too_long};
-use crate::backend::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, has_dot_segment, retried};
+use crate::backend::transport::exchange::{Connection, Expected, MAX_BUFFERED, Reply, element, is_too_long};
+use crate::backend::transport::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, has_dot_segment, retried};
 
 /// How often one attempt may change its route: once for the region, and once for the addressing style.
 const MAX_CORRECTIONS: u32 = 2;

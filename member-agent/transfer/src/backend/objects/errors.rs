@@ -11,7 +11,7 @@ use crate::backend::advice::{
     ARCHIVED, ARCHIVED_CODE, ARCHIVED_TARGET, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, LOCKED, NETWORK_RULES,
     NO_ENCRYPTION, POLICY, REGION, REPLACING, STORAGE_CLASS, USER_PROJECT, VIRTUAL_HOST,
 };
-use crate::backend::exchange::{Reply, element};
+use crate::backend::transport::exchange::{Reply, element};
 
 const CREDENTIALS: &[&str] = &[
     "AuthenticationFailed",

@@ -22,9 +22,9 @@ use super::service::{Service, deepest_first};
 use super::types::{Created, MTIME, Object, Page, has_retrieval_fee, nanoseconds};
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
-use crate::backend::http::COMPLETE_LIMIT;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::local::blocking;
+use crate::backend::transport::http::COMPLETE_LIMIT;
 use crate::backend::types::if_present;
 
 /// A page of objects or of folders.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use crate::access::context::TransferContext;
-use crate::backend::http::has_dot_segment;
+use crate::backend::transport::http::has_dot_segment;
 
 /// A property of keys that not every store allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

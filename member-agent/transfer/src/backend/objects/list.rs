@@ -17,8 +17,8 @@ use super::service::{CONCURRENCY, deepest_first};
 use super::types::{Object, Page, Wanted};
 use crate::TransferError;
 use crate::backend::Reader as _;
-use crate::backend::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::key_ranges::{self, KeyRange, QUEUED_PAGES, forward};
+use crate::backend::transport::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::types::{
     DEFAULT_MODE, Detail, Found, Tag, if_present, is_hidden, is_inner_owners_table, listed_file,
 };

@@ -9,8 +9,8 @@ use super::client::{Client, Request};
 use super::types::Created;
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
-use crate::backend::exchange::{Reply, unescaped};
-use crate::backend::http::COMPLETE_LIMIT;
+use crate::backend::transport::exchange::{Reply, unescaped};
+use crate::backend::transport::http::COMPLETE_LIMIT;
 use crate::backend::types::if_present;
 use crate::backend::uploads::{UNRECORDED_COPY, UNRECORDED_UPLOAD};
 

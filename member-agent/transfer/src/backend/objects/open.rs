@@ -23,9 +23,9 @@ use crate::access::credentials::{Account, Cloud, s3_endpoints, selected_options}
 use crate::access::location::Location;
 use crate::access::protected;
 use crate::backend::attributes::AttributeSupport;
-use crate::backend::exchange::Connection;
 use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
+use crate::backend::transport::exchange::Connection;
 
 /// The domains of Azure's clouds, the public one first.
 const AZURE_DOMAINS: [&str; 3] = ["core.windows.net", "core.chinacloudapi.cn", "core.usgovcloudapi.net"];
@@ -216,7 +216,7 @@ fn client(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::exchange::Reply;
+    use crate::backend::transport::exchange::Reply;
 
     #[test]
     fn abfs_uris_name_the_blob_endpoint_of_their_account() {

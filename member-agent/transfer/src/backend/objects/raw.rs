@@ -19,9 +19,9 @@ use super::s3::listing::shows_restores;
 use super::types::{Object, Wanted};
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
-use crate::backend::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::key_ranges::KeyRange;
 use crate::backend::raw_keys;
+use crate::backend::transport::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::types::{Found, PROBE, is_hidden};
 
 /// How long the result of a probe is trusted. It expires because the server behind an address may be replaced.

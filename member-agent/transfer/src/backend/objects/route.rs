@@ -5,7 +5,7 @@ use url::{Position, Url};
 use super::dialects::Addressing;
 use super::errors::{INVALID_REGION, PATH_STYLE};
 use crate::access::credentials::{Account, s3_endpoints};
-use crate::backend::exchange::{Reply, element};
+use crate::backend::transport::exchange::{Reply, element};
 
 pub(super) struct Route {
     pub(super) account: Account,

@@ -5,8 +5,8 @@ use jiff::Timestamp;
 
 use super::dialects::Dialect;
 use crate::backend::attributes::Attributes;
-use crate::backend::exchange::Reply;
 use crate::backend::key_ranges::{self, Keyed};
+use crate::backend::transport::exchange::Reply;
 use crate::backend::types::{DEFAULT_MODE, Detail, Tag};
 
 /// The kind of an object that holds the target of a link.

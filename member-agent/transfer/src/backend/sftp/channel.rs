@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::error::{Error, Result};
 use super::wire::{Answer, Call, Request, Response, VERSION};
-use crate::backend::http::Watchdog;
+use crate::backend::transport::http::Watchdog;
 
 const SILENCE: Duration = Duration::from_secs(60);
 /// How many requests may wait to be sent.

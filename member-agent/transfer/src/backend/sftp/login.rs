@@ -21,7 +21,7 @@ use super::host_keys::{HostKeys, signs_with};
 use super::session::Session;
 use crate::access::location::Location;
 use crate::backend::calls::joined;
-use crate::backend::http::REQUEST_LIMIT;
+use crate::backend::transport::http::REQUEST_LIMIT;
 
 /// How many bytes the server may send without an acknowledgement. It allows 160 MB/s at a round trip of 100 ms.
 const WINDOW: u32 = 16 << 20;

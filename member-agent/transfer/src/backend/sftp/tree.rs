@@ -13,7 +13,7 @@ use super::place::{Place, join};
 use super::pool::Pool;
 use crate::TransferError;
 use crate::backend::calls::Calls;
-use crate::backend::http::retried;
+use crate::backend::transport::http::retried;
 
 /// How many directories are processed at once.
 pub(super) const CONCURRENT_DIRECTORIES: usize = 32;

@@ -1,8 +1,8 @@
 //! ③ Decides which targets read the dataset, and which read another target's copy. It uses Prim's algorithm over the
 //! prices per GB.
 
-use super::super::cheapest;
 use super::super::context::State;
+use super::super::routes::cheapest;
 use super::super::start::{self, Request};
 use crate::kinds::datamigrate::{MigratePlan, TargetStatus};
 use crate::kinds::{CopyState, DataMigrateStatus, Dataset, DatasetCopy, OperationPhase, Storage};

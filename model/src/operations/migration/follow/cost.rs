@@ -1,7 +1,7 @@
 //! ③ The cost of a follower while its source does not change.
 
-use super::super::cheapest;
 use super::super::context::State;
+use super::super::routes::cheapest;
 use crate::kinds::datamigrate::{IdleMonth, Requests};
 use crate::routing::{route, sites};
 

@@ -9,13 +9,13 @@ use http::Method;
 use super::response::created;
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
-use crate::backend::exchange::Reply;
-use crate::backend::http::COMPLETE_LIMIT;
 use crate::backend::objects::checksum::{Receipt, etag_of_parts};
 use crate::backend::objects::client::{Client, Request, encoded_path};
 use crate::backend::objects::errors::may_refuse_crc;
 use crate::backend::objects::multipart;
 use crate::backend::objects::types::{Created, Object};
+use crate::backend::transport::exchange::Reply;
+use crate::backend::transport::http::COMPLETE_LIMIT;
 use crate::backend::types::if_present;
 
 /// How many parts of one object the store copies at once.

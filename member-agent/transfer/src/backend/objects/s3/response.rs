@@ -1,11 +1,11 @@
 //! What the responses of S3 and OSS say about an object.
 
 use crate::backend::Attributes;
-use crate::backend::exchange::{Reply, element, unescaped};
 use crate::backend::objects::checksum::parse_crc;
 use crate::backend::objects::client::Client;
 use crate::backend::objects::dialects::S3;
 use crate::backend::objects::types::{Created, Object, unquoted};
+use crate::backend::transport::exchange::{Reply, element, unescaped};
 
 pub(super) const STANDARD: &str = "STANDARD";
 /// The storage class whose objects may or may not be archived.

@@ -1,0 +1,21 @@
+//! The state of a copy in a few words, as `status`, `describe` and `protect` give it.
+
+use fluvial_kinds::display::ago;
+use jiff::Timestamp;
+
+pub(crate) const BEHIND: &str = "behind the source";
+
+/// `state` is the copy's state in the catalog. `is_exact` is false if its last pass ended with differences.
+pub(crate) fn in_words(state: &str, is_current: bool, is_exact: bool) -> String {
+    match (state, is_current, is_exact) {
+        ("Ready", true, true) => "up to date".to_owned(),
+        ("Ready", true, false) => "up to date, with exceptions".to_owned(),
+        ("Ready", false, _) => BEHIND.to_owned(),
+        ("Removing", ..) => "being removed".to_owned(),
+        (state, ..) => state.to_lowercase(),
+    }
+}
+
+pub(crate) fn when(time: Timestamp) -> String {
+    ago(time, Timestamp::now())
+}

@@ -1,0 +1,232 @@
+//! Where the keys of Storages and repositories are kept, and `fluvial storage move-keys`.
+//!
+//! Invariant: each step of a move leaves every reference to a Secret valid, so the move can be interrupted and
+//! repeated.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use clap::Args;
+use fluvial_base::health::{Finding, Severity};
+use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
+use fluvial_kinds::kinds::{BackupRepository, Secret, Storage};
+use fluvial_kinds::locations::OPTIONS_OF;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::args::duration;
+use crate::client::{self, JSON, MERGE_PATCH};
+use crate::kinds::in_path;
+use crate::wait::{self, Check};
+use crate::{objects, output};
+
+/// The namespace in which earlier releases stored the keys. A Secret reference without a namespace also means this one.
+pub(crate) const OLD_NAMESPACE: &str = "default";
+/// The label of a Secret that has been copied to the system namespace, and is yet to be deleted.
+const MOVED: &str = "fluvial.io/moved";
+
+#[derive(Debug, Args)]
+pub struct MoveKeys {
+    /// Only list the Secrets.
+    #[arg(long)]
+    dry_run: bool,
+    /// How long to wait until running work has changed to the new Secrets.
+    #[arg(long, default_value = "60s", value_parser = duration)]
+    timeout: Duration,
+}
+
+/// The namespace in which to store new keys: the system namespace if the user can write there, otherwise
+/// [`OLD_NAMESPACE`]. An older hub has no system namespace, and the user's role may not cover it.
+pub(crate) async fn namespace(client: &Client) -> Result<&'static str> {
+    let path = client::with_query(&objects::path(&Secret::INFO, SYSTEM_NAMESPACE, None), [("dryRun", "All")]);
+    let trial = json!({ "metadata": { "generateName": "trial-" } });
+    match client::write(client, Method::POST, &path, Some((JSON, &trial))).await {
+        Err(failure) if matches!(failure.code(), Some(403 | 404)) => {
+            eprintln!(
+                "warning: using namespace {OLD_NAMESPACE} for the keys, where its editors can read them: {failure}"
+            );
+            Ok(OLD_NAMESPACE)
+        }
+        answer => Ok(answer.map(|_| SYSTEM_NAMESPACE)?),
+    }
+}
+
+/// A Storage or repository with keys in [`OLD_NAMESPACE`].
+struct Exposed {
+    info: &'static KindInfo,
+    object: Value,
+    /// For each reference to a Secret in that namespace: its JSON pointer in the object, and the name of the Secret.
+    references: Vec<(String, String)>,
+}
+
+impl Exposed {
+    fn of(info: &'static KindInfo, object: Value) -> Option<Self> {
+        let options = 0..object["spec"]["encryptOptions"].as_array().map_or(0, Vec::len);
+        let pointers = options.map(|index| format!("/spec/encryptOptions/{index}/valueFrom/secretKeyRef"));
+        let exposed = |pointer: String| {
+            let reference = object.pointer(&pointer)?;
+            let text = |field: &str| reference[field].as_str().unwrap_or_default();
+            let is_exposed = text("cluster").is_empty() && matches!(text("namespace"), "" | OLD_NAMESPACE);
+            is_exposed.then(|| (pointer, text("name").to_owned()))
+        };
+        let references: Vec<_> = pointers.chain(["/spec/passwordSecretRef".to_owned()]).filter_map(exposed).collect();
+        (!references.is_empty()).then_some(Self { info, object, references })
+    }
+
+    fn subject(&self) -> String {
+        format!("{} {}", self.info.singular, name_of(&self.object))
+    }
+
+    fn secrets(&self) -> Vec<&str> {
+        Vec::from_iter(self.references.iter().map(|(_, name)| name.as_str()).collect::<BTreeSet<_>>())
+    }
+
+    /// Copies the object's Secrets to the system namespace, and makes the object refer to the copies.
+    async fn relocate(&self, client: &Client) -> Result<()> {
+        let name = name_of(&self.object);
+        // A restored hub pauses a repository's retention until its spec changes, which counts as the administrator's
+        // consent. Moving the keys must not give that consent by accident.
+        ensure!(
+            self.info.kind == Storage::INFO.kind
+                || !objects::decode::<BackupRepository>(&self.object)?.is_retention_paused(),
+            "its retention is from before the hub was restored: check it, and run `fluvial repository prune {name}` first"
+        );
+        for secret in self.secrets() {
+            copy(client, in_path("secret", secret)?).await.with_context(|| format!("copying secret {secret}"))?;
+        }
+        let unchanged = |path: &str| json!({ "op": "test", "path": path, "value": self.object.pointer(path) });
+        let moved = |(pointer, _): &(String, String)| json!({ "op": "add", "path": format!("{pointer}/namespace"), "value": SYSTEM_NAMESPACE });
+        let tests = ["/metadata/uid", "/metadata/generation"].map(unchanged);
+        let patch: Value = tests.into_iter().chain(self.references.iter().map(moved)).collect();
+        let path = objects::path(self.info, "", Some(name));
+        client::write(client, Method::PATCH, &path, Some(("application/json-patch+json", &patch))).await?;
+        Ok(())
+    }
+}
+
+fn name_of(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or_default()
+}
+
+async fn items(client: &Client, path: &str) -> Result<Vec<Value>> {
+    Ok(serde_json::from_value(client::get(client, path, JSON).await?["items"].take())?)
+}
+
+async fn exposed(client: &Client, query: &str) -> Result<Vec<Exposed>> {
+    let mut found = Vec::new();
+    for info in [&Storage::INFO, &BackupRepository::INFO] {
+        let all = items(client, &(objects::path(info, "", None) + query)).await?;
+        found.extend(all.into_iter().filter_map(|object| Exposed::of(info, object)));
+    }
+    Ok(found)
+}
+
+/// The findings of `fluvial doctor` about keys in [`OLD_NAMESPACE`]. Reads the hub's own replica, which needs no
+/// majority.
+pub(crate) async fn findings(client: &Client) -> Result<Vec<Finding>> {
+    let finding = |exposed: &Exposed| Finding {
+        severity: Severity::Warning,
+        subject: exposed.subject(),
+        check: "keys",
+        problem: format!(
+            "the editors of namespace {OLD_NAMESPACE} can read and delete its secret {}",
+            exposed.secrets().join(", ")
+        ),
+        advice: "run `fluvial storage move-keys`".to_owned(),
+    };
+    Ok(exposed(client, "?resourceVersion=0").await?.iter().map(finding).collect())
+}
+
+async fn set_moved(client: &Client, path: &str, value: Option<&str>) -> Result<()> {
+    let patch = json!({ "metadata": { "labels": { MOVED: value } } });
+    Ok(client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &patch))).await.map(drop)?)
+}
+
+async fn copy(client: &Client, name: &str) -> Result<()> {
+    let [from, to] =
+        [OLD_NAMESPACE, SYSTEM_NAMESPACE].map(|namespace| objects::path(&Secret::INFO, namespace, Some(name)));
+    let old = match client::get(client, &from, JSON).await {
+        // The Secret has been moved already, and applying a manifest has brought the old reference back.
+        Err(failure) if failure.is_not_found() && client::get(client, &to, JSON).await.is_ok() => return Ok(()),
+        old => old?,
+    };
+    // Keep only cluster-scoped owners. An owner in the old namespace would not be found from the new one, so the copy
+    // would be garbage-collected.
+    let is_of_fleet =
+        |owner: &&Value| owner["kind"] == Storage::INFO.kind || owner["kind"] == BackupRepository::INFO.kind;
+    let owners: Vec<_> =
+        old["metadata"]["ownerReferences"].as_array().into_iter().flatten().filter(is_of_fleet).collect();
+    let mut new = json!({ "metadata": { "name": name, "ownerReferences": owners }, "data": old["data"] });
+    if let Some(owner) = old["metadata"]["labels"].get(OPTIONS_OF) {
+        new["metadata"]["labels"] = json!({ OPTIONS_OF: owner });
+    }
+    let all = objects::path(&Secret::INFO, SYSTEM_NAMESPACE, None);
+    match client::write(client, Method::POST, &all, Some((JSON, &new))).await {
+        Err(failure) if failure.code() == Some(409) => ensure!(
+            client::get(client, &to, JSON).await?["data"] == old["data"],
+            "namespace {SYSTEM_NAMESPACE} has one of that name with other values: make the two equal"
+        ),
+        created => drop(created?),
+    }
+    set_moved(client, &from, Some("true")).await
+}
+
+/// Deletes the original of a copied Secret, once no work uses it. Returns the outcome as a text for the user.
+async fn retire(client: &Client, name: &str, deadline: Instant) -> Result<&'static str> {
+    let path = objects::path(&Secret::INFO, OLD_NAMESPACE, Some(name));
+    let if_unused = client::with_query(&path, [("requireUnused", "true")]);
+    let retired = wait::until(deadline.saturating_duration_since(Instant::now()), async |_| {
+        let Err(failure) = client::write(client, Method::DELETE, &if_unused, None).await else {
+            return Ok(Check::Done("deleted"));
+        };
+        match failure.code() {
+            Some(404) => Ok(Check::Done("deleted")),
+            Some(409) => Ok(Check::QUIET),
+            Some(422) => {
+                set_moved(client, &path, None).await?;
+                Ok(Check::Done("stays, because a dataset or another object uses it: editors can still read these keys"))
+            }
+            _ => Err(failure.into()),
+        }
+    });
+    retired.await?.map_err(|why| {
+        anyhow!("it stays for work that is under way or paused{why}: run this again when that has ended")
+    })
+}
+
+pub(crate) async fn run(client: &Client, MoveKeys { dry_run, timeout }: MoveKeys) -> Result<()> {
+    let mut failures = 0;
+    let mut report = |subject: String, outcome: Result<String>| match outcome {
+        Ok(what) => output::print(&output::plain(&format!("{subject}: {what}"))),
+        Err(error) => {
+            failures += 1;
+            eprintln!("error: {subject}: {error:#}");
+            Ok(())
+        }
+    };
+    let all = exposed(client, "").await?;
+    for it in &all {
+        let (outcome, verb) = if dry_run { (Ok(()), "would move") } else { (it.relocate(client).await, "moved") };
+        report(
+            it.subject(),
+            outcome.map(|()| format!("{verb} secret {} to {SYSTEM_NAMESPACE}", it.secrets().join(", "))),
+        )?;
+    }
+    let moved = client::with_query(&objects::path(&Secret::INFO, OLD_NAMESPACE, None), [("labelSelector", MOVED)]);
+    let moved = items(client, &moved).await?;
+    let deadline = Instant::now() + timeout;
+    for name in moved.iter().map(name_of) {
+        let outcome = if dry_run { Ok("would be deleted") } else { retire(client, name, deadline).await };
+        report(format!("secret {OLD_NAMESPACE}/{name}"), outcome.map(str::to_owned))?;
+    }
+    ensure!(failures == 0, "not all keys have left namespace {OLD_NAMESPACE}");
+    output::print(&if all.is_empty() {
+        format!("no Storage or repository has its keys in namespace {OLD_NAMESPACE}")
+    } else {
+        format!("manifests of these need `namespace: {SYSTEM_NAMESPACE}` in the Secrets and in the references to them")
+    })
+}

@@ -1,0 +1,375 @@
+//! Lays out the result of an operation for a person: what was done, the hub's verdict, each cause once, and the notes.
+//!
+//! The hub has worded the verdict, the causes and the notes, so the web page and the SDK show the same.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use fluvial_base::file_report::{FileReason, ReportedCause, Summary};
+use fluvial_base::reason::Reason;
+use fluvial_base::transfer::Changes;
+use fluvial_kinds::display::human_duration;
+use fluvial_kinds::kinds::datamigrate::{LegKind, MigratePlan};
+use fluvial_kinds::kinds::{DataMigrate, DataMigrateStatus, OperationPhase, OperationStatus, Site};
+use fluvial_kinds::resource::Resource as _;
+use serde_json::Value;
+
+use crate::args::namespace_flag;
+use crate::objects;
+use crate::output::{self, Line, Tone};
+
+/// How many lines the result of a first sync may take. Fewer causes are listed to stay within the limit.
+const FIRST_LINES: usize = 10;
+/// The same limit for a later sync to the same target.
+const REPEAT_LINES: usize = 5;
+/// A longer message gets a line for each of its clauses.
+const MAX_MESSAGE: usize = 100;
+
+/// The result of an operation that has ended, or of the last pass of a sync with `--follow`.
+pub(crate) struct Outcome {
+    /// What the operation is to a user, such as `sync` or `backup`.
+    work: String,
+    /// The operation's name as commands take it, with its namespace unless that is the usual one.
+    name: String,
+    /// For other kinds than DataMigrate, only `operation` is set.
+    status: DataMigrateStatus,
+    took: Option<Duration>,
+    /// Whether this is the result for one of several targets. The command's error then does not say which target the
+    /// listed causes belong to.
+    is_part: bool,
+}
+
+/// What an operation of any kind is to a user, such as `sync` or `backup`.
+pub(crate) fn work_of(operation: &Value) -> String {
+    match operation["spec"]["mode"].as_str() {
+        Some(mode @ ("sync" | "verify" | "cutover")) => mode.to_owned(),
+        _ => output::cell(&operation["kind"]).to_lowercase().trim_start_matches("data").to_owned(),
+    }
+}
+
+impl Outcome {
+    /// `waited` is the time that the user has waited since the operation was created, if this command knows that.
+    pub(crate) fn of(operation: &Value, usual_namespace: &str, waited: Option<Duration>) -> Result<Self> {
+        let status = match &operation["status"] {
+            Value::Null => DataMigrateStatus::default(),
+            status if operation["kind"] == DataMigrate::INFO.kind => objects::decode_answer(status)?,
+            status => DataMigrateStatus { operation: objects::decode_answer(status)?, ..DataMigrateStatus::default() },
+        };
+        let times = status.operation.started_time.zip(status.operation.finished_time);
+        let ran = times.and_then(|(start, end)| end.duration_since(start).try_into().ok());
+        let [name, namespace] = ["name", "namespace"].map(|field| output::cell(&operation["metadata"][field]));
+        let name = name + &namespace_flag(&namespace, usual_namespace);
+        Ok(Self { work: work_of(operation), name, status, took: waited.or(ran), is_part: false })
+    }
+
+    /// Marks this result as a part of the operation `whole`, so that suggested commands name that operation.
+    pub(crate) fn within(self, whole: &Self) -> Self {
+        Self { is_part: self.name != whole.name, name: whole.name.clone(), ..self }
+    }
+
+    pub(crate) fn is_sync(&self) -> bool {
+        self.work == "sync"
+    }
+
+    pub(crate) fn is_success(&self) -> bool {
+        self.status.operation.phase == OperationPhase::Complete || self.status.operation.reason == Reason::Following
+    }
+
+    /// The lines of the result. If the operation has failed, its message is left to the command's error.
+    /// `others` is the number of lines that the command prints beside these.
+    pub(crate) fn lines(&self, others: usize) -> Vec<Line> {
+        let mut lines = self.summary();
+        let notes = self.notes();
+        let is_repeat = self.is_sync() && self.status.changes.is_some_and(|changes| changes.previous_files > 0);
+        let limit = if is_repeat { REPEAT_LINES } else { FIRST_LINES };
+        // Reserve one line for the command that lists all entries and, after a failure, one for the error.
+        let room = limit.saturating_sub(others + lines.len() + notes.len() + 1 + usize::from(!self.is_success()));
+        let reports = self.reports();
+        let (causes, is_whole) = causes(&reports, if output::is_verbose() { usize::MAX } else { room.max(1) });
+        if !causes.is_empty()
+            && let Some(verdict) = lines.last_mut().filter(|_| self.is_success() || self.is_part)
+        {
+            verdict.text = format!("{}:", verdict.text.trim_end_matches('.'));
+        }
+        lines.extend(causes);
+        lines.extend(notes);
+        if !is_whole || self.has_touched_foreign() {
+            lines.push(Line::new(Tone::Faint, format!("To list them: fluvial op report {}", self.name)));
+        }
+        lines
+    }
+
+    /// The lines of the result for a further target, whose causes have been given for an earlier one.
+    fn lines_without_causes(&self) -> Vec<Line> {
+        let mut lines = self.summary();
+        if let Some(verdict) = lines.last_mut() {
+            verdict.text = format!("{}, for the same causes.", verdict.text.trim_end_matches('.'));
+        }
+        [lines, self.notes()].concat()
+    }
+
+    fn has_causes_of(&self, earlier: &Self) -> bool {
+        let causes =
+            |outcome: &Self| Vec::from_iter(outcome.reports().into_iter().flat_map(|report| report.causes.clone()));
+        self.is_success() && !causes(self).is_empty() && causes(self) == causes(earlier) && !self.has_touched_foreign()
+    }
+
+    fn has_touched_foreign(&self) -> bool {
+        let done = self.status.changes.filter(|_| self.status.account.is_some());
+        done.is_some_and(|done| done.replaced_foreign + done.removed_foreign > 0)
+    }
+
+    /// What was done, and the verdict.
+    fn summary(&self) -> Vec<Line> {
+        if self.is_sync() { self.sync_lines() } else { self.other_lines() }
+    }
+
+    fn notes(&self) -> Vec<Line> {
+        let OperationStatus { notes, reason, .. } = &self.status.operation;
+        let mut lines: Vec<Line> = notes.iter().map(|note| Line::note(note)).collect();
+        if *reason == Reason::Following {
+            lines.push(Line::plain(format!("Following the source until: fluvial op cancel {}", self.name)));
+        }
+        lines
+    }
+
+    /// The reports whose causes explain the result. A verification lists its files instead.
+    fn reports(&self) -> Vec<&Summary> {
+        let operation = &self.status.operation;
+        let all = operation.report.iter().chain(self.status.source_report.as_deref());
+        let explains =
+            |report: &&Summary| self.is_success() || report.failed > 0 || operation.reason == Reason::LeftOut;
+        all.filter(explains).filter(|_| self.work != "verify").collect()
+    }
+
+    fn in_time(&self) -> String {
+        self.took.map(|took| format!(" in {}", human_duration(took))).unwrap_or_default()
+    }
+
+    fn sync_lines(&self) -> Vec<Line> {
+        let DataMigrateStatus { operation, changes, account, .. } = &self.status;
+        // A pass that was stopped before it wrote anything has no account. Its changes were only planned, so they are
+        // not reported as done.
+        let done = changes.filter(|_| self.is_success() || account.is_some()).map(|changes| Changes {
+            removed: account.map_or(changes.all_removed(), |account| account.removed),
+            removed_foreign: 0,
+            ..changes
+        });
+        let is_idle = |done: &Changes| done.is_empty() && done.compared + done.locked == 0;
+        let mut lines =
+            Vec::from_iter(done.filter(|done| !is_idle(done)).map(|done| Line::plain(self.work_done(&done))));
+        if self.is_success() {
+            let found = match done.filter(is_idle).map(|done| done.unchanged) {
+                Some(files @ 1..) => format!("Found {}: ", output::count(files, "unchanged file", "unchanged files")),
+                _ => String::new(),
+            };
+            let is_exact =
+                account.is_none_or(|account| account.is_equal()) && operation.reason != Reason::SyncedFromCopy;
+            lines.extend(sentences(if is_exact { Tone::Good } else { Tone::Warning }, &found, &operation.message));
+        } else if self.is_part {
+            lines.extend(sentences(Tone::Bad, "", &operation.message));
+        }
+        lines
+    }
+
+    fn work_done(&self, done: &Changes) -> String {
+        let written = done.added + done.changed;
+        if written == 0 {
+            return format!("Synced without copying{}: {}.", self.in_time(), done.counts());
+        }
+        let files = output::count(written, "file", "files");
+        let is_all_new = done.added == done.at_source() && done.removed + done.locked == 0;
+        let counts = if is_all_new { String::new() } else { format!(": {}", done.counts()) };
+        format!("Copied and verified {files} ({}){}{counts}.", sizes(done), self.in_time())
+    }
+
+    fn other_lines(&self) -> Vec<Line> {
+        let OperationStatus { progress, message, reason, .. } = &self.status.operation;
+        if !self.is_success() {
+            return Vec::new();
+        }
+        let verb = match self.work.as_str() {
+            _ if progress.files_done == 0 || *reason == Reason::DryRun => None,
+            "migrate" => Some("Migrated"),
+            "verify" => Some("Checked"),
+            "backup" => Some("Backed up"),
+            "restore" => Some("Restored"),
+            "load" => Some("Cached"),
+            _ => None,
+        };
+        let files = output::count(progress.files_done, "file", "files");
+        let start = match verb {
+            Some(verb) => format!("{verb} {files} ({}){}: ", output::bytes(progress.bytes_done), self.in_time()),
+            None if let Some(account) = self.status.account.filter(|_| self.work == "cutover") => {
+                format!("Compared {}{}: ", output::count(account.source, "file", "files"), self.in_time())
+            }
+            None => format!("Done{}: ", self.in_time()),
+        };
+        let is_exact = self.status.account.is_none_or(|account| account.is_equal());
+        sentences(if is_exact { Tone::Good } else { Tone::Warning }, &start, message)
+    }
+}
+
+/// Lays out the result for each target of one command, without repeating causes. `others` is the number of lines that
+/// the command prints besides these.
+pub(crate) fn of_targets(outcomes: &[Outcome], others: usize) -> Vec<Vec<Line>> {
+    let is_repeated = |at: usize| outcomes[..at].iter().any(|earlier| outcomes[at].has_causes_of(earlier));
+    let least = |outcome: &Outcome| outcome.summary().len() + outcome.notes().len();
+    let least_of_all: usize = outcomes.iter().map(least).sum();
+    let lines = |(at, outcome): (usize, &Outcome)| {
+        if is_repeated(at) {
+            outcome.lines_without_causes()
+        } else {
+            outcome.lines(others + least_of_all - least(outcome))
+        }
+    };
+    outcomes.iter().enumerate().map(lines).collect()
+}
+
+/// Which agent moves the bytes, and between which places.
+pub(crate) fn route(plan: &MigratePlan) -> Vec<Line> {
+    let through = if plan.through.is_empty() { String::new() } else { format!(" through {}", plan.through) };
+    let agent = match plan.route.as_str() {
+        "local" | "check" => format!("the agent of cluster {} reads and writes", plan.executor),
+        route => format!("{route} by {}{through}", plan.executor),
+    };
+    let place = |uri: &str, site: Option<&Site>, cluster| {
+        let site = site.cloned().unwrap_or_else(|| Site::of_cluster(cluster));
+        if plan.route == "local" { uri.to_owned() } else { format!("{uri} ({site})") }
+    };
+    let last_leg = plan.legs.iter().rfind(|leg| leg.kind != LegKind::ReadBack);
+    let mut lines = vec![
+        Line::fact("From", &place(&plan.from_uri, plan.legs.first().map(|leg| &leg.from), &plan.from_cluster)),
+        Line::fact("To", &place(&plan.to_uri, last_leg.map(|leg| &leg.to), &plan.to_cluster)),
+        Line::fact("Route", &agent),
+    ];
+    lines.extend((!plan.connection.is_empty()).then(|| Line::fact("Connection", &plan.connection)));
+    lines
+}
+
+/// The size of the written files, and how much of that did not have to travel.
+fn sizes(done: &Changes) -> String {
+    let others =
+        [(done.server_side, "copied inside the store"), (done.wire_bytes, "on the wire"), (done.saved_bytes, "saved")];
+    let others = others.iter().filter(|(bytes, _)| *bytes > 0);
+    others.fold(output::bytes(done.bytes), |text, (bytes, what)| format!("{text}, {} {what}", output::bytes(*bytes)))
+}
+
+/// Formats a message of the hub, prefixed with `start`. In a long message, each clause after the first becomes a note.
+fn sentences(tone: Tone, start: &str, message: &str) -> Vec<Line> {
+    let clauses = if message.len() > MAX_MESSAGE { output::clauses(message) } else { vec![message] };
+    let Some((first, further)) = clauses.split_first() else { return Vec::new() };
+    let mut lines = vec![Line::new(tone, format!("{start}{first}."))];
+    lines.extend(further.iter().map(|clause| Line::note(clause)));
+    lines
+}
+
+/// A cause without the later clauses of its message, if that is long. The report has the whole message.
+fn brief(cause: &ReportedCause) -> ReportedCause {
+    let clauses = output::clauses(&cause.message);
+    match clauses.first() {
+        // Only a message about dropped metadata is shortened. In other messages, the later clauses give the remedy.
+        Some(first) if cause.has_reason(FileReason::MetadataDropped) && cause.message.len() > MAX_MESSAGE => {
+            ReportedCause { message: (*first).to_owned(), ..cause.clone() }
+        }
+        _ => cause.clone(),
+    }
+}
+
+/// At most `room` lines for the causes of some reports, and whether they name every entry.
+pub(crate) fn causes(reports: &[&Summary], room: usize) -> (Vec<Line>, bool) {
+    let mut lines: Vec<Line> = Vec::new();
+    let mut others = 0;
+    let mut is_whole = true;
+    for report in reports {
+        let shown = &report.causes[..report.causes.len().min(room - lines.len())];
+        others += report.others(shown.len());
+        is_whole &= shown.iter().all(|cause| cause.count == 1);
+        lines.extend(shown.iter().map(|cause| {
+            let is_failure = FileReason::named(&cause.reason).is_some_and(FileReason::is_failure);
+            Line::new(if is_failure { Tone::Bad } else { Tone::Plain }, format!("  {}", brief(cause)))
+        }));
+    }
+    match lines.last_mut() {
+        Some(last) if others > 0 => {
+            last.text += &format!(" (and {} more for other causes)", output::number(others));
+        }
+        // An agent of an earlier release does not group its report.
+        None => lines.extend(
+            reports
+                .iter()
+                .filter(|report| report.failed + report.left_out > 0)
+                .map(|report| Line::plain(format!("  {}", report.line()))),
+        ),
+        Some(_) => {}
+    }
+    (lines, is_whole && others == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn outcome(status: Value) -> Outcome {
+        let metadata = json!({ "name": "op", "namespace": "team" });
+        let sync = json!({ "kind": "DataMigrate", "metadata": metadata, "spec": { "mode": "sync" }, "status": status });
+        Outcome::of(&sync, "default", Some(Duration::from_secs(3))).unwrap()
+    }
+
+    fn lines(status: Value) -> Vec<String> {
+        outcome(status).lines(0).into_iter().map(|line| line.text).collect()
+    }
+
+    /// The status of a repeated sync that has left out a hundred entries, for five causes.
+    fn repeat(target: &str, outcome: &str) -> Value {
+        let cause = |n| json!({ "reason": "Unsupported", "count": 20, "outcome": outcome, "example": format!("{n}") });
+        let report =
+            json!({ "leftOut": 100, "reasons": { "Unsupported": 100 }, "causes": Vec::from_iter((0..5).map(cause)) });
+        json!({
+            "phase": "Complete", "message": format!("{target} is up to date, except for 100 entries"), "report": report,
+            "changes": { "unchanged": 4822, "previousFiles": 4822 },
+        })
+    }
+
+    #[test]
+    fn a_repeat_has_five_lines_however_many_causes_there_are() {
+        assert_eq!(
+            lines(repeat("s3://b", "left out")),
+            [
+                "Found 4,822 unchanged files: s3://b is up to date, except for 100 entries:",
+                "  20 left out, such as \"0\"",
+                "  20 left out, such as \"1\"",
+                "  20 left out, such as \"2\" (and 40 more for other causes)",
+                "To list them: fluvial op report op -n team",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_second_target_refers_to_the_causes_of_the_first_and_shares_its_lines() {
+        let same = of_targets(&[outcome(repeat("a", "left out")), outcome(repeat("b", "left out"))], 1);
+        assert_eq!(same.concat().len(), REPEAT_LINES - 1);
+        let verdict = "Found 4,822 unchanged files: b is up to date, except for 100 entries, for the same causes.";
+        assert_eq!(Vec::from_iter(same[1].iter().map(|line| &line.text)), [verdict]);
+        let other = of_targets(&[outcome(repeat("a", "left out")), outcome(repeat("b", "failed"))], 0);
+        assert!(other[1][1].text.starts_with("  20 failed"), "{other:?}");
+    }
+
+    #[test]
+    fn changes_that_were_only_planned_are_not_shown_as_done() {
+        let mut status =
+            json!({ "phase": "Failed", "reason": "TooManyDeletions", "changes": { "added": 1, "removed": 9 } });
+        assert_eq!(lines(status.clone()), [""; 0]);
+        status["account"] = json!({ "source": 1, "copied": 1 });
+        assert_eq!(lines(status), ["Copied and verified 1 file (0 B) in 3.0 s."]);
+    }
+
+    #[test]
+    fn the_report_of_an_earlier_agent_gives_one_line() {
+        let report = json!({ "leftOut": 2, "reasons": { "Unsupported": 2 }, "examples": ["\"a\" (it is a fifo)"] });
+        let lines = lines(json!({ "phase": "Complete", "message": "done", "report": report }));
+        assert_eq!(lines[1], "  2 left out, such as \"a\" (it is a fifo)");
+    }
+}

@@ -1,0 +1,162 @@
+//! `fluvial op report` and `dataset report`: lists the files that an operation or a scan has reported, each with the
+//! reason.
+
+use anyhow::{Context as _, Result};
+use clap::ValueEnum;
+use fluvial_base::file_report::FileReason;
+use fluvial_base::text::csv_cell;
+use http::Method;
+use kube::Client;
+use serde_json::Value;
+
+use crate::client::{self, Call};
+use crate::output::{self, Line, Tone, places};
+
+const COLUMNS: [&str; 4] = ["path", "reason", "message", "copy"];
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum Form {
+    #[default]
+    Table,
+    /// A cell that a spreadsheet would take for a formula starts with an added '.
+    Csv,
+    Json,
+}
+
+/// An object that has a report.
+pub(crate) struct Reporter {
+    /// Its API path.
+    pub path: String,
+    /// The URI of the copy that this report is about. It is set only if reports on several copies are listed together.
+    pub copy: Option<String>,
+}
+
+impl From<String> for Reporter {
+    fn from(path: String) -> Self {
+        Self { path, copy: None }
+    }
+}
+
+/// Prints the reports of some objects as a single list. The rows are streamed, not held in memory.
+pub(crate) async fn print(client: &Client, reporters: &[Reporter], form: Form) -> Result<()> {
+    let mut rows = 0_u64;
+    if form == Form::Csv {
+        output::write(csv_line(COLUMNS)?.as_bytes())?;
+    }
+    for Reporter { path, copy } in reporters {
+        print_rows(client, path, |row| {
+            rows += 1;
+            let row = &mut row.clone();
+            if let Some(copy) = copy {
+                row["copy"] = copy.as_str().into();
+            }
+            match form {
+                Form::Table if copy.is_some() => Ok(places::as_paths(&line(row))),
+                Form::Table => Ok(line(row)),
+                Form::Csv => csv_line(COLUMNS.map(|column| text(row, column))),
+                Form::Json => Ok(format!("{}\n  {row}", if rows == 1 { "[" } else { "," })),
+            }
+        })
+        .await?;
+    }
+    match (form, rows) {
+        (Form::Json, 0) => output::print("[]")?,
+        (Form::Json, _) => output::print("\n]")?,
+        (Form::Table, 0) => eprintln!("no files to report"),
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Prints the rows of a report whose reason `is_shown` accepts. Prints nothing for a user who may not list files.
+pub(crate) async fn print_lines(client: &Client, path: &str, is_shown: impl Fn(&str) -> bool) -> Result<()> {
+    let is_shown = |row: &Value| is_shown(text(row, "reason")) && !output::is_quiet();
+    let show = |row: &Value| Ok(if is_shown(row) { places::as_paths(&line(row)) } else { String::new() });
+    match print_rows(client, path, show).await {
+        Err(error) if client::is_forbidden(&error) => Ok(()),
+        printed => printed,
+    }
+}
+
+/// Prints the changes in a report as `+ PATH`, `~ PATH`, `> PATH` and `- PATH`. A file that must be compared
+/// gets a `?`. Of those and of the added files, only the first `limit` are named. Prints nothing for a user who may not
+/// list files.
+pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Result<()> {
+    let mut added = 0;
+    let mut compared = 0;
+    let show = |row: &Value| {
+        let (sign, tone) = match FileReason::named(text(row, "reason")) {
+            Some(FileReason::Added) => ('+', Tone::Good),
+            Some(FileReason::Changed) => ('~', Tone::Warning),
+            Some(FileReason::Renamed) => ('>', Tone::Plain),
+            Some(FileReason::Removed) => ('-', Tone::Bad),
+            Some(FileReason::Compared) => ('?', Tone::Faint),
+            _ => return Ok(String::new()),
+        };
+        added += u64::from(sign == '+');
+        compared += u64::from(sign == '?');
+        if !(sign == '+' && added > limit || sign == '?' && compared > limit) {
+            let remark =
+                Some(text(row, "message")).filter(|message| !message.is_empty()).map(|message| format!(" ({message})"));
+            output::say(&[Line::new(tone, format!("  {sign} {}{}", text(row, "path"), remark.unwrap_or_default()))])?;
+        }
+        Ok(String::new())
+    };
+    match print_rows(client, path, show).await {
+        Err(error) if client::is_forbidden(&error) => return Ok(()),
+        printed => printed?,
+    }
+    let cut = [('+', Tone::Good, added), ('?', Tone::Faint, compared)]
+        .into_iter()
+        .filter(|(.., all)| *all > limit && limit > 0);
+    let line = |(sign, tone, all): (char, Tone, u64)| {
+        Line::new(tone, format!("  {sign} and {} more, which -v names", output::number(all - limit)))
+    };
+    output::say(&Vec::from_iter(cut.map(line)))
+}
+
+/// All rows of a report.
+pub(crate) async fn rows(client: &Client, path: &str) -> Result<Vec<Value>> {
+    let mut rows = Vec::new();
+    let keep = |row: &Value| {
+        rows.push(row.clone());
+        Ok(String::new())
+    };
+    print_rows(client, path, keep).await?;
+    Ok(rows)
+}
+
+async fn print_rows(client: &Client, path: &str, show: impl FnMut(&Value) -> Result<String>) -> Result<()> {
+    let url = format!("{path}/report");
+    let response = client::open(client, Call { method: Method::GET, path: &url, content: None, accept: "*/*" }).await?;
+    crate::lines::print(response.into_body(), &url, "report", show).await
+}
+
+fn text<'a>(row: &'a Value, column: &str) -> &'a str {
+    row[column].as_str().unwrap_or_default()
+}
+
+fn line(row: &Value) -> String {
+    let [path, reason, message, copy] = COLUMNS.map(|column| output::plain(text(row, column)));
+    let slash = if copy.is_empty() { "" } else { "/" };
+    let colon = if message.is_empty() { "" } else { ": " };
+    format!("{reason:<11} {copy}{slash}{path}{colon}{message}\n")
+}
+
+fn csv_line(cells: [&str; 4]) -> Result<String> {
+    let mut writer = csv::WriterBuilder::new().buffer_capacity(256).from_writer(Vec::new());
+    writer.write_record(cells.map(csv_cell)).context("writing the report")?;
+    Ok(String::from_utf8(writer.into_inner().context("writing the report")?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Promise: security/csv
+    #[test]
+    fn names_stay_text_in_csv() {
+        assert_eq!(csv_line(["\u{1b}[2J", "a\u{202e}", "-1.5", " -1+1"]).unwrap(), "\\u001b[2J,a\\u202e,-1.5,' -1+1\n");
+        assert_eq!(csv_line(["=1+1", "a,\"b\"", "x\ny", ""]).unwrap(), "'=1+1,\"a,\"\"b\"\"\",\"x\ny\",\n");
+    }
+}

@@ -1,0 +1,11 @@
+//! Commands that make, check and keep copies of datasets.
+
+pub(crate) mod backup;
+pub(crate) mod cutover;
+pub(crate) mod location_sync;
+pub(crate) mod lost_sources;
+pub(crate) mod protect;
+pub(crate) mod repository;
+pub(crate) mod storage;
+pub(crate) mod sync;
+pub(crate) mod verify;

@@ -1,0 +1,105 @@
+//! Runs a sync between folders and URIs. Unlike a sync between named objects, it belongs to the command: Ctrl-C stops it.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use fluvial_kinds::kinds::{DataMigrate, Operation as _, OperationPhase};
+use fluvial_kinds::locations::LocationRequest;
+use fluvial_kinds::resource::Resource as _;
+use futures::FutureExt as _;
+use http::Method;
+use kube::Client;
+use serde_json::json;
+
+use crate::args::namespace_flag;
+use crate::client::{self, MERGE_PATCH};
+use crate::commands::common::operation::{self, StartArgs};
+use crate::commands::common::places;
+use crate::commands::migrate;
+use crate::output::{self, Line};
+use crate::{objects, signals, wait};
+
+/// How long an interrupted command still waits for the hub to name the sync, in order to cancel it.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the command waits for a cancelled sync to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Has the hub create a sync between folders or URIs, and reports on it. An interrupt cancels the sync.
+pub(crate) async fn run(
+    client: &Client,
+    mut request: LocationRequest,
+    sync: &DataMigrate,
+    start: &StartArgs,
+) -> Result<()> {
+    let namespace = sync.metadata.namespace.as_str();
+    request.sync = Some(operation::to_create(sync)?);
+    if request.dry_run {
+        let limit = start.timeout.unwrap_or(migrate::DRY_RUN_TIMEOUT);
+        let answer = places::send_within(client, namespace, &request, limit).await?;
+        return migrate::show_preview(client, &answer, start).await;
+    }
+    let signalled = signals::shutdown_signal()?.shared();
+    // The wait for the sync may see a signal and return before `signalled` is woken. This second listener is polled
+    // only once, after that wait, to tell whether a signal has ended it.
+    let has_signal = signals::shutdown_signal()?;
+    let unanswered = |why: &str| {
+        anyhow!("{why} before the hub had answered: `fluvial op list -n {namespace}` shows whether a sync has begun")
+    };
+    let answer = tokio::select! {
+        answer = Box::pin(places::send(client, namespace, &request)) => answer?,
+        // After an interrupt, wait a little longer for the answer: the sync cannot be cancelled without its name.
+        () = signalled.clone().then(|()| tokio::time::sleep(ANSWER_TIMEOUT)) => return Err(unanswered("interrupted")),
+        () = tokio::time::sleep(start.timeout.unwrap_or(operation::DAY) + wait::GRACE) => {
+            return Err(unanswered("--timeout has passed"));
+        }
+    };
+    let stored = answer.sync.context("the hub has created no sync")?;
+    let name = objects::decode::<DataMigrate>(&stored)?.metadata.name;
+    if answer.existed && sync.follows() {
+        // The command promises that the copy is up to date when it ends, so it still makes one pass.
+        let flag = namespace_flag(namespace, client.default_namespace());
+        eprintln!("note: operation {name} follows this source already, until `fluvial op cancel {name}{flag}`");
+        let mut once = Box::new(sync.clone());
+        once.spec.follow = None;
+        once.metadata.name.clear();
+        return Box::pin(run(client, request, &once, start)).await;
+    }
+    if answer.existed {
+        return match start.output {
+            output::Form::Table => {
+                output::say(&[Line::plain(format!("datamigrate.data.fluid.io/{name} does this already"))])
+            }
+            form => output::value(&stored, form),
+        };
+    }
+    operation::trace_creation(&stored);
+    let created = migrate::Created::new(stored)?;
+    let start = StartArgs { wait: sync.repetition().is_none(), ..start.clone() };
+    tokio::select! {
+        // The wait for the operation listens for Ctrl-C too, but would leave the sync running.
+        biased;
+        () = signalled.clone() => {}
+        outcome = Box::pin(migrate::report(client, &created, &start)) => {
+            if has_signal.now_or_never().is_none() {
+                return outcome;
+            }
+        }
+    }
+    // Only an interrupt leads here. Cancel the sync, and wait until it has stopped.
+    let advice =
+        || format!("interrupted, but the sync may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
+    let cancel = json!({ "spec": { "cancel": true } });
+    client::write(client, Method::PATCH, &created.path, Some((MERGE_PATCH, &cancel))).await.with_context(advice)?;
+    let end = |found: Option<DataMigrate>| {
+        Ok(Some(found.map_or(OperationPhase::Cancelled, |sync| sync.phase())).filter(|phase| phase.is_final()))
+    };
+    match objects::until(client, namespace, &name, STOP_TIMEOUT, DataMigrate::INFO.singular, end)
+        .await
+        .with_context(advice)?
+    {
+        OperationPhase::Complete => bail!("interrupted, but the sync was complete already"),
+        _ => bail!(
+            "interrupted: the sync has stopped, and the files that it has copied stay; the same command continues it"
+        ),
+    }
+}

@@ -1,0 +1,192 @@
+//! `fluvial cutover --source-lost` for all datasets of a cluster or cloud: shows the plan, and then makes a copy the
+//! source of each dataset.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use fluvial_base::reason::Reason;
+use fluvial_kinds::cutover_plan::{LostSource, LostSources};
+use fluvial_kinds::kinds::{DataMigrate, DataMigrateSpec, FLUVIAL_GROUP, OperationPhase, VERSION};
+use futures::StreamExt as _;
+use kube::Client;
+use serde_json::json;
+
+use crate::client::{self, JSON};
+use crate::commands::common::operation::{self, DAY, StartArgs};
+use crate::commands::common::progress::Progress;
+use crate::commands::migrate;
+use crate::kinds::in_path;
+use crate::output;
+
+/// How many cutovers run at a time.
+const CONCURRENCY: usize = 16;
+
+/// The place whose datasets have lost their sources.
+#[derive(Debug, Args)]
+pub(crate) struct Place {
+    /// With --source-lost, in place of a dataset: all datasets whose source is in this cluster, or on the server of one of its
+    /// Storages. Default: of all namespaces. The other options, such as --max-cost, apply to each dataset.
+    #[arg(long, requires = "source_lost", conflicts_with_all = ["dataset", "name", "path", "no_wait"])]
+    cluster: Option<String>,
+    /// The same for a cloud.
+    #[arg(long, requires = "source_lost", conflicts_with_all = ["dataset", "name", "path", "no_wait", "cluster"])]
+    cloud: Option<String>,
+    /// Carry out the plan for a cluster or cloud without asking.
+    #[arg(short, long, requires = "source_lost")]
+    yes: bool,
+}
+
+/// Asks the hub which datasets have a source in the place, in one namespace or in all.
+async fn plan(client: &Client, namespace: Option<&str>, place: &Place, to: Option<&str>) -> Result<Vec<LostSource>> {
+    let scope = match namespace {
+        Some(namespace) => format!("namespaces/{}/", in_path("namespace", namespace)?),
+        None => String::new(),
+    };
+    let path = format!("/apis/{FLUVIAL_GROUP}/{VERSION}/{scope}lostsources");
+    let mut found = Vec::new();
+    let mut after = None::<String>;
+    loop {
+        let query = [
+            ("cluster", place.cluster.as_deref()),
+            ("cloud", place.cloud.as_deref()),
+            ("to", to),
+            ("after", after.as_deref()),
+        ];
+        let url = client::with_query(&path, query.into_iter().filter_map(|(key, value)| Some((key, value?))));
+        let page = match client::get(client, &url, JSON).await {
+            Err(failure) if failure.is_not_found() => {
+                bail!(
+                    "the hub is too old to plan this: upgrade it, or run `fluvial cutover NAME --source-lost` for each dataset"
+                )
+            }
+            page => page.context("listing the datasets; name one namespace with -n if you may not see all")?,
+        };
+        let page: LostSources = serde_json::from_value(page).context("reading the hub's plan")?;
+        found.extend(page.items);
+        after = page.next;
+        if after.is_none() {
+            return Ok(found);
+        }
+    }
+}
+
+/// Shows the plan and, once it is confirmed, cuts the datasets over. Fails if any is left without a source.
+///
+/// `spec_of` makes the spec of one cutover, with all of the command's options, from a dataset and a Storage.
+pub(crate) async fn run(
+    client: &Client,
+    place: &Place,
+    to: Option<&str>,
+    spec_of: &impl Fn(&str, Option<&str>) -> DataMigrateSpec,
+    dry_run: bool,
+    start: &StartArgs,
+) -> Result<()> {
+    let lost = plan(client, start.namespace.namespace.as_deref(), place, to).await?;
+    let named = place.cluster.as_ref().map_or_else(
+        || format!("cloud {}", place.cloud.clone().unwrap_or_default()),
+        |cluster| format!("cluster {cluster}"),
+    );
+    if lost.is_empty() && start.output == output::Form::Table {
+        return output::print(&format!("no dataset has its source in {}", output::plain(&named)));
+    }
+    print_plan(&lost, start.output)?;
+    if dry_run {
+        return Ok(());
+    }
+    // A dataset without a readable copy gets no cutover, and so counts as a failure below.
+    let planned: Vec<_> =
+        lost.iter().filter_map(|item| Some((item, item.successor.as_ref()?.storage.as_str()))).collect();
+    if !place.yes && !planned.is_empty() {
+        confirm(planned.len()).await?;
+    }
+    let cutovers =
+        planned.into_iter().map(|(item, storage)| cut_over(client, item, spec_of(&item.dataset, Some(storage)), start));
+    let mut outcomes = futures::stream::iter(cutovers).buffer_unordered(CONCURRENCY);
+    let mut done = 0;
+    let mut readable = 0;
+    while let Some(Finished { dataset: name, outcome }) = outcomes.next().await {
+        let message = match outcome {
+            Ok(Some(message)) => {
+                done += 1;
+                message
+            }
+            Ok(None) => {
+                readable += 1;
+                "unchanged, as its source can still be listed".to_owned()
+            }
+            Err(error) => format!("{error:#}"),
+        };
+        eprintln!("{name}: {}", output::plain(&message));
+    }
+    let mut summary = format!("{done} of {} datasets of {} have a new source", lost.len(), output::plain(&named));
+    if readable > 0 {
+        summary += &format!("; the sources of {readable} are not lost");
+    }
+    if done + readable < lost.len() {
+        bail!("{summary}");
+    }
+    eprintln!("{summary}");
+    Ok(())
+}
+
+/// Prints which copy would become the source of each dataset.
+fn print_plan(lost: &[LostSource], form: output::Form) -> Result<()> {
+    let mut rows = Vec::new();
+    for item in lost {
+        let [storage, version, time] = match &item.successor {
+            Some(copy) => [copy.storage.clone(), copy.version.to_string(), format!("{:.0}", copy.time)],
+            None => ["no copy can be read".to_owned(), String::new(), String::new()],
+        };
+        let current = item.last_known.to_string();
+        rows.push(vec![item.namespace.clone(), item.dataset.clone(), output::plain(&storage), version, time, current]);
+    }
+    let headings = ["NAMESPACE", "DATASET", "NEW SOURCE", "VERSION", "OF", "LAST KNOWN"].map(str::to_owned);
+    if form == output::Form::Table {
+        output::print(output::table(&headings, rows, &[3, 5]).trim_end())?;
+    } else {
+        let keys = ["namespace", "dataset", "storage", "version", "time", "lastKnown"];
+        let items: Vec<BTreeMap<_, _>> = rows.into_iter().map(|row| keys.into_iter().zip(row).collect()).collect();
+        output::value(&json!({ "items": items }), form)?;
+    }
+    Ok(())
+}
+
+async fn confirm(count: usize) -> Result<()> {
+    if !std::io::stdin().is_terminal() {
+        bail!("nothing is changed: to carry out this plan, run the command again with --yes");
+    }
+    eprint!("Verify these copies, and make them the sources of {count} datasets? [y/N] ");
+    let line = fluvial_runtime::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+    match line.transpose().context("reading the answer")?.unwrap_or_default().trim() {
+        "y" | "yes" => Ok(()),
+        _ => bail!("cancelled: nothing is changed"),
+    }
+}
+
+/// How the cutover of one dataset ended.
+struct Finished {
+    /// `NAMESPACE/NAME`.
+    dataset: String,
+    /// The operation's last message, or `None` if the dataset's source turned out not to be lost.
+    outcome: Result<Option<String>>,
+}
+
+/// Runs the cutover of one dataset, and waits for it to end.
+async fn cut_over(client: &Client, item: &LostSource, spec: DataMigrateSpec, start: &StartArgs) -> Finished {
+    let mut request = DataMigrate::new(&item.namespace, "", spec);
+    request.metadata.generate_name = format!("{}-", item.dataset);
+    request.spec.common.priority = start.priority;
+    let timeout = start.timeout.unwrap_or(DAY);
+    let outcome = async {
+        let name = operation::make(client, &request).await?.name;
+        let ended = migrate::follow(client, &item.namespace, &name, timeout, &mut Progress::silent()).await?.operation;
+        match ended.phase {
+            OperationPhase::Complete => Ok(Some(ended.message)),
+            _ if ended.reason == Reason::SourceNotLost => Ok(None),
+            _ => bail!("{name} failed: {}: {}", ended.reason, ended.message),
+        }
+    };
+    Finished { dataset: format!("{}/{}", item.namespace, item.dataset), outcome: outcome.await }
+}

@@ -1,0 +1,442 @@
+//! `fluvial protect`: creates or changes a CopyRule, or shows what it would do.
+
+mod summary;
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use fluvial_kinds::display::amount;
+use fluvial_kinds::kinds::copyrule::{DatasetPlan, RETRY_REQUESTED, RulePlan};
+use fluvial_kinds::kinds::dataset::reference::split_reference;
+use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, DatasetChoice, DatasetCopy, Storage, StorageChoice};
+use fluvial_kinds::meta::{Condition, ConditionStatus, ObjectMeta};
+use fluvial_kinds::readiness::READY;
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::rule_change::{RuleChange, outcome};
+use fluvial_kinds::selector::LabelSelector;
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+
+use crate::args::{Namespace, duration};
+use crate::client::{self, JSON, MERGE_PATCH};
+use crate::commands::common::operation::DAY;
+use crate::commands::common::places::{self, AccessArgs, FilterArgs};
+use crate::commands::common::progress::Progress;
+use crate::commands::migrate;
+use crate::kinds::in_path;
+use crate::location::is_location;
+use crate::objects;
+use crate::output::{self, Line};
+use crate::scans::scan_problem;
+use crate::wait::{self, Check, WaitReason, interruptible};
+
+/// The maximum number of datasets for which the command explains why the rule cannot be met.
+const EXPLAINED: usize = 3;
+const NAMED_LOSSES: usize = 10;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// The datasets, folders or URIs to protect.
+    #[arg(value_name = "SOURCE", required_unless_present = "dataset_selector")]
+    datasets: Vec<String>,
+    /// Also the datasets with these labels, such as tier=gold, now and later.
+    #[arg(short = 'l', long, visible_alias = "selector", value_name = "LABELS", value_parser = LabelSelector::parse)]
+    dataset_selector: Option<LabelSelector>,
+    /// How many copies to keep beside the source, each in another Storage. Default: one for each --to.
+    #[arg(long, value_name = "N")]
+    copies: Option<u32>,
+    /// Keep no two copies in the same cloud, region, zone or cluster, or with the same value of this label.
+    #[arg(long, value_name = "KEY")]
+    spread_by: Option<String>,
+    /// A Storage, folder or URI to choose from; repeat it for more. Default: the Storages of `fluvial storage create`.
+    /// With a folder or a URI at either end, the command waits, and starts a local fleet if none is configured.
+    #[arg(long, visible_alias = "storage", value_name = "TARGET")]
+    to: Vec<String>,
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    access: AccessArgs,
+    /// Choose from the Storages with these labels. This and --to replace the rule's earlier choice; '' means all again.
+    #[arg(long, value_name = "LABELS", value_parser = LabelSelector::parse)]
+    storage_selector: Option<LabelSelector>,
+    /// Replace a copy that has been unreachable for this long. Default: 1h.
+    #[arg(long, value_name = "DURATION")]
+    replace_after: Option<String>,
+    /// Read, check and repair each copy this often. Default: 7d.
+    #[arg(long, value_name = "DURATION")]
+    verify_every: Option<String>,
+    /// The pause between two listings of a source. Default: from 10s to 10m, longer while nothing changes.
+    #[arg(long, value_name = "DURATION")]
+    interval: Option<String>,
+    /// Keep earlier versions for this long, thinned to about ten restore points; 0 keeps none. Default: 7d.
+    #[arg(long, value_name = "DURATION")]
+    keep: Option<String>,
+    /// Where one store has both ends, have it copy the objects that its own checksums can prove. They get no digests.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    server_side: Option<bool>,
+    /// Have this cluster's agent read the sources, and relay them, compressed, to the Storages of other clusters. '' ends that.
+    #[arg(long, value_name = "CLUSTER")]
+    through: Option<String>,
+    /// The rule's name. An existing rule keeps the settings that are not given. Default: that of the dataset, or of the labels.
+    #[arg(long)]
+    name: Option<String>,
+    /// Only show which Storages would be chosen, and the cost.
+    #[arg(long, conflicts_with = "wait")]
+    dry_run: bool,
+    /// Wait until all copies are complete; exit with 1 if the rule cannot be met.
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait; the rule stays afterwards. Default: 24h.
+    #[arg(long, value_parser = duration)]
+    timeout: Option<Duration>,
+    #[command(flatten)]
+    namespace: Namespace,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: output::Form,
+}
+
+impl Arguments {
+    /// Whether any source or target is a folder or a URI.
+    pub(crate) fn has_locations(&self) -> bool {
+        self.datasets.iter().chain(&self.to).any(|text| is_location(text))
+    }
+
+    pub(crate) const fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
+    /// The settings that were given, for the datasets and Storages with these names.
+    fn change(&self, datasets: &[String], storages: &[String]) -> RuleChange {
+        let selector = self.storage_selector.clone();
+        let has_choice = !storages.is_empty() || selector.is_some();
+        RuleChange {
+            datasets: DatasetChoice { names: datasets.to_vec(), selector: self.dataset_selector.clone() },
+            copies: self.copies,
+            storages: has_choice.then(|| StorageChoice {
+                names: storages.to_vec(),
+                selector,
+                ..StorageChoice::default()
+            }),
+            spread_by: self.spread_by.clone(),
+            replace_after: self.replace_after.clone(),
+            verify_every: self.verify_every.clone(),
+            interval: self.interval.clone(),
+            keep: self.keep.clone(),
+            server_side: self.server_side,
+            through: self.through.clone(),
+        }
+    }
+}
+
+/// The hub's answer to the command.
+struct Applied {
+    /// Absent after a dry run.
+    rule: Option<Value>,
+    /// The word for the user: `created`, `configured` or `unchanged`.
+    outcome: String,
+    /// A user who may not see the plan may still change the rule.
+    plan: Option<RulePlan>,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+    let client = &client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", arguments.namespace.of(client))?;
+    places::refuse_bare_folders(client, namespace, &arguments.datasets, &arguments.to).await?;
+    // A rule may name a cluster that joins later. While its copies are current, nothing else would reveal a misspelling.
+    if let Some(cluster) = arguments.through.as_deref().filter(|cluster| !cluster.is_empty())
+        && let Err(error) = objects::check_exists::<Cluster>(client, "", cluster).await
+    {
+        eprintln!("warning: the rule can copy nothing through {cluster:?}: {error:#}");
+    }
+    let Applied { rule, outcome, plan } = if arguments.has_locations() {
+        Box::pin(apply_locations(client, namespace, &arguments)).await?
+    } else {
+        Box::pin(apply_names(client, namespace, &arguments)).await?
+    };
+    let is_table = arguments.output == output::Form::Table;
+    let Some(stored) = rule else {
+        let plan = plan.context("the hub has answered with neither a rule nor a plan")?;
+        plan.warnings.iter().for_each(|line| eprintln!("warning: {}", output::plain(line)));
+        return if is_table { show_plan(&plan) } else { output::value(&json!(plan), arguments.output) };
+    };
+    let rule = objects::decode::<CopyRule>(&stored)?;
+    let name = &rule.metadata.name;
+    plan.iter().flat_map(losses).for_each(|line| eprintln!("warning: {line}"));
+    let waits = arguments.wait || arguments.has_locations();
+    if is_table && (!waits || output::is_verbose()) {
+        output::say(&[Line::plain(format!("copyrule.fluvial.io/{name} {outcome}"))])?;
+    }
+    if !waits {
+        plan.iter().flat_map(problems).for_each(|line| eprintln!("warning: {line}"));
+        return if is_table { Ok(()) } else { output::value(&stored, arguments.output) };
+    }
+    let described = format!("copyrule {name}");
+    let limit = arguments.timeout.unwrap_or(DAY);
+    let waiting = Box::pin(async {
+        let met = wait(client, &rule, limit).await?;
+        if arguments.has_locations() { Box::pin(catch_up(client, met, limit)).await } else { Ok(met) }
+    });
+    let met = tokio::select! {
+        met = interruptible(&described, waiting) => met?,
+        never = Box::pin(show_progress(client, &rule)) => match never {},
+    };
+    if is_table {
+        output::say(&summary::lines(client, &met).await)?;
+        if arguments.has_locations() && outcome != "created" {
+            eprintln!("note: files that were copied earlier have not been read again; `fluvial verify` checks them");
+        }
+        Ok(())
+    } else {
+        output::value(&met.to_value()?, arguments.output)
+    }
+}
+
+async fn apply_locations(client: &Client, namespace: &str, arguments: &Arguments) -> Result<Applied> {
+    let mut request = places::request(client, &arguments.datasets, &arguments.to, &arguments.access).await?;
+    arguments.filter.apply(&mut request);
+    request.rule = Some(json!({ "metadata": { "name": arguments.name }, "spec": arguments.change(&[], &[]) }));
+    request.dry_run = arguments.dry_run;
+    let answer = places::send(client, namespace, &request).await?;
+    Ok(Applied { rule: answer.rule, outcome: answer.rule_outcome, plan: answer.rule_plan })
+}
+
+/// Creates or changes a rule for named datasets and Storages. This uses only the API for CopyRules, so it also works
+/// with hubs of earlier releases.
+async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) -> Result<Applied> {
+    const ATTEMPTS: usize = 8;
+    ensure!(
+        arguments.access.is_empty() && arguments.filter.is_empty(),
+        "options are for URIs, and filters for folders and URIs: see `fluvial dataset set-source` and `fluvial storage set`"
+    );
+    for dataset in arguments.datasets.iter().filter(|name| !name.contains('@')) {
+        objects::check_exists::<Dataset>(client, namespace, dataset).await?;
+    }
+    for storage in &arguments.to {
+        objects::check_exists::<Storage>(client, "", storage).await?;
+    }
+    let change = arguments.change(&arguments.datasets, &arguments.to);
+    // Drop any `@REF` from the rule's name, so that the request reaches the hub, which explains why it is refused.
+    let name = arguments.name.clone().unwrap_or_else(|| split_reference(&change.default_name()).0.to_owned());
+    let path = objects::path(&CopyRule::INFO, namespace, Some(in_path("rule", &name)?));
+    let mut planned = None;
+    for attempt in 0..ATTEMPTS {
+        let known = objects::get::<CopyRule>(client, namespace, &name).await?;
+        let old = known.as_ref().map(|known| &known.spec);
+        let mut rule = CopyRule::new(namespace, &name, change.apply_to(old).map_err(anyhow::Error::msg)?);
+        let outcome = outcome(old, &rule.spec).to_owned();
+        if arguments.dry_run {
+            return Ok(Applied { rule: None, outcome, plan: Some(plan(client, &path, &rule).await?) });
+        }
+        if attempt == 0 {
+            planned = plan(client, &path, &rule).await.ok();
+        }
+        let written = match known {
+            Some(known) if known.spec == rule.spec => Ok(known.to_value()?),
+            Some(known) => {
+                rule.metadata = known.metadata;
+                client::write(client, Method::PUT, &path, Some((JSON, &rule.to_value()?))).await
+            }
+            None => {
+                let rules = objects::path(&CopyRule::INFO, namespace, None);
+                client::write(client, Method::POST, &rules, Some((JSON, &rule.to_value()?))).await
+            }
+        };
+        match written {
+            // The hub has updated the rule's status meanwhile, so read the rule again and retry.
+            Err(failure) if failure.code() == Some(409) => {}
+            written => return Ok(Applied { rule: Some(written?), outcome, plan: planned }),
+        }
+    }
+    bail!("rule \"{name}\" keeps changing")
+}
+
+async fn plan(client: &Client, path: &str, rule: &CopyRule) -> Result<RulePlan> {
+    objects::decode_answer(
+        &client::write(client, Method::POST, &format!("{path}/plan"), Some((JSON, &rule.to_value()?))).await?,
+    )
+}
+
+/// Says why a rule cannot be met, for the first few datasets.
+fn problems(plan: &RulePlan) -> Vec<String> {
+    let line =
+        |item: &DatasetPlan| Some(format!("{}: the rule cannot be met: {}", item.dataset, item.problem.as_ref()?));
+    plan.items.iter().filter_map(line).take(EXPLAINED).map(|line| output::plain(&line)).collect()
+}
+
+/// One line for each copy that the rule would remove, and for each dataset that would lose restore points.
+fn losses(plan: &RulePlan) -> Vec<String> {
+    let mut lines = Vec::new();
+    for DatasetPlan { dataset, removes, expiring_restore_points: expiring, .. } in &plan.items {
+        if !removes.is_empty() {
+            let storages = removes.join(", ");
+            lines.push(format!("{dataset}: the rule removes its copy in {storages}, once the others are verified"));
+        }
+        if *expiring > 0 {
+            let points = output::count(*expiring, "restore point", "restore points");
+            lines.push(format!("{dataset}: the rule gives up {points}"));
+        }
+    }
+    let more = lines.len().saturating_sub(NAMED_LOSSES);
+    lines.truncate(NAMED_LOSSES);
+    if more > 0 {
+        lines.push(format!("and {more} more; --dry-run -o json lists them"));
+    }
+    lines.iter().map(|line| output::plain(line)).collect()
+}
+
+/// Shows the progress of the operations of a rule that has one dataset. Their failures appear in the rule's status.
+async fn show_progress(client: &Client, rule: &CopyRule) -> Infallible {
+    let namespace = &rule.metadata.namespace;
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Some(name) = rule.spec.datasets.only()
+            && let Ok(Some(Dataset { status: Some(status), .. })) = objects::get(client, namespace, name).await
+            && let Some(task) =
+                status.protection.iter().flat_map(|protection| &protection.tasks).find(|task| task.running)
+        {
+            let _ = migrate::follow(client, namespace, &task.operation, DAY, &mut Progress::stderr()).await;
+        }
+    }
+}
+
+/// The rule's condition `Ready`, if it describes the rule's present generation.
+fn readiness(rule: &CopyRule) -> Option<&Condition> {
+    let status = rule.status.as_ref().filter(|status| status.observed_generation == rule.metadata.generation)?;
+    status.conditions.iter().find(|condition| condition.kind == READY)
+}
+
+/// Waits until the rule is met, or until the hub says that a user must act.
+async fn wait(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyRule> {
+    let ObjectMeta { namespace, name, .. } = &rule.metadata;
+    if readiness(rule).is_some_and(|ready| ready.status != ConditionStatus::True) {
+        // Ask the hub to retry now, because the user may have fixed the problem since its last attempt.
+        let patch = json!({ "metadata": { "annotations": { RETRY_REQUESTED: jiff::Timestamp::now().to_string() } } });
+        let path = objects::path(&CopyRule::INFO, namespace, Some(name));
+        match client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await {
+            Err(failure) if failure.code() != Some(403) => return Err(failure.into()),
+            _ => {}
+        }
+    }
+    let mut reason = WaitReason::patient();
+    let judge = |rule: Option<CopyRule>| {
+        let rule = rule.with_context(|| format!("rule \"{name}\" was deleted meanwhile"))?;
+        let Some(ready) = readiness(&rule) else { return Ok(None) };
+        if ready.status == ConditionStatus::True {
+            return Ok(Some(rule));
+        }
+        if ready.reason != "Copying" {
+            bail!("rule \"{name}\" is not met, and stays in force: {}", output::plain(&ready.message));
+        }
+        reason.update(&ready.message);
+        Ok(None)
+    };
+    objects::until(client, namespace, name, limit, &format!("rule \"{name}\""), judge).await
+}
+
+/// Scans the sources of a rule that is met, and waits until its copies have the files that were found. The wait matters
+/// because the user may unplug the disk as soon as the command has ended.
+async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Result<CopyRule> {
+    let deadline = tokio::time::Instant::now() + limit;
+    let namespace = &rule.metadata.namespace.clone();
+    for name in &rule.spec.datasets.names.clone() {
+        crate::commands::data::dataset::scan_now(client, namespace, name).await?;
+        if let Some(why) = scan_problem(client, namespace, name).await {
+            bail!("rule \"{}\" stays in force, but its copies are of an earlier listing: {why}", rule.metadata.name);
+        }
+        let mut listed = None;
+        let left = || deadline.saturating_duration_since(tokio::time::Instant::now());
+        let mut is_first = true;
+        let caught_up = wait::until(left(), async |_| {
+            if !std::mem::take(&mut is_first) {
+                rule = wait(client, &rule, left()).await?;
+            }
+            let status = objects::require::<Dataset>(client, namespace, name).await?.status.unwrap_or_default();
+            let listed = *listed.get_or_insert(status.version);
+            let rules = status.protection.iter().flat_map(|protection| &protection.rules);
+            let storages: Vec<_> =
+                rules.filter(|state| state.rule == rule.metadata.name).flat_map(|state| &state.storages).collect();
+            let copies = status.homes.iter().filter(|copy| storages.contains(&&copy.storage));
+            // A sync may find that the scanned files equal an earlier version, which then becomes current again. So the
+            // current version counts even if its number is lower.
+            let has_listed = |copy: &&DatasetCopy| {
+                status.has_current(copy)
+                    || status.version_of(&copy.root).is_some_and(|version| version.number >= listed)
+            };
+            let current = copies.filter(has_listed);
+            Ok(if current.count() >= rule.spec.copies as usize { Check::Done(()) } else { Check::QUIET })
+        })
+        .await?;
+        let listed = listed.unwrap_or_default();
+        ensure!(
+            caught_up.is_ok(),
+            "the copies of {name} lack version {listed} after {limit:?}; the rule stays in force"
+        );
+    }
+    Ok(rule)
+}
+
+/// Prints the copies that a rule would make, what stands in their way, and what they would cost.
+fn show_plan(plan: &RulePlan) -> Result<()> {
+    let cost = |cost: Option<f64>| cost.map_or_else(|| "unknown".to_owned(), amount);
+    let rows =
+        plan.items.iter().flat_map(|item| item.copies.iter().map(move |copy| (item, copy))).map(|(item, copy)| {
+            let names = [&item.dataset, &copy.storage, &copy.cloud];
+            let state = if copy.exists { "exists" } else { "new" };
+            let figures = [
+                state.to_owned(),
+                output::bytes(copy.bytes),
+                output::bytes(copy.kept_bytes),
+                cost(copy.cost),
+                cost(copy.cost_per_month),
+            ];
+            names.map(|name| output::plain(name)).into_iter().chain(figures).collect()
+        });
+    let headings = ["DATASET", "STORAGE", "CLOUD", "COPY", "TO COPY", "KEPT", "COST", "A MONTH"].map(str::to_owned);
+    let mut lines = vec![output::table(&headings, rows.collect(), &[4, 5, 6, 7]).trim_end().to_owned(), String::new()];
+    lines.extend(problems(plan));
+    // Details are shown only for a single dataset; for many they would bury the table.
+    if let [only] = &plan.items[..] {
+        for copy in only.copies.iter().filter(|copy| plan.spec.storages.paths.contains_key(&copy.storage)) {
+            lines.push(output::plain(&format!("the copy in {} is at {}", copy.storage, copy.uri)));
+        }
+        // If the rule names its Storages, the others were never candidates, so only `-v` says why they were not chosen.
+        let named = &plan.spec.storages.names;
+        let is_candidate = |storage: &String| named.is_empty() || named.contains(storage) || output::is_verbose();
+        for (storage, why) in only.reasons.iter().filter(|(storage, _)| is_candidate(storage)) {
+            let storage = if storage == "*" { "the other Storages" } else { storage };
+            lines.push(output::plain(&format!("not chosen: {storage}: {why}")));
+        }
+    }
+    lines.extend(losses(plan));
+    let points: u64 = plan.items.iter().map(|item| item.restore_points).sum();
+    lines.push(match plan.keep_seconds {
+        0 => "no restore points are kept".to_owned(),
+        seconds => format!(
+            "restore points are kept for {}, at the cost of the files that change; there are {points} now",
+            summary::keep_text(seconds)
+        ),
+    });
+    let shown = if plan.items.len() as u64 == plan.datasets {
+        String::new()
+    } else {
+        format!("the first {} of ", plan.items.len())
+    };
+    let costs = match (plan.cost, plan.cost_per_month) {
+        (None, None) => "; without prices, the cost is unknown".to_owned(),
+        (once, monthly) => format!("; cost: {} once, {} a month", cost(once), cost(monthly)),
+    };
+    lines.push(format!(
+        "planned only: for {shown}{}, at most {} to copy{costs}",
+        output::count(plan.datasets, "dataset", "datasets"),
+        output::bytes(plan.bytes),
+    ));
+    if plan.unmet > 1 {
+        lines.push(format!("the rule cannot be met for {} of them", plan.unmet));
+    }
+    output::print(&lines.join("\n"))
+}

@@ -1,0 +1,101 @@
+//! What `fluvial protect` says about a rule that is met.
+
+use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetCopy, DatasetStatus};
+use fluvial_kinds::uri::redacted;
+use kube::Client;
+
+use crate::args::namespace_flag;
+use crate::commands::common::copy_state::when;
+use crate::commands::common::outcome;
+use crate::objects;
+use crate::output::{self, Line, Tone};
+
+/// The maximum number of causes to show for entries that were left out of the dataset.
+const CAUSES: usize = 3;
+
+/// How many copies the rule keeps and, for a single dataset, where.
+pub(super) async fn lines(client: &Client, rule: &CopyRule) -> Vec<Line> {
+    let namespace = &rule.metadata.namespace;
+    let flag = namespace_flag(namespace, client.default_namespace());
+    let datasets = rule.status.as_ref().map_or(0, |status| status.protected);
+    let mut lines = match rule.spec.datasets.names.first().filter(|_| datasets == 1) {
+        Some(name) if let Ok(Some(dataset)) = objects::get(client, namespace, name).await => {
+            of_one(rule, &dataset, &flag)
+        }
+        _ => {
+            let copies = output::count(rule.spec.copies.into(), "copy", "copies");
+            let datasets = output::count(datasets, "dataset", "datasets");
+            vec![Line::new(Tone::Good, format!("Protected {datasets}: {copies} each."))]
+        }
+    };
+    let kept = match rule.spec.keep_seconds() {
+        0 => String::new(),
+        seconds => format!(", and keeping earlier versions for {}", keep_text(seconds)),
+    };
+    lines.push(Line::plain(format!(
+        "Following changes{kept}, until: fluvial delete copyrule {}{flag}",
+        rule.metadata.name
+    )));
+    lines
+}
+
+pub(super) fn keep_text(seconds: u32) -> String {
+    const DAY_SECONDS: u32 = 24 * 3600;
+    if seconds.is_multiple_of(DAY_SECONDS) {
+        output::count((seconds / DAY_SECONDS).into(), "day", "days")
+    } else {
+        format!("{:#}", jiff::SignedDuration::from_secs(seconds.into()))
+    }
+}
+
+fn of_one(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
+    let unknown = DatasetStatus::default();
+    let status = dataset.status.as_ref().unwrap_or(&unknown);
+    let name = &dataset.metadata.name;
+    let source = match dataset.sources() {
+        [only] if fluvial_kinds::locations::is_registered(&dataset.metadata) => redacted(&only.mount_point),
+        _ => name.clone(),
+    };
+    let files = output::count(status.files, "file", "files");
+    let copies = output::count(rule.spec.copies.into(), "copy", "copies");
+    let size = output::bytes(status.total_bytes);
+    let start = format!("Protected {source} ({files}, {size}) with {copies} of version {}:", status.version);
+    let mut lines = vec![Line::new(Tone::Good, start)];
+    let states = status
+        .protection
+        .iter()
+        .flat_map(|protection| &protection.rules)
+        .filter(|state| state.rule == rule.metadata.name);
+    for storage in states.flat_map(|state| &state.storages) {
+        // A Storage may hold other copies of the dataset beside the rule's.
+        let path = rule.spec.storages.paths.get(storage).map_or("", |path| path.trim_matches('/'));
+        let is_own = |dataset_copy: &&DatasetCopy| {
+            dataset_copy.storage == *storage && (path.is_empty() || dataset_copy.uri.ends_with(&format!("/{path}")))
+        };
+        lines.extend(status.homes.iter().filter(is_own).map(copy));
+    }
+    if lines.iter().any(|line| line.tone == Tone::Warning) {
+        let sql = format!("select path, message from copy_entries where dataset = '{name}'");
+        lines.push(Line::new(Tone::Faint, format!("To list them: `fluvial query \"{sql}\"`")));
+    }
+    if let Some(report) = status.report.as_ref().filter(|report| report.left_out > 0) {
+        lines.push(Line::new(Tone::Warning, "The source also has entries that no version can hold:"));
+        let (causes, is_whole) = outcome::causes(&[report], CAUSES);
+        lines.extend(causes);
+        lines.extend(
+            (!is_whole).then(|| Line::new(Tone::Faint, format!("To list them: fluvial dataset report {name}{flag}"))),
+        );
+    }
+    lines
+}
+
+fn copy(dataset_copy: &DatasetCopy) -> Line {
+    match dataset_copy.account.as_ref().filter(|account| !account.counts.is_equal()) {
+        None => Line::plain(format!("  {}", dataset_copy.uri)),
+        // A rule does not sync a copy that has the current version, so the last comparison may be old. Say when it was.
+        Some(account) => {
+            let verdict = account.counts.qualify(&format!("matched its source {}", when(account.time)));
+            Line::new(Tone::Warning, format!("  {} {verdict}", dataset_copy.uri))
+        }
+    }
+}

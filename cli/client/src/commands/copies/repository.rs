@@ -1,0 +1,345 @@
+//! `fluvial repository`: where backups are kept.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::{Args, Subcommand};
+use fluvial_kinds::dialect::UNTRIMMED_PASSWORD;
+use fluvial_kinds::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
+use fluvial_kinds::kinds::{
+    BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, Cluster, DataBackup, Retention,
+};
+use fluvial_kinds::meta::ConditionStatus;
+use fluvial_kinds::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use secrecy::ExposeSecret as _;
+use serde_json::{Value, json};
+
+use crate::args::duration;
+use crate::client::{self, MERGE_PATCH};
+use crate::commands::common::options::{self, Options, OptionsSecret};
+use crate::commands::data::dataset::target_uri;
+use crate::commands::objects::get::{self, ObjectFilter};
+use crate::kinds::in_path;
+use crate::wait::{self, Check, Unusable, WaitReason, interruptible};
+use crate::{objects, output};
+
+/// How long `snapshots` waits for the listing that follows each backup.
+const CATCH_UP: Duration = Duration::from_secs(30);
+/// The key of the password in the Secret.
+const PASSWORD: &str = "password";
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Register a restic repository, initialize it if needed, and check that it opens.
+    Create(Box<Create>),
+    /// List BackupRepositories.
+    List {
+        #[arg(short, long, value_enum, default_value_t)]
+        output: get::Form,
+    },
+    /// List the snapshots in a repository, the newest first.
+    Snapshots {
+        name: String,
+        /// Read the repository again, to see snapshots that others wrote.
+        #[arg(long)]
+        refresh: bool,
+        /// Only the snapshots of this namespace's datasets. A team sees only its own in any case.
+        #[arg(short, long)]
+        namespace: Option<String>,
+        /// Those of all namespaces, which is the default.
+        #[arg(short = 'A', long, conflicts_with = "namespace", hide = true)]
+        all_namespaces: bool,
+        /// How long to wait for that.
+        #[arg(long, default_value = "10m", value_parser = duration)]
+        timeout: Duration,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: output::Form,
+    },
+    /// Check a repository's integrity; exit with 0 only if it is intact.
+    Check {
+        name: String,
+        /// Also read and verify all data.
+        #[arg(long)]
+        read_data: bool,
+        /// How long to wait; the work continues afterwards.
+        #[arg(long, default_value = "24h", value_parser = duration)]
+        timeout: Duration,
+    },
+    /// Apply the retention policy and delete unreferenced data.
+    Prune {
+        name: String,
+        /// How long to wait; the work continues afterwards.
+        #[arg(long, default_value = "24h", value_parser = duration)]
+        timeout: Duration,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Create {
+    name: String,
+    /// The location: s3://bucket/prefix, file:///dir or a local folder.
+    #[arg(long)]
+    uri: String,
+    /// The cluster that accesses it; a folder needs one, unless the fleet has only one.
+    #[arg(long, default_value = "")]
+    cluster: String,
+    /// The repository's password, kept in a Secret: env:NAME, file:PATH or @PATH.
+    #[arg(long, value_name = "VALUE")]
+    password: String,
+    #[command(flatten)]
+    options: Options,
+    /// Keep the last N snapshots of each dataset; the other --keep options work as in restic.
+    #[arg(long, value_name = "N")]
+    keep_last: Option<u32>,
+    #[arg(long, value_name = "N")]
+    keep_hourly: Option<u32>,
+    #[arg(long, value_name = "N")]
+    keep_daily: Option<u32>,
+    #[arg(long, value_name = "N")]
+    keep_weekly: Option<u32>,
+    #[arg(long, value_name = "N")]
+    keep_monthly: Option<u32>,
+    #[arg(long, value_name = "N")]
+    keep_yearly: Option<u32>,
+    /// Keep all snapshots within this time of the newest, such as 30d.
+    #[arg(long, value_name = "DURATION", default_value = "")]
+    keep_within: String,
+    /// Do not wait until it can be used.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    /// The default; accepted because other commands need it.
+    #[arg(long, hide = true)]
+    wait: bool,
+    /// How long to wait.
+    #[arg(long, default_value = "2m", value_parser = duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    print: output::CreateOutput,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    match command {
+        Command::Create(arguments) => create(&client, *arguments).await,
+        Command::List { output } => get::one_kind(&client, "backuprepositories", ObjectFilter::default(), output).await,
+        Command::Snapshots { name, refresh, namespace, timeout, output, .. } => {
+            let mut status = if refresh {
+                let text = request("");
+                let listed = move |status: &BackupRepositoryStatus, text: &str| status.list_handled.ends_with(text);
+                request_and_wait(&client, &name, LIST_REQUESTED, &text, timeout, listed).await?
+            } else {
+                listed_since_last_backup(&client, &name, timeout.min(CATCH_UP)).await?
+            };
+            let prefix = namespace.map(|namespace| format!("{namespace}/")).unwrap_or_default();
+            status.snapshots.retain(|snapshot| snapshot.dataset.starts_with(&prefix));
+            match output {
+                output::Form::Table => output::print(&table(&status)),
+                form => output::value(&serde_json::to_value(&status.snapshots).context("writing the snapshots")?, form),
+            }
+        }
+        Command::Check { name, read_data, timeout } => {
+            let text = request(if read_data { "data-" } else { "" });
+            let handled = |status: &BackupRepositoryStatus, text: &str| status.check_handled == text;
+            let status = request_and_wait(&client, &name, CHECK_REQUESTED, &text, timeout, handled).await?;
+            let check = status.last_check.unwrap_or_default();
+            if let Some(first) = check.problems.first() {
+                bail!("repository \"{name}\" is damaged: {first}{}", more(&check.problems));
+            }
+            output::print(&format!(
+                "{name}: {}, no problems",
+                output::count(status.snapshot_count, "snapshot", "snapshots")
+            ))
+        }
+        Command::Prune { name, timeout } => {
+            let text = request("");
+            let before = read(&client, &name).await?.status.unwrap_or_default().snapshot_count;
+            let handled = |status: &BackupRepositoryStatus, text: &str| status.prune_handled == text;
+            let status = request_and_wait(&client, &name, PRUNE_REQUESTED, &text, timeout, handled).await?;
+            let gone = before.saturating_sub(status.snapshot_count);
+            let left = output::count(status.snapshot_count, "snapshot", "snapshots");
+            output::print(&format!("{name}: {gone} forgotten, {left} left"))
+        }
+    }
+}
+
+/// Creates a BackupRepository and its Secret. Unless --no-wait is given, waits until an agent has opened it, and
+/// deletes the object again if it is unusable.
+async fn create(client: &Client, mut arguments: Create) -> Result<()> {
+    let retention = Retention {
+        keep_last: arguments.keep_last,
+        keep_hourly: arguments.keep_hourly,
+        keep_daily: arguments.keep_daily,
+        keep_weekly: arguments.keep_weekly,
+        keep_monthly: arguments.keep_monthly,
+        keep_yearly: arguments.keep_yearly,
+        keep_within: arguments.keep_within,
+    };
+    let options = arguments.options.sorted()?;
+    let uri = target_uri(&arguments.uri).context("--uri")?;
+    // A folder exists on one machine only, so its repository must name a cluster.
+    if arguments.cluster.is_empty() && uri.starts_with("file://") {
+        arguments.cluster = crate::commands::fleet::cluster::only(client).await?;
+    }
+    if !arguments.no_wait && !arguments.cluster.is_empty() {
+        objects::check_exists::<Cluster>(client, "", &arguments.cluster).await?;
+    }
+    let password = options::secret_value(&arguments.password).context("--password")?;
+    if password.value.expose_secret().is_empty() {
+        eprintln!(
+            "warning: the password is empty: anyone who can read the repository can read the backups, and restic \
+             opens it only with --insecure-no-password"
+        );
+    }
+    let mut secret = options.secret;
+    secret.insert(PASSWORD.to_owned(), password.value);
+    secret.extend(password.untrimmed.map(|text| (UNTRIMMED_PASSWORD.to_owned(), text)));
+    let name = &arguments.name;
+    let namespace = crate::commands::common::fleet_keys::namespace(client).await?;
+    let options_secret =
+        OptionsSecret::new(namespace, format!("{name}-repository-options"), format!("repository.{name}"), secret);
+    // The password shares one Secret with the secret options, but the spec refers to it in a field of its own.
+    let (password, encrypt_options): (Vec<_>, Vec<_>) =
+        options_secret.references(true).into_iter().partition(|option| option.name == PASSWORD);
+    let password = password.into_iter().next().context("the repository needs a password")?;
+    let spec = BackupRepositorySpec {
+        uri,
+        cluster: arguments.cluster,
+        options: options.plain,
+        encrypt_options,
+        password_secret_ref: password.value_from.secret_key_ref,
+        create: true,
+        retention: (retention != Retention::default()).then_some(retention),
+    };
+    let object = BackupRepository::new("", name, spec).to_value().context("writing the repository as JSON")?;
+    let created =
+        options::create_with(client, &objects::path(&BackupRepository::INFO, "", None), &object, &options_secret)
+            .await?;
+    let created = objects::decode::<BackupRepository>(&created)?;
+    if arguments.no_wait {
+        return arguments.print.print(&format!("backuprepository.fluvial.io/{name} created"), &created);
+    }
+    let mut waiting = WaitReason::new();
+    let evaluate = |found: Option<BackupRepository>| {
+        let status = found.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
+        let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
+        let Some(ready) = ready else { return Ok(None) };
+        match ready.status {
+            ConditionStatus::True => Ok(Some(status)),
+            // A lock is temporary, so the command keeps waiting for it.
+            ConditionStatus::False if ready.reason != "Locked" => Err(Unusable(ready.message.clone()).into()),
+            _ => {
+                waiting.update(&ready.message);
+                Ok(None)
+            }
+        }
+    };
+    let opened = Box::pin(objects::until(client, "", name, arguments.timeout, "opening the repository", evaluate));
+    let status = interruptible(&format!("repository {name}"), opened).await;
+    let advice = "check --uri, --option endpoint=URL, the keys and the password, or create it anyway with --no-wait";
+    let status = Box::pin(crate::commands::objects::delete::undo_if_unusable(client, &created, status, advice)).await?;
+    let holds = output::count(status.snapshot_count, "snapshot", "snapshots");
+    let created = BackupRepository { status: Some(status), ..created };
+    arguments.print.print(&format!("backuprepository.fluvial.io/{name} created: {holds}"), &created)
+}
+
+/// A new, unique request ID.
+fn request(prefix: &str) -> String {
+    format!("{prefix}{}", jiff::Timestamp::now())
+}
+
+async fn read(client: &Client, name: &str) -> Result<BackupRepository> {
+    let path = objects::path(&BackupRepository::INFO, "", Some(in_path("repository", name)?));
+    match client::get(client, &client::with_query(&path, [client::VISIBLE]), client::JSON).await {
+        Err(failure) if failure.is_not_found() => bail!("there is no BackupRepository \"{name}\""),
+        found => objects::decode(&found?),
+    }
+}
+
+/// Returns the repository's status once it includes the last finished backup. An agent lists the repository shortly
+/// after each backup.
+async fn listed_since_last_backup(client: &Client, name: &str, within: Duration) -> Result<BackupRepositoryStatus> {
+    let info = &DataBackup::INFO;
+    let everywhere = format!("/apis/{}/{}/{}?visible=true", info.group, info.version, info.plural);
+    let backups = match client::get(client, &everywhere, client::JSON).await {
+        Ok(backups) => backups,
+        Err(_) => client::get(client, &objects::path(info, client.default_namespace(), None), client::JSON)
+            .await
+            .unwrap_or_default(),
+    };
+    let ours = backups["items"].as_array().into_iter().flatten().filter(|backup| backup["spec"]["repository"] == name);
+    let written = ours.map(|backup| &backup["status"]).filter(|status| status["snapshot"].is_object());
+    let last = written.filter_map(|status| status["finishedTime"].as_str()?.parse::<jiff::Timestamp>().ok()).max();
+    let mut known = None;
+    let listed = wait::until(within, async |_| {
+        let status = known.insert(read(client, name).await?.status.unwrap_or_default());
+        // The id of the last listing is `list/GENERATION/END OF THE LAST BACKUP/REQUEST`.
+        let covered = status.list_handled.split('/').nth(2).and_then(|time| time.parse::<jiff::Timestamp>().ok());
+        Ok(if covered >= last { Check::Done(()) } else { Check::QUIET })
+    })
+    .await?;
+    if let Err(why) = listed {
+        ensure!(known.is_some(), "repository \"{name}\" cannot be read{why}");
+        eprintln!(
+            "warning: the repository has not been listed since the last backup: the newest snapshot may be missing"
+        );
+    }
+    Ok(known.unwrap_or_default())
+}
+
+/// Requests work on a repository by setting an annotation, and waits until `handled` says that it is done.
+async fn request_and_wait(
+    client: &Client,
+    name: &str,
+    annotation: &str,
+    text: &str,
+    within: Duration,
+    handled: impl Fn(&BackupRepositoryStatus, &str) -> bool,
+) -> Result<BackupRepositoryStatus> {
+    let path = objects::path(&BackupRepository::INFO, "", Some(in_path("repository", name)?));
+    let patch: Value = json!({ "metadata": { "annotations": { annotation: text } } });
+    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    let mut waiting = WaitReason::new();
+    let evaluate = |found: Option<BackupRepository>| {
+        let status = found.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
+        if let Some(problem) = status.conditions.iter().find(|condition| condition.status != ConditionStatus::True) {
+            waiting.update(&problem.message);
+        }
+        Ok(handled(&status, text).then_some(status))
+    };
+    let done = Box::pin(objects::until(client, "", name, within, "it", evaluate));
+    let status = interruptible(&format!("repository {name}"), done).await?;
+    let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
+    // The caller reports the problems that a check found.
+    if let Some(ready) = ready.filter(|ready| ready.status == ConditionStatus::False && ready.reason != "Damaged") {
+        bail!("repository \"{name}\": {}", ready.message);
+    }
+    Ok(status)
+}
+
+fn more(problems: &[String]) -> String {
+    match problems.len() {
+        0 | 1 => String::new(),
+        n => format!(" (and {} more; see `fluvial describe backuprepository`)", n - 1),
+    }
+}
+
+fn table(status: &BackupRepositoryStatus) -> String {
+    let headings = ["ID", "Time", "Dataset", "Files", "Bytes", "Added", "Root"].map(str::to_owned);
+    let short = |text: &str| text.chars().take(8).collect::<String>();
+    let row = |snapshot: &fluvial_kinds::kinds::SnapshotInfo| {
+        let what = if snapshot.dataset.is_empty() { snapshot.paths.join(", ") } else { snapshot.dataset.clone() };
+        vec![
+            short(&snapshot.id),
+            snapshot.time.to_string(),
+            output::plain(&what),
+            snapshot.files.to_string(),
+            output::bytes(snapshot.bytes),
+            output::bytes(snapshot.added_bytes),
+            short(&snapshot.root),
+        ]
+    };
+    output::table(&headings, status.snapshots.iter().map(row).collect(), &[3, 4, 5])
+}

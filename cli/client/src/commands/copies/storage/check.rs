@@ -1,0 +1,114 @@
+//! `fluvial storage check`: asks the agents that use a Storage to try each call that Fluvial makes to it.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use fluvial_base::quoting::sql_literal;
+use fluvial_kinds::kinds::Storage;
+use fluvial_kinds::resource::Resource as _;
+use futures::StreamExt as _;
+use kube::Client;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::commands::objects::query;
+use crate::kinds::in_path;
+use crate::output::Form;
+use crate::{client, objects, output};
+
+/// How many clusters run the check at a time.
+const CONCURRENCY: usize = 8;
+
+#[derive(Debug, Args)]
+pub struct Check {
+    name: String,
+    /// The clusters that check, separated by commas. Default: the Storage's own, and those that lend it their identity or,
+    /// if it has keys, cache a dataset that it holds.
+    #[arg(long, value_delimiter = ',')]
+    cluster: Vec<String>,
+    /// The output format.
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Form,
+}
+
+/// The hub's answer for one cluster.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Answer {
+    cluster: String,
+    /// `None` if the check could not be made.
+    pub(super) writable: Option<bool>,
+    pub(super) message: String,
+    /// The result of each call, kept as raw JSON because a newer agent may report outcomes that are unknown here.
+    calls: Vec<Value>,
+    left_behind: Vec<String>,
+    #[serde(skip_serializing)]
+    lent_on: BTreeSet<String>,
+}
+
+/// Asks the hub to check a Storage. Without parameters, the Storage's own agent only writes and deletes one file.
+pub(super) async fn ask(client: &Client, name: &str, parameters: &[(&str, &str)]) -> Result<Answer> {
+    let path = format!("{}/check", objects::path(&Storage::INFO, "", Some(in_path("storage", name)?)));
+    let path = client::with_query(&path, parameters.iter().copied());
+    serde_json::from_value(client::write(client, http::Method::POST, &path, None).await?)
+        .context("reading the hub's response")
+}
+
+/// The clusters that cache a dataset that has a copy in the Storage. Empty for a folder, which only its own cluster
+/// reads.
+async fn readers(client: &Client, name: &str) -> Result<BTreeSet<String>> {
+    let sql = format!(
+        "select distinct c.cluster from homes h join cache_locations c using (namespace, dataset) \
+         where h.storage = {} and h.uri not like 'file:%'",
+        sql_literal(name)
+    );
+    let rows = query::ask(client, &sql, query::Form::Json, "linearizable").await?;
+    let rows: Vec<Value> = serde_json::from_slice(&rows).context("reading the hub's response")?;
+    Ok(rows.iter().map(|row| output::cell(&row["cluster"])).collect())
+}
+
+pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: Check) -> Result<()> {
+    let mut answers = Vec::new();
+    let mut clusters = BTreeSet::from_iter(cluster);
+    if clusters.is_empty() {
+        let own = ask(client, &name, &[("full", "true")]).await?;
+        clusters = if own.lent_on.is_empty() { readers(client, &name).await? } else { own.lent_on.clone() };
+        clusters.remove(&own.cluster);
+        answers.push(own);
+    }
+    let on = async |cluster: String| {
+        let answer = ask(client, &name, &[("full", "true"), ("cluster", &cluster)]).await;
+        answer.unwrap_or_else(|error| Answer { cluster, message: format!("{error:#}"), ..Answer::default() })
+    };
+    answers.extend(futures::stream::iter(clusters).map(on).buffered(CONCURRENCY).collect::<Vec<_>>().await);
+
+    let failed = answers.iter().filter(|answer| answer.writable != Some(true));
+    let problems: Vec<_> =
+        failed.map(|check| format!("on cluster \"{}\": {}", check.cluster, output::plain(&check.message))).collect();
+    if form == Form::Table {
+        print(&answers)?;
+    } else {
+        output::value(&json!({ "storage": name, "ok": problems.is_empty(), "clusters": answers }), form)?;
+    }
+    ensure!(problems.is_empty(), "storage \"{name}\" did not pass the check {}", problems.join("; "));
+    if form == Form::Table { output::print(&format!("storage \"{name}\" can be written")) } else { Ok(()) }
+}
+
+fn print(answers: &[Answer]) -> Result<()> {
+    let mut rows = Vec::new();
+    for Answer { cluster, writable, calls, .. } in answers {
+        if *writable == Some(true) && calls.is_empty() {
+            eprintln!("warning: cluster \"{cluster}\" only wrote and deleted a file: upgrade its agent and the hubs");
+        }
+        for call in calls {
+            let text = |field: &str| output::plain(call[field].as_str().unwrap_or_default());
+            let detail =
+                if call["permission"].is_string() { format!("needs {}", text("permission")) } else { text("message") };
+            let need = if call["required"] == true { "required" } else { "optional" };
+            rows.push(vec![cluster.clone(), text("name"), need.to_owned(), text("outcome"), detail]);
+        }
+    }
+    let headings = ["CLUSTER", "CALL", "NEED", "RESULT", "DETAIL"].map(str::to_owned);
+    if rows.is_empty() { Ok(()) } else { output::print(&output::full_table(&headings, rows, &[])) }
+}

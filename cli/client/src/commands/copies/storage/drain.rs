@@ -1,0 +1,105 @@
+//! `fluvial storage drain`: asks the hub to move a Storage's copies to other Storages, and waits until it can be
+//! deleted.
+
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
+use clap::Args;
+use fluvial_kinds::kinds::Storage;
+use fluvial_kinds::kinds::copyrule::RETRY_REQUESTED;
+use fluvial_kinds::kinds::storage::DRAINED;
+use fluvial_kinds::readiness::STALLED;
+use fluvial_kinds::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::args::duration;
+use crate::client::{self, MERGE_PATCH};
+use crate::commands::common::operation::DAY;
+use crate::commands::objects::query::{self, Form};
+use crate::wait::{self, Check, interruptible};
+use crate::{objects, output};
+
+/// The maximum number of datasets that a message names.
+const NAMED: usize = 5;
+
+#[derive(Debug, Args)]
+pub struct Drain {
+    name: String,
+    /// Let it take copies again. Those that have moved stay where they are.
+    #[arg(long, conflicts_with = "wait")]
+    undo: bool,
+    /// Return at once. By default it waits until the Storage is empty, and exits with 1 if some copies cannot leave.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    #[arg(long, hide = true)]
+    wait: bool,
+    /// How long to wait; the drain continues afterwards. Default: 24h.
+    #[arg(long, value_parser = duration)]
+    timeout: Option<Duration>,
+}
+
+/// A copy that is still in the Storage.
+#[derive(Deserialize)]
+struct Left {
+    namespace: String,
+    dataset: String,
+    problem: Option<String>,
+}
+
+pub(super) async fn run(client: &Client, Drain { name, undo, no_wait, timeout, .. }: Drain) -> Result<()> {
+    let storage = objects::require::<Storage>(client, "", &name).await?;
+    let mut patch = json!({ "spec": { "draining": !undo } });
+    if storage.spec.draining && !undo {
+        patch["metadata"] = json!({ "annotations": { RETRY_REQUESTED: jiff::Timestamp::now().to_string() } });
+    }
+    let path = objects::path(&Storage::INFO, "", Some(&name));
+    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    output::print(&format!("storage.fluvial.io/{name} {}", if undo { "takes copies again" } else { "draining" }))?;
+    if undo || no_wait {
+        return Ok(());
+    }
+    interruptible(&format!("storage {name}"), wait(client, &name, timeout.unwrap_or(DAY))).await?;
+    output::print(&format!("Storage {name} has no copies, and can go: fluvial storage delete {name}"))
+}
+
+async fn wait(client: &Client, name: &str, limit: Duration) -> Result<()> {
+    // Copies that are still moving sort first.
+    let sql = format!(
+        "select h.namespace, h.dataset, d.drain_problem as problem from homes h \
+         join datasets d on d.namespace = h.namespace and d.name = h.dataset where h.storage = '{name}' \
+         order by d.drain_stalled, h.namespace, h.dataset limit {NAMED}"
+    );
+    let not_yet = format!("Storage {name} cannot go yet, and is still being drained");
+    let drained = wait::until(limit, async |_| {
+        let storage = objects::require::<Storage>(client, "", name).await?;
+        let status = storage.status.unwrap_or_default();
+        let left: Vec<Left> = serde_json::from_slice(&query::ask(client, &sql, Form::Json, "linearizable").await?)?;
+        if !storage.spec.draining {
+            bail!("the drain of Storage {name} was undone meanwhile");
+        } else if status.homes == 0 && left.is_empty() && status.observed_generation == storage.metadata.generation {
+            return Ok(Check::Done(()));
+        }
+        let describe = |left: &Left| {
+            format!("; {}/{}: {}", left.namespace, left.dataset, left.problem.as_deref().unwrap_or("moving"))
+        };
+        let is_stalled = status.conditions.iter().any(|condition| {
+            condition.kind == DRAINED
+                && condition.reason == STALLED
+                && condition.observed_generation == storage.metadata.generation
+        });
+        let details: String = left.iter().take(if is_stalled { NAMED } else { 1 }).map(describe).collect();
+        let progress = format!(
+            "{} left, {}{details}",
+            output::count(status.homes, "copy", "copies"),
+            output::bytes(status.used_bytes)
+        );
+        if is_stalled {
+            bail!("{not_yet}: {}", output::plain(&progress));
+        }
+        Ok(Check::Waiting(progress))
+    });
+    drained.await?.map_err(|why| anyhow!("{not_yet}{why}"))
+}

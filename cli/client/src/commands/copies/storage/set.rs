@@ -1,0 +1,86 @@
+//! `fluvial storage set`: gives a Storage another cluster, or other options and keys.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, bail};
+use clap::Args;
+use fluvial_kinds::kinds::{Cluster, Storage};
+use fluvial_kinds::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use secrecy::SecretString;
+use serde_json::json;
+
+use super::check;
+use crate::client::{self, MERGE_PATCH};
+use crate::commands::common::fleet_keys::{self, OLD_NAMESPACE};
+use crate::commands::common::options::{Options, OptionsSecret, SplitOptions};
+use crate::{objects, output};
+
+#[derive(Debug, Args)]
+pub struct Set {
+    name: String,
+    /// The cluster that a bucket belongs to from now on. Its copies and their versions stay.
+    #[arg(long)]
+    cluster: Option<String>,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// The Secret for a Storage's secret options.
+pub(crate) fn secret_of(namespace: &str, name: &str, values: BTreeMap<String, SecretString>) -> OptionsSecret {
+    OptionsSecret::new(namespace, format!("{name}-storage-options"), format!("storage.{name}"), values)
+}
+
+pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) -> Result<()> {
+    let SplitOptions { plain, secret } = options.sorted()?;
+    if cluster.is_none() && plain.is_empty() && secret.is_empty() {
+        bail!("nothing to set: give --cluster, --option or --secret-option");
+    }
+    let storage = objects::require::<Storage>(client, "", &name).await?;
+    if let Some(cluster) = &cluster {
+        objects::require::<Cluster>(client, "", cluster).await?;
+        if storage.is_local() && *cluster != storage.spec.cluster {
+            bail!(
+                "a folder stays with its cluster: create a Storage in {cluster}, and run `fluvial storage drain {name}`"
+            );
+        }
+    }
+    let mut references = storage.spec.encrypt_options;
+    // A Secret in the old namespace is updated in place, because other objects may refer to it too.
+    let old = secret_of(OLD_NAMESPACE, &name, BTreeMap::new());
+    let mut used = references.iter().map(|option| &option.value_from.secret_key_ref);
+    let is_old = used.any(|used| used.name == old.name() && matches!(used.namespace.as_str(), "" | OLD_NAMESPACE));
+    let namespace = if is_old || secret.is_empty() { OLD_NAMESPACE } else { fleet_keys::namespace(client).await? };
+    if is_old && !secret.is_empty() {
+        eprintln!("warning: the editors of namespace {namespace} can read these keys: run `fluvial storage move-keys`");
+    }
+    references.retain(|option| !secret.contains_key(&option.name) && !plain.contains_key(&option.name));
+    references.extend(secret_of(namespace, &name, secret.clone()).references(true));
+    let mut patch = json!({ "spec": { "options": plain, "encryptOptions": references } });
+    secret.keys().for_each(|key| patch["spec"]["options"][key] = serde_json::Value::Null);
+    if let Some(cluster) = cluster {
+        patch["spec"]["cluster"] = cluster.into();
+    }
+    let path = objects::path(&Storage::INFO, "", Some(&name));
+    if !secret.is_empty() {
+        let trial = client::with_query(&path, [("dryRun", "All")]);
+        let owner = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
+        let mut values = secret_of(namespace, &name, BTreeMap::new()).stored(client).await?;
+        values.extend(secret);
+        let stored = secret_of(namespace, &name, values);
+        stored.store(client).await?;
+        stored.set_owner(client, &owner).await?;
+    }
+    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    output::print(&format!("storage.fluvial.io/{name} configured"))?;
+    let check::Answer { writable, message, .. } = check::ask(client, &name, &[]).await?;
+    match writable {
+        Some(true) => {}
+        Some(false) => bail!("storage \"{name}\" is changed, and cannot be written now: {}", output::plain(&message)),
+        None => {
+            eprintln!("warning: not checked: {}; to try again: fluvial storage check {name}", output::plain(&message))
+        }
+    }
+    Ok(())
+}

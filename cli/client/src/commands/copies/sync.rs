@@ -1,0 +1,262 @@
+//! `fluvial sync`: makes or updates a copy in place.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use clap::{Arg, Args};
+use fluvial_base::copy_options::CopyOptions;
+use fluvial_base::modes::umask_in_status;
+use fluvial_kinds::kinds::datamigrate::{ExternalStorage, Follow};
+use fluvial_kinds::kinds::dataset::reference::split_reference;
+use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
+use fluvial_kinds::locations::UMASK;
+
+use super::location_sync;
+use crate::args::duration;
+use crate::client;
+use crate::commands::common::operation::{ScheduleArgs, StartArgs};
+use crate::commands::common::places::{self, AccessArgs, FilterArgs};
+use crate::commands::migrate::{self, CopyArgs};
+use crate::kinds::in_path;
+use crate::location::is_location;
+
+/// The headings of `sync --help`, with their options. The first has those of everyday use.
+const HEADINGS: [(&str, &str); 6] = [
+    ("Options", "to dry_run no_delete follow exclude include wait path cluster keep_owners namespace"),
+    ("Which files of a folder or URI", "exclude_from include_from follow_links"),
+    ("Keys and servers of a URI", "profile endpoint_url no_sign_request options secret_options"),
+    ("Removing and replacing files", "max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
+    (
+        "Speed, cost and verification",
+        "bwlimit server_side through parallelism max_cost storage_class keep_locks restore_archived verify allow_stale",
+    ),
+    ("The operation", "interval schedule time_zone name priority timeout output"),
+];
+
+/// Puts an option of `sync` below its heading.
+fn arrange(option: Arg) -> Arg {
+    let mut all = HEADINGS.iter().flat_map(|(heading, ids)| ids.split(' ').map(move |id| (*heading, id))).enumerate();
+    match all.find(|(_, (_, id))| option.get_id() == id) {
+        Some((position, ("Options", _))) => option.display_order(position),
+        Some((position, (heading, _))) => option.display_order(position).help_heading(heading),
+        None => option,
+    }
+}
+
+fn source(text: &str) -> Result<String, String> {
+    if is_location(text) { Ok(text.to_owned()) } else { migrate::dataset_or_version(text) }
+}
+
+/// Parses the value of `--bwlimit` into bytes per second. No limit is 0.
+fn rate(text: &str) -> Result<u64, String> {
+    let lower = text.trim().to_ascii_lowercase();
+    let (number, unit) = lower.split_at(lower.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(lower.len()));
+    let power = match unit.trim_end_matches("/s") {
+        "off" if number.is_empty() => return Ok(0),
+        "b" => Some(0),
+        "" | "k" | "kb" | "ki" | "kib" => Some(1),
+        "m" | "mb" | "mi" | "mib" => Some(2),
+        "g" | "gb" | "gi" | "gib" => Some(3),
+        _ => None,
+    };
+    match (number.trim().parse::<f64>(), power) {
+        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the conversion saturates")]
+        (Ok(number), Some(power)) if number >= 0.0 => Ok((number * 1024_f64.powi(power)).ceil() as u64),
+        _ => Err("write bytes per second with B, K, M or G, such as 1.5M; for times of day, use a Link".to_owned()),
+    }
+}
+
+#[derive(Debug, Args)]
+#[command(mut_args(arrange))]
+pub struct Sync {
+    /// A folder such as ./photos, a URI such as `s3://raw/photos`, or a dataset. NAME@REF is one of its versions.
+    #[arg(value_name = "SOURCE", value_parser = source)]
+    dataset: String,
+    /// A folder, a URI or a Storage. With a folder or a URI at either end, the command waits, and starts a local fleet if none
+    /// is configured. May be repeated: the bytes then cross each priced Link once.
+    #[arg(long, value_name = "TARGET", required = true)]
+    to: Vec<String>,
+    #[command(flatten)]
+    access: AccessArgs,
+    #[command(flatten)]
+    filter: FilterArgs,
+    /// Only add and replace files, and remove none. This works with keys that cannot delete, and for several sources into one target.
+    #[arg(long, conflicts_with_all = ["delete_before", "delete_foreign", "max_delete"])]
+    no_delete: bool,
+    /// The most bytes per second, such as 10M. As in rclone and rsync, K, M and G are powers of 1,024, and the default unit is K.
+    #[arg(long, value_name = "RATE", value_parser = rate)]
+    bwlimit: Option<u64>,
+    /// The directory in a named Storage; / is the Storage itself. Default: that of the last sync, or the dataset's name.
+    #[arg(long, value_name = "DIR")]
+    path: Option<String>,
+    /// The Kubernetes cluster that has the target `pvc://CLAIM`. Default: the cluster of the Dataset.
+    #[arg(long)]
+    cluster: Option<String>,
+    /// Keep numeric owners, and the times of directories and links. In a folder or a claim, an administrator must allow it.
+    #[arg(long)]
+    keep_owners: bool,
+    /// Keep copying changes until cancelled. It does so after each notification or change in a folder, and at an interval. --wait waits for the first pass.
+    #[arg(long, conflicts_with = "schedule")]
+    follow: bool,
+    /// The pause between the full listings of --follow. Default: from 10s, doubling up to 10m while nothing changes.
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "follow")]
+    interval: Option<Duration>,
+    /// Overwrite a copy that another folder or URI was synced to, that another fleet has claimed, that was a deleted dataset's
+    /// source, or that has changed since the snapshot of a restored hub.
+    #[arg(long, conflicts_with = "schedule")]
+    take_over: bool,
+    /// If the source cannot be listed, read another copy of its last known version instead of failing.
+    #[arg(long, conflicts_with = "follow")]
+    allow_stale: bool,
+    #[command(flatten)]
+    mirror: MirrorArgs,
+    #[command(flatten)]
+    copy: CopyArgs,
+    #[command(flatten)]
+    schedule: ScheduleArgs,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+/// What a pass may do to a mirror.
+#[derive(Debug, Args)]
+pub(crate) struct MirrorArgs {
+    /// Let a source without files empty the copy.
+    #[arg(long)]
+    allow_empty: bool,
+    /// Stop rather than replace or take over a file that Fluvial did not write.
+    #[arg(long)]
+    keep_foreign: bool,
+    /// Remove the files that have left the source before copying, to make room.
+    #[arg(long)]
+    delete_before: bool,
+    /// Make an exact mirror, like `rsync --delete`: also remove files that Fluvial did not write, within --max-delete.
+    /// Excluded files stay. --dry-run lists the removals.
+    #[arg(long, conflicts_with = "keep_foreign")]
+    delete_foreign: bool,
+    /// If source and target are in one store, have it copy the objects that its own checksums can prove. They get no digests.
+    #[arg(long)]
+    server_side: bool,
+    /// Have this cluster's agent read the source, and relay it to the target's agent: compressed, and only the changed chunks.
+    #[arg(long, value_name = "CLUSTER", conflicts_with = "server_side")]
+    through: Option<String>,
+    /// Between S3 stores, keep storage classes, retention dates and legal holds. Locks are set once the copy is verified.
+    #[arg(long, conflicts_with = "through")]
+    keep_locks: bool,
+}
+
+impl MirrorArgs {
+    pub(crate) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
+        let Self { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ref through, keep_locks } =
+            *self;
+        let copy = CopyOptions { server_side, keep_locks, ..spec.copy };
+        let through = through.clone().unwrap_or_default();
+        DataMigrateSpec { allow_empty, keep_foreign, delete_before, delete_foreign, through, copy, ..spec }
+    }
+}
+
+pub(crate) fn seconds(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis().div_ceil(1000)).unwrap_or(u32::MAX)
+}
+
+impl Sync {
+    /// Whether the source or any target is a folder or a URI that is registered for the sync.
+    pub(crate) fn has_locations(&self) -> bool {
+        self.claim().is_none() && self.to.iter().chain([&self.dataset]).any(|text| is_location(text))
+    }
+
+    /// The first target that is a PersistentVolumeClaim.
+    fn claim(&self) -> Option<ExternalStorage> {
+        let uri = self.to.iter().find(|target| target.starts_with("pvc://"))?.clone();
+        Some(ExternalStorage { uri, cluster: self.cluster.clone().unwrap_or_default(), ..ExternalStorage::default() })
+    }
+
+    pub(crate) const fn is_dry_run(&self) -> bool {
+        self.copy.is_dry_run()
+    }
+
+    pub(crate) const fn goes_on(&self) -> bool {
+        self.follow || self.schedule.is_set()
+    }
+
+    /// Adds the options to a spec that has the dataset and the targets.
+    fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
+        let follow = self.follow.then(|| Follow { interval_seconds: self.interval.map(seconds) });
+        let Self { take_over, allow_stale, keep_owners, no_delete, .. } = *self;
+        let bytes_per_second = self.bwlimit.filter(|rate| *rate > 0);
+        let spec = self.mirror.apply(self.copy.apply(spec));
+        let copy = CopyOptions { keep_owners, ..spec.copy };
+        DataMigrateSpec { follow, take_over, allow_stale, no_delete, bytes_per_second, copy, ..spec }
+    }
+}
+
+pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result<()> {
+    let Sync { dataset, to, path, access, filter, schedule, start, .. } = &arguments;
+    let client = match client::connect(kubeconfig).await {
+        Err(error) if !arguments.has_locations() && Path::new(dataset).is_dir() => {
+            bail!("{error:#}; to copy the folder {dataset}, write ./{dataset}, which also starts a fleet")
+        }
+        client => client?,
+    };
+    let namespace = in_path("namespace", start.namespace.of(&client))?;
+    places::refuse_bare_folders(&client, namespace, std::slice::from_ref(dataset), to).await?;
+    if let Some(claim) = arguments.claim() {
+        ensure!(
+            to.len() == 1 && path.is_none(),
+            "{} must be the only target, without --path: write a directory as pvc://CLAIM/DIR",
+            claim.uri
+        );
+        ensure!(
+            access.is_empty() && filter.is_empty(),
+            "a sync to a claim takes no options, filters or --follow-links: they belong to the mount of the dataset {dataset}"
+        );
+        ensure!(
+            !is_location(dataset),
+            "a claim is synced from a dataset: create one for the source, and give its name"
+        );
+        let mut spec = migrate::spec_with_paths(dataset, Vec::new(), MigrateMode::Sync);
+        spec.to.external_storage = Some(claim);
+        let created = migrate::create(&client, arguments.apply(spec), schedule, start).await?;
+        return migrate::report(&client, &created, &StartArgs { wait: !schedule.is_set(), ..start.clone() }).await;
+    }
+    ensure!(arguments.cluster.is_none(), "--cluster is for a target pvc://CLAIM: a Storage has its own cluster");
+    if !arguments.has_locations() {
+        ensure!(
+            access.is_empty() && filter.is_empty(),
+            "options and filters are for folders and URIs: see `fluvial dataset set-source` and `fluvial storage set`"
+        );
+        let spec = migrate::spec(dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync);
+        let created = migrate::create(&client, arguments.apply(spec), schedule, start).await?;
+        return migrate::report(&client, &created, start).await;
+    }
+    if !is_location(dataset) {
+        crate::commands::common::times::explain_time(&client, namespace, split_reference(dataset)).await;
+    }
+    let mut request = places::request(&client, std::slice::from_ref(dataset), to, access).await?;
+    filter.apply(&mut request);
+    request.path = path.as_deref().map(migrate::storage_path).unwrap_or_default().to_owned();
+    request.dry_run = arguments.is_dry_run();
+    let spec = arguments.apply(DataMigrateSpec { mode: MigrateMode::Sync, ..DataMigrateSpec::default() });
+    let mut operation = migrate::new(namespace, spec, schedule, start);
+    let umask = std::fs::read_to_string("/proc/self/status").ok().and_then(|status| umask_in_status(&status));
+    operation.metadata.annotations.extend(umask.map(|umask| (UMASK.to_owned(), format!("{umask:03o}"))));
+    Box::pin(location_sync::run(&client, request, &operation, start)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_are_read_as_in_rclone() {
+        for (text, bytes) in
+            [("100", 102_400), ("512k", 524_288), ("1.5M", 1_572_864), ("1MB/s", 1 << 20), ("9B", 9), ("off", 0)]
+        {
+            assert_eq!(rate(text), Ok(bytes), "{text}");
+        }
+        for text in ["", "-1", "fast", "10Mbit", "08:00,512k", "1M:2M"] {
+            assert!(rate(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! `fluvial verify`: compares copies and caches with their records, or two locations with each other.
+
+mod caches;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::builder::Resettable;
+use clap::{Args, Id};
+use fluvial_base::account::Account;
+use fluvial_base::file_report::FileReason;
+use fluvial_kinds::kinds::{DataMigrateSpec, Dataset, MigrateMode};
+use fluvial_kinds::locations::Comparison;
+use kube::Client;
+use serde_json::json;
+
+use crate::commands::common::operation::{self, ScheduleArgs, StartArgs};
+use crate::commands::common::places::{self, AccessArgs, FilterArgs};
+use crate::commands::common::{outcome, report};
+use crate::commands::migrate;
+use crate::kinds::in_path;
+use crate::location::is_location;
+use crate::output::{self, Line, Tone};
+use crate::{client, objects};
+
+const COMPARISON_TIMEOUT: Duration = Duration::from_hours(24);
+/// How many entries that could not be compared are named. If there are more, only their causes are shown.
+const NAMED_LEFT_OUT: u64 = 10;
+
+#[derive(Debug, Args)]
+// --schedule excludes --dry-run, which a verification does not have.
+#[command(mut_arg("schedule", |schedule| schedule.conflicts_with(Resettable::<Id>::Reset).conflicts_with("wait")))]
+pub struct Verify {
+    /// A dataset, or a folder or URI that is the source of copies or is a copy itself.
+    #[arg(value_name = "DATASET|LOCATION")]
+    dataset: String,
+    /// Read both locations, and exit with 1 unless this one has every file of the first. They need not have been synced.
+    #[arg(conflicts_with_all = ["storage", "repair", "take_over", "old_source", "no_wait", "schedule", "name", "priority"])]
+    target: Option<String>,
+    /// Only the copies in this Storage, and no caches.
+    #[arg(long)]
+    storage: Option<String>,
+    /// Write missing and damaged files again, from another copy or the source.
+    #[arg(long)]
+    repair: bool,
+    /// Make the copies this hub's again that have changed since its snapshot. Tags that it does not know are given up.
+    #[arg(long, conflicts_with = "schedule")]
+    take_over: bool,
+    /// After a cutover: check that nobody has written to the old source since, in place of checking the copies.
+    #[arg(long, conflicts_with_all = ["storage", "repair"])]
+    old_source: bool,
+    /// Read every file of the old source, even if its size, time and ETag are unchanged.
+    #[arg(long, requires = "old_source")]
+    read_source: bool,
+    /// With two locations or --old-source: succeed despite entries that cannot be compared, such as special files.
+    #[arg(long)]
+    allow_left_out: bool,
+    /// Return at once. By default it waits, and exits with 1 if a copy or a cache differs.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    access: AccessArgs,
+    #[command(flatten)]
+    schedule: ScheduleArgs,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+impl Verify {
+    pub(crate) fn has_locations(&self) -> bool {
+        is_location(&self.dataset)
+    }
+
+    pub(crate) const fn is_comparison(&self) -> bool {
+        self.target.is_some()
+    }
+
+    fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
+        let Self { repair, take_over, old_source, read_source, allow_left_out, .. } = *self;
+        DataMigrateSpec {
+            mode: MigrateMode::Verify,
+            repair,
+            take_over,
+            old_source,
+            read_source,
+            allow_left_out,
+            ..spec
+        }
+    }
+}
+
+pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Result<()> {
+    let Verify { dataset, target, storage, no_wait, filter, access, schedule, start, .. } = &arguments;
+    if let Some(target) = target {
+        ensure!(
+            is_location(dataset) && is_location(target),
+            "two arguments must be folders or URIs: write a folder as ./NAME, and name a dataset's copy with --storage"
+        );
+        return Box::pin(compare(&client::connect(kubeconfig).await?, &arguments, target)).await;
+    }
+    ensure!(arguments.old_source || !arguments.allow_left_out, "--allow-left-out needs two locations, or --old-source");
+    ensure!(filter.is_empty(), "filters are for comparing two locations: a copy is verified as it was recorded");
+    let start = &StartArgs { wait: !no_wait && !schedule.is_set(), ..start.clone() };
+    if !arguments.has_locations() {
+        ensure!(access.is_empty(), "options are for folders and URIs: a dataset and its Storages have their own");
+        return Box::pin(verify_dataset(&client::connect(kubeconfig).await?, &arguments, start)).await;
+    }
+    let client = client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", start.namespace.of(&client))?;
+    let mut request = places::request(&client, &[], storage.as_slice(), access).await?;
+    // The folder need not exist: it may be a lost source, or a copy that is to be repaired.
+    let uri = crate::location::parse(dataset)?.to_string();
+    output::places::remember(&uri, dataset);
+    request.sources.push(uri);
+    let verification = migrate::new(namespace, arguments.apply(DataMigrateSpec::default()), schedule, start);
+    request.sync = Some(operation::to_create(&*verification)?);
+    let stored =
+        places::send(&client, namespace, &request).await?.sync.context("the hub has created no verification")?;
+    operation::trace_creation(&stored);
+    Box::pin(migrate::report(&client, &migrate::Created::new(stored)?, start)).await
+}
+
+async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) -> Result<()> {
+    let Verify { dataset, storage, repair, take_over, old_source, schedule, .. } = arguments;
+    let namespace = in_path("namespace", start.namespace.of(client))?;
+    let is_only_for_copies = storage.is_some() || *take_over || *old_source || schedule.is_set();
+    let caches = if is_only_for_copies { None } else { caches::request(client, namespace, dataset).await? };
+    let has_only_caches = match &caches {
+        Some(_) => objects::require::<Dataset>(client, namespace, dataset)
+            .await?
+            .status
+            .is_none_or(|status| status.homes.is_empty()),
+        None => false,
+    };
+    let copies = async {
+        let spec = arguments.apply(migrate::spec(dataset, storage.as_deref(), None, MigrateMode::Verify));
+        migrate::report(client, &migrate::create(client, spec, schedule, start).await?, start).await
+    };
+    let copies = if has_only_caches { Ok(()) } else { Box::pin(copies).await };
+    let Some(caches) = caches else { return copies };
+    let aside = |line: &str| {
+        eprintln!("{line}");
+        Ok(())
+    };
+    let is_printed = start.output == output::Form::Table && !output::is_quiet();
+    let print: fn(&str) -> Result<()> = if is_printed { output::print } else { aside };
+    if !start.wait {
+        return copies
+            .and(aside("the caches are being verified: `fluvial get cachelocations -o yaml` will show the results"));
+    }
+    copies.and(Box::pin(caches.report(client, start.timeout.unwrap_or(COMPARISON_TIMEOUT), *repair, print)).await)
+}
+
+async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()> {
+    let Verify { dataset: source, filter, access, start, .. } = arguments;
+    let namespace = in_path("namespace", start.namespace.of(client))?;
+    let mut request = places::request(client, std::slice::from_ref(source), &[target.to_owned()], access).await?;
+    filter.apply(&mut request);
+    request.compare = true;
+    request.dry_run = true;
+    let answer = places::send_within(client, namespace, &request, start.timeout.unwrap_or(COMPARISON_TIMEOUT)).await?;
+    let found = answer.comparison.context("the hub's response has no comparison")?;
+    if start.output == output::Form::Table {
+        let grouped =
+            found.report.unsupported().filter(|report| report.left_out > NAMED_LEFT_OUT && !output::is_verbose());
+        if let Some(path) = &found.report_path {
+            let is_grouped =
+                |reason: &str| grouped.is_some() && FileReason::named(reason) == Some(FileReason::Unsupported);
+            report::print_lines(client, path, |reason| !is_grouped(reason)).await?;
+        }
+        let is_whole = found.account().lacking() == 0;
+        output::say(&[Line::new(if is_whole { Tone::Good } else { Tone::Plain }, counts(&found))])?;
+        if let Some(grouped) = &grouped {
+            output::say(&outcome::causes(&[grouped], usize::MAX).0)?;
+            output::say(&[Line::new(Tone::Faint, "To list them, add -v.")])?;
+        }
+    } else {
+        output::value(
+            &json!({ "equal": found.equal, "account": found.account(), "report": found.report }),
+            start.output,
+        )?;
+    }
+    let Account { failed, left_out, .. } = found.account();
+    let files = output::count(failed, "file of the source is", "files of the source are");
+    ensure!(
+        failed == 0,
+        "{files} missing or different at the target, or could not be compared; `fluvial sync` repairs a copy"
+    );
+    ensure!(
+        left_out == 0 || arguments.allow_left_out,
+        "{left_out} of the source's entries could not be compared, so the target may lack them; exclude them, or accept that \
+         with --allow-left-out"
+    );
+    if found.equal == 0 {
+        eprintln!("warning: no file was compared: the source has no files, or the filter selects none");
+    }
+    Ok(())
+}
+
+fn counts(Comparison { equal, report, .. }: &Comparison) -> String {
+    let missing = report.count(FileReason::Missing);
+    let different = report.count(FileReason::Different);
+    let others = [
+        (report.failed.saturating_sub(missing + different), "not compared"),
+        (report.left_out, "left out"),
+        (report.count(FileReason::Foreign), "only at the target"),
+    ];
+    let [equal, different, missing] = [*equal, different, missing].map(output::number);
+    let mut text = format!("{equal} equal, {different} different, {missing} missing");
+    text.extend(
+        others
+            .iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, what)| format!(", {} {what}", output::number(*count))),
+    );
+    text
+}

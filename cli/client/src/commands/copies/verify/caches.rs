@@ -1,0 +1,111 @@
+//! The part of `fluvial verify` that concerns a dataset's caches.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use fluvial_base::cache::{CachePhase, CacheVerification};
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::dataset::annotations::VERIFY_CACHES_REQUESTED;
+use fluvial_kinds::kinds::{CacheLocation, CacheLocationStatus};
+use http::Method;
+use kube::Client;
+use serde_json::json;
+
+use crate::client::{self, MERGE_PATCH};
+use crate::commands::data::dataset;
+use crate::{objects, output};
+
+/// A verification that the caches of a dataset have been asked for.
+pub(super) struct Requested {
+    token: String,
+    caches: Vec<CacheLocation>,
+}
+
+/// Asks the caches to verify their files. `None` if there are none, or the user may not ask them.
+pub(super) async fn request(client: &Client, namespace: &str, name: &str) -> Result<Option<Requested>> {
+    let ask = async {
+        let mut caches = objects::list::<CacheLocation>(client, namespace).await?;
+        caches.retain(|cache| cache.spec.dataset == name);
+        if caches.is_empty() {
+            return Ok(None);
+        }
+        let token = jiff::Timestamp::now().to_string();
+        let patch = json!({ "metadata": { "annotations": { VERIFY_CACHES_REQUESTED: token } } });
+        client::write(client, Method::PATCH, &dataset::path(namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
+        anyhow::Ok(Some(Requested { token, caches }))
+    };
+    match ask.await {
+        Err(error) if client::is_forbidden(&error) => {
+            eprintln!("warning: the dataset's caches are not verified: {error:#}");
+            Ok(None)
+        }
+        asked => asked,
+    }
+}
+
+impl Requested {
+    /// Waits for the results, and passes a line for each cache to `print`.
+    ///
+    /// # Errors
+    /// If a cache had damaged files, unless `repair` is set and it has fetched them again.
+    pub(super) async fn report(
+        &self,
+        client: &Client,
+        limit: Duration,
+        repair: bool,
+        print: fn(&str) -> Result<()>,
+    ) -> Result<()> {
+        let mut damaged = 0;
+        let mut verified = 0;
+        for CacheLocation { metadata, spec, .. } in &self.caches {
+            let what = format!("the verification of the cache in {}", spec.cluster);
+            let evaluate = |cache: Option<CacheLocation>| match cache {
+                Some(cache) => self.result(&what, cache.status.unwrap_or_default(), repair),
+                None => Ok(Some(CacheVerification { skipped: "it has been removed".to_owned(), ..Default::default() })),
+            };
+            let found = objects::until(client, &metadata.namespace, &metadata.name, limit, &what, evaluate).await?;
+            damaged += found.damaged;
+            verified += usize::from(found.skipped.is_empty());
+            print(&format!("cache in {}: {}", spec.cluster, output::plain(&describe(&found))))?;
+        }
+        ensure!(repair || damaged == 0, "the caches had damaged files");
+        if verified < self.caches.len() {
+            eprintln!("warning: {} of {} caches were not verified", self.caches.len() - verified, self.caches.len());
+        }
+        Ok(())
+    }
+
+    /// A cache's result, once it has one and, with `repair`, has fetched its damaged files again.
+    fn result(&self, what: &str, status: CacheLocationStatus, repair: bool) -> Result<Option<CacheVerification>> {
+        let phases = || status.versions.iter().map(|version| &version.phase).chain([&status.phase]);
+        let is_in = |phase: CachePhase| phases().any(|current| current == phase.as_str());
+        // The result of a later request will do too. Request tokens are timestamps, so they can be compared.
+        let is_recent =
+            |found: &&CacheVerification| found.request == self.token || is_later(&found.request, &self.token);
+        match status.verification.as_deref().filter(is_recent) {
+            Some(found) if found.damaged == 0 || !repair => Ok(Some(found.clone())),
+            Some(_) if is_in(CachePhase::Failed) => {
+                bail!("after {what}, it cannot be filled: {}", output::plain(&status.message))
+            }
+            Some(found) if !is_in(CachePhase::Filling) => Ok(Some(found.clone())),
+            _ => Ok(None),
+        }
+    }
+}
+
+fn is_later(one: &str, other: &str) -> bool {
+    let time = |text: &str| text.parse::<jiff::Timestamp>().ok();
+    time(one).zip(time(other)).is_some_and(|(one, other)| one > other)
+}
+
+fn describe(CacheVerification { files, bytes, damaged, damaged_paths, skipped, .. }: &CacheVerification) -> String {
+    if !skipped.is_empty() {
+        return format!("not verified, because {skipped}");
+    }
+    let read = format!("{files} {}, {}", if *files == 1 { "file" } else { "files" }, human_bytes(*bytes));
+    let more = if *damaged > damaged_paths.len() as u64 { ", …" } else { "" };
+    match damaged {
+        0 => format!("intact ({read})"),
+        _ => format!("{damaged} damaged of {read}, removed to be fetched again: {}{more}", damaged_paths.join(", ")),
+    }
+}

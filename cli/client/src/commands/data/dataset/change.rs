@@ -1,0 +1,303 @@
+//! `fluvial dataset set-source|rename|annotate`: changes a dataset's sources or its name, together with its Secret and
+//! the objects that refer to it, or what the catalog says about it.
+//!
+//! Invariant: a rename deletes the old dataset last, so an interrupted one loses nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use fluvial_kinds::kinds::dataset::annotations;
+use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetMount, Mount, OPERATIONS, Placement};
+use fluvial_kinds::meta::{DESCRIPTION, LAST_APPLIED, OWNER, ObjectMeta};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
+use http::Method;
+use kube::Client;
+use serde_json::json;
+
+use super::common::{options_secret, path, totals, wait_for_scan};
+use super::consequences::{self, Asked};
+use super::mounts;
+use super::share::Shares;
+use crate::args::{Namespace, duration};
+use crate::client::{self, JSON, MERGE_PATCH};
+use crate::commands::common::operation;
+use crate::commands::common::options::{self, Options};
+use crate::commands::objects::delete;
+use crate::kinds::in_path;
+use crate::{objects, output};
+
+#[derive(Debug, Args)]
+pub struct SetSource {
+    name: String,
+    /// The new sources, as for `dataset create`. Each keeps the patterns of the old source at its path, and its options if
+    /// the scheme is the same.
+    #[arg(long = "source", visible_alias = "mount", value_name = "URI[=PATH]", required_unless_present_any = ["options", "secret_options", "include", "exclude", "follow_links", "clear_filters", "cloud", "region", "clusters"])]
+    mounts: Vec<String>,
+    /// A cluster that has the folders, in place of the one that first listed them. May be repeated for a shared file system.
+    #[arg(long = "cluster", value_name = "CLUSTER")]
+    clusters: Vec<String>,
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    filter: mounts::Filter,
+    #[command(flatten)]
+    place: mounts::Place,
+    /// Remove the earlier --include and --exclude patterns. Otherwise each list stays unless it is given again.
+    #[arg(long)]
+    clear_filters: bool,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// Wait until the new sources are listed, and print the totals.
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait.
+    #[arg(long, default_value = "10m", value_parser = duration)]
+    timeout: Duration,
+}
+
+#[derive(Debug, Args)]
+pub struct Rename {
+    name: String,
+    new_name: String,
+    #[command(flatten)]
+    namespace: Namespace,
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
+pub struct Annotate {
+    name: String,
+    /// Whom to ask about it, such as a team or an address. It grants nothing. If empty, the creator is the owner.
+    #[arg(long, value_name = "TEXT", group = "changes")]
+    owner: Option<String>,
+    /// What the dataset holds.
+    #[arg(long, value_name = "TEXT", group = "changes")]
+    description: Option<String>,
+    /// Whether agents read its tables and its README after each scan.
+    #[arg(long, value_name = "BOOL", group = "changes")]
+    read_contents: Option<bool>,
+    #[command(flatten)]
+    namespace: Namespace,
+}
+
+pub(super) async fn annotate(client: &Client, arguments: Annotate) -> Result<()> {
+    let Annotate { name, owner, description, read_contents, namespace } = arguments;
+    let given = [
+        (OWNER, owner),
+        (DESCRIPTION, description),
+        (annotations::READ_CONTENTS, read_contents.map(|reads| reads.to_string())),
+    ];
+    // A merge patch removes an annotation whose value is null.
+    let change =
+        |(key, value): (&'static str, Option<String>)| Some((key, Some(value?).filter(|text| !text.is_empty())));
+    let changes: BTreeMap<_, _> = given.into_iter().filter_map(change).collect();
+    let patch = json!({ "metadata": { "annotations": changes } });
+    client::write(client, Method::PATCH, &path(namespace.of(client), &name)?, Some((MERGE_PATCH, &patch))).await?;
+    output::print(&format!("dataset.data.fluid.io/{name} annotated"))
+}
+
+fn scheme(mount: &Mount) -> &str {
+    mount.mount_point.split_once("://").map_or("", |(scheme, _)| scheme)
+}
+
+/// Changes a dataset's sources, or their options and filters.
+pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<()> {
+    let namespace = in_path("namespace", arguments.namespace.of(client))?;
+    let name = &arguments.name;
+    let options = arguments.options.sorted()?;
+    let dataset = objects::require::<Dataset>(client, namespace, name).await?;
+    let old = &dataset.spec.mounts;
+    let mut mounts = if arguments.mounts.is_empty() { old.clone() } else { mounts::read(&arguments.mounts)? };
+    let new_secret = options_secret(namespace, name, options.secret.clone());
+    let all_local = mounts.iter().all(|mount| scheme(mount) == "file");
+    for mount in &mut mounts {
+        // A source that replaces another at the same path inherits its settings. If the kind of store changes, the
+        // options no longer apply, and only the filters are inherited.
+        if let Some(old) = old.iter().find(|old| old.tree_path() == mount.tree_path()) {
+            *mount = if scheme(old) == scheme(mount) {
+                Mount { mount_point: mount.mount_point.clone(), ..old.clone() }
+            } else {
+                Mount { include: old.include.clone(), exclude: old.exclude.clone(), ..mount.clone() }
+            };
+        }
+        if arguments.clear_filters {
+            mount.include.clear();
+            mount.exclude.clear();
+        }
+        arguments.filter.apply(mount);
+        arguments.place.apply(mount);
+        // If a dataset has both folders and remote stores, the options are meant for the remote stores.
+        if all_local || scheme(mount) != "file" {
+            mount.options.extend(options.plain.clone());
+            mount.encrypt_options.retain(|option| !options.secret.contains_key(&option.name));
+            mount.encrypt_options.extend(new_secret.references(false));
+        }
+    }
+    let path = path(namespace, name)?;
+    let mut patch = json!({ "spec": { "mounts": mounts } });
+    let mut request = String::new();
+    let has_secrets = !options.secret.is_empty();
+    if has_secrets || !arguments.clusters.is_empty() {
+        // New clusters, and new values in the same Secret, do not change the spec and so trigger no scan. Request one
+        // explicitly.
+        request = jiff::Timestamp::now().to_string();
+        patch["metadata"] = json!({ "annotations": { annotations::REQUESTED: request } });
+    }
+    if !arguments.clusters.is_empty() {
+        patch["metadata"]["annotations"][annotations::SOURCE_CLUSTERS] = arguments.clusters.join(",").into();
+    }
+    if has_secrets {
+        // Try the change first, so that a refusal leaves the Secret as it was. Then store the Secret before the real
+        // change, whose scan needs the new keys.
+        let trial = client::with_query(&path, [("dryRun", "All")]);
+        let dataset = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
+        let mut values = new_secret.stored(client).await?;
+        values.extend(options.secret);
+        let secret = options_secret(namespace, name, values);
+        secret.store(client).await?;
+        secret.set_owner(client, &dataset).await?;
+    }
+    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    let outcome = if mounts == *old && request.is_empty() { "unchanged" } else { "configured" };
+    output::print(&format!("dataset.data.fluid.io/{name} {outcome}"))?;
+    let asked =
+        Asked { mounts: !arguments.mounts.is_empty(), secrets: has_secrets, no_filters: arguments.clear_filters };
+    for warning in consequences::of(&dataset, &mounts, asked) {
+        eprintln!("warning: {}", output::plain(&warning));
+    }
+    if arguments.wait {
+        output::print(&totals(name, &wait_for_scan(client, namespace, name, arguments.timeout, &request).await?))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }: Rename) -> Result<()> {
+    let namespace = in_path("namespace", namespace.of(client))?;
+    let old: Dataset = objects::require(client, namespace, &name).await?;
+    check_unused(client, &old).await.with_context(|| format!("dataset \"{name}\" cannot be renamed"))?;
+    let mut new = Dataset::new(namespace, in_path("dataset", &new_name)?, old.spec.clone());
+    new.metadata.labels.clone_from(&old.metadata.labels);
+    new.metadata.annotations.clone_from(&old.metadata.annotations);
+    new.metadata.annotations.remove(LAST_APPLIED);
+    // Record the old owner explicitly. Otherwise the user who renames the dataset would own it, as its new creator.
+    new.metadata.annotations.extend(old.metadata.owner().map(|owner| (OWNER.to_owned(), owner.to_owned())));
+    // The old dataset has handled this request for digests already, but the new one would take it for a fresh request.
+    new.metadata.annotations.remove(annotations::DIGESTS_REQUESTED);
+    let old_secret = options_secret(namespace, &name, BTreeMap::new());
+    let values = old_secret.stored(client).await?;
+    let secret = options_secret(namespace, &new_name, values.clone());
+    let of_mounts = new.spec.mounts.iter_mut().flat_map(|mount| &mut mount.encrypt_options);
+    for option in of_mounts.chain(&mut new.spec.shared_encrypt_options) {
+        let reference = &mut option.value_from.secret_key_ref;
+        if reference.name == old_secret.name() && values.contains_key(&reference.key) {
+            secret.name().clone_into(&mut reference.name);
+        }
+    }
+    let object = new.to_value().context("writing the dataset as JSON")?;
+    let created =
+        options::create_with(client, &objects::path(&Dataset::INFO, namespace, None), &object, &secret).await?;
+    let new = objects::decode::<Dataset>(&created)?;
+    replace(client, &old, &new)
+        .await
+        .with_context(|| format!("\"{new_name}\" was created, but \"{name}\" still exists"))?;
+    output::print(&format!("dataset.data.fluid.io/{name} renamed to {new_name}"))
+}
+
+/// Fails if the dataset cannot be renamed: it is defined in Kubernetes, is mounted, or is used by an unfinished
+/// operation.
+async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
+    let namespace = &dataset.metadata.namespace;
+    let name = dataset.metadata.name.as_str();
+    if let Some(cluster) = fluvial_kinds::registration::cluster_of(dataset) {
+        bail!("it is defined in the Kubernetes cluster \"{cluster}\"");
+    }
+    for mount in objects::list::<DatasetMount>(client, namespace).await? {
+        ensure!(
+            mount.spec.dataset != name,
+            "it is mounted: run `fluvial unmount {} -n {namespace}` first",
+            mount.metadata.name
+        );
+    }
+    for info in OPERATIONS {
+        let list = client::get(client, &objects::path(info, namespace, None), JSON).await?;
+        for item in
+            list["items"].as_array().into_iter().flatten().filter(|item| item["status"]["finishedTime"].is_null())
+        {
+            let mut steps = item["spec"]["steps"].as_array().into_iter().flatten().chain([item]);
+            let uses = steps.any(|step| operation::dataset_of(step) == Some(name));
+            ensure!(!uses, "operation {} uses it: wait for it or delete it", item["metadata"]["name"]);
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the old name among the datasets of a Placement or CopyRule.
+async fn rename_in(
+    client: &Client,
+    info: &KindInfo,
+    object: &ObjectMeta,
+    mut names: Vec<String>,
+    old: &Dataset,
+    new: &Dataset,
+) -> Result<()> {
+    let old = &old.metadata.name;
+    let new = &new.metadata.name;
+    if names.contains(old) {
+        names.retain(|other| other != old && other != new);
+        names.push(new.clone());
+        let path = objects::path(info, &object.namespace, Some(&object.name));
+        let patch = json!({ "spec": { "datasets": { "names": names } } });
+        client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    }
+    Ok(())
+}
+
+/// Replaces the old name in the CopyRules that list it. Call this after the copies were transferred to the new dataset,
+/// or the rules would make new copies.
+async fn rename_in_rules(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
+    for rule in objects::list::<CopyRule>(client, &old.metadata.namespace).await? {
+        rename_in(client, &CopyRule::INFO, &rule.metadata, rule.spec.datasets.names, old, new).await?;
+    }
+    Ok(())
+}
+
+/// Moves shares, placements, copies and rules to the new dataset, and deletes the old one.
+async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
+    let namespace = &old.metadata.namespace;
+    let name = &old.metadata.name;
+    match Shares::read(client, old).await {
+        Ok(shares) if shares.subjects.is_empty() => {}
+        Ok(shares) => {
+            let mut moved = Shares::read(client, new).await?;
+            moved.subjects = shares.subjects;
+            moved.save(client).await?;
+        }
+        Err(error) if client::is_forbidden(&error) => {
+            eprintln!("warning: you may not read its shares, so they are not carried over")
+        }
+        Err(error) => return Err(error),
+    }
+    for placement in objects::list::<Placement>(client, namespace).await? {
+        rename_in(client, &Placement::INFO, &placement.metadata, placement.spec.datasets.names, old, new).await?;
+    }
+    if let Some(status) = old.status.as_ref().filter(|status| !status.homes.is_empty() || !status.versions.is_empty()) {
+        let copies = format!("{}/copies", path(namespace, name)?);
+        let transfer = client::with_query(&copies, [("to", new.metadata.name.as_str())]);
+        match client::write(client, Method::POST, &transfer, None).await {
+            Err(failure) if failure.code() == Some(403) && status.homes.is_empty() => {
+                eprintln!("warning: its history is not carried over: {failure}")
+            }
+            outcome => _ = outcome.context("transferring its copies and history")?,
+        }
+    }
+    match rename_in_rules(client, old, new).await {
+        Err(error)
+            if client::is_forbidden(&error) && old.status.as_ref().is_none_or(|status| status.protection.is_none()) => {
+        }
+        Err(error) => eprintln!("warning: rules that name \"{name}\" no longer protect it: {error:#}"),
+        Ok(()) => {}
+    }
+    delete::remove(client, &path(namespace, name)?).await.map(drop)
+}

@@ -1,0 +1,386 @@
+//! Copies a file or a directory of a dataset to this machine.
+//!
+//! Invariants: all files come from one version; no symbolic link below the destination is followed; a link in the
+//! dataset that points outside the copied tree is replaced by its target, unless links are to be kept.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use fluvial_base::modes::FILE_MODE;
+use futures::{StreamExt as _, TryStreamExt as _};
+use kube::Client;
+use serde_json::Value;
+
+use super::copied::Copied;
+use super::outage::patiently;
+use crate::client::{self, Failure, JSON};
+use crate::commands::data::dataset::tree::{PAGE, joined, open, text};
+use crate::lines::chunk;
+use crate::output;
+
+/// Files fetched at once. An agent serves only a few reads from the hub at a time.
+const PARALLEL_FILES: usize = 4;
+/// How often the download of a file may begin.
+const MAX_ATTEMPTS: u32 = 4;
+/// The maximum number of symbolic links that are followed in one path, as in Linux.
+const MAX_LINKS: usize = 40;
+/// The extended attribute of a directory that was created as the copy of a whole dataset. Its value is the dataset's API path.
+const COPY_OF: &str = "user.fluvial.copy-of";
+
+pub(super) struct Download<'a> {
+    client: &'a Client,
+    /// The dataset's API path.
+    dataset: String,
+    root: String,
+    existing: Existing,
+    keeps_links: bool,
+}
+
+/// What happens to a local file that is in the way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Existing {
+    Refuse,
+    Overwrite,
+    Skip,
+}
+
+/// What has become of an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Copied,
+    Skipped,
+    /// No source or copy has the file's contents.
+    Lost,
+}
+
+/// An entry of the dataset that is to be copied, with its local destination.
+struct Item {
+    source: String,
+    entry: Value,
+    target: PathBuf,
+    /// The entry's depth below the top of the copy or, if links were `followed` to reach it, below the last such link.
+    depth: usize,
+    followed: Vec<String>,
+}
+
+/// One page of a directory listing.
+struct Page {
+    entries: Vec<Value>,
+    /// The name after which the next page begins; `None` on the last page.
+    next: Option<String>,
+}
+
+/// An entry of the dataset, with its path there.
+struct Found {
+    source: String,
+    entry: Value,
+}
+
+fn inside(directory: &Path, name: &str) -> Result<PathBuf> {
+    ensure!(!matches!(name, "" | "." | "..") && !name.contains('/'), "the hub listed an invalid name: {name:?}");
+    Ok(directory.join(name))
+}
+
+/// Whether a destination ends with `/` or `/.`, and so cannot be a file's own name.
+pub(super) fn names_directory(destination: &Path) -> bool {
+    let text = destination.as_os_str().as_encoded_bytes();
+    text.ends_with(b"/") || text.ends_with(b"/.")
+}
+
+/// Writes `data` into a new file at `offset`. Blocks of zeros are skipped, so that they become holes.
+fn write_sparse(file: &fs::File, offset: u64, data: &[u8]) -> std::io::Result<()> {
+    const ZEROS: [u8; 4096] = [0; 4096];
+    let to_boundary = usize::try_from(offset.next_multiple_of(ZEROS.len() as u64) - offset).unwrap_or_default();
+    let (head, rest) = data.split_at(to_boundary.min(data.len()));
+    let mut start = 0;
+    let mut end = 0;
+    for block in std::iter::once(head).chain(rest.chunks(ZEROS.len())) {
+        if ZEROS.starts_with(block) {
+            file.write_all_at(&data[start..end], offset + start as u64)?;
+            start = end + block.len();
+        }
+        end += block.len();
+    }
+    file.write_all_at(&data[start..], offset + start as u64)
+}
+
+/// Whether the hub has refused a download because no place has the file's contents.
+fn is_lost(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Failure>().is_some_and(|failure| failure.code() == Some(409))
+}
+
+fn parent(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
+/// Whether a link that is `depth` directories below the top of a copy points to something in that copy.
+fn stays_inside(target: &str, depth: usize) -> bool {
+    let step = |depth: usize, name| match name {
+        "" | "." => Some(depth),
+        ".." => depth.checked_sub(1),
+        _ => Some(depth + 1),
+    };
+    depth.checked_sub(1).and_then(|parent| target.split('/').try_fold(parent, step)).is_some()
+}
+
+impl<'a> Download<'a> {
+    /// Starts a download of one version of a dataset. An empty `version` means the current one.
+    pub(super) async fn open(client: &'a Client, dataset: String, version: &str, existing: Existing) -> Result<Self> {
+        let url = client::with_query(&format!("{dataset}/tree"), [("root", version), ("stat", "true")]);
+        let root = text(&client::get(client, &url, JSON).await?, "root").to_owned();
+        Ok(Self { client, dataset, root, existing, keeps_links: false })
+    }
+
+    /// Replaces no link by its target. This is for files that return to their own place, where their links work.
+    pub(super) fn keeping_links(self) -> Self {
+        Self { keeps_links: true, ..self }
+    }
+
+    /// Downloads the file or directory at `path` in the dataset `name` to `target`.
+    pub(super) async fn copy(&self, name: &str, path: &str, mut target: PathBuf) -> Result<Copied> {
+        let found = match self.stat(path).await? {
+            Some(entry) => Some(Found { source: path.to_owned(), entry }),
+            None => self.resolve("", path).await?,
+        };
+        let Found { source, entry } =
+            found.with_context(|| format!("the dataset has no \"{path}\": see `fluvial dataset ls`"))?;
+        // With --force or --skip-existing, a whole dataset updates its earlier copy in the target, instead of going
+        // inside that copy.
+        let is_repeat = path.is_empty() && self.existing != Existing::Refuse && self.has_copy_in(&target);
+        if entry["type"] != "directory" && names_directory(&target) {
+            fs::create_dir_all(target.components().as_path())
+                .with_context(|| format!("creating the directory {}", target.display()))?;
+        }
+        if target.is_dir() && !is_repeat {
+            target = inside(&target, path.rsplit('/').next().filter(|last| !last.is_empty()).unwrap_or(name))?;
+        }
+        let top = Item { source, entry, target: target.clone(), depth: 0, followed: Vec::new() };
+        let is_new = !target.exists();
+        let copied = self.tree(top).await;
+        if path.is_empty() && is_new {
+            // Some file systems cannot store the attribute. A repeated copy then goes inside this one, and overwrites
+            // nothing.
+            let _ = xattr::set(&target, COPY_OF, self.dataset.as_bytes());
+        }
+        copied
+    }
+
+    /// Whether an earlier copy of the whole dataset has created this directory.
+    fn has_copy_in(&self, directory: &Path) -> bool {
+        xattr::get_deref(directory, COPY_OF).is_ok_and(|mark| mark.as_deref() == Some(self.dataset.as_bytes()))
+    }
+
+    async fn tree_entries(&self, query: &[(&str, &str)]) -> Result<Value, Failure> {
+        let url = client::with_query(&format!("{}/tree", self.dataset), query.iter().copied());
+        patiently(Failure::is_transient, || client::get(self.client, &url, JSON)).await
+    }
+
+    /// Lists one page of a directory, beginning after the name `after`.
+    async fn page(&self, directory: &str, after: &str) -> Result<Page> {
+        let query = [("path", directory), ("root", self.root.as_str()), ("limit", PAGE), ("after", after)];
+        let mut page = self.tree_entries(&query).await?;
+        let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
+            bail!("the hub's response has no items")
+        };
+        Ok(Page { entries: items, next: page["next"].as_str().map(str::to_owned) })
+    }
+
+    async fn stat(&self, path: &str) -> Result<Option<Value>> {
+        let query = [("path", path), ("root", self.root.as_str()), ("stat", "true")];
+        match self.tree_entries(&query).await {
+            Err(failure) if failure.is_not_found() => Ok(None),
+            found => Ok(Some(found?["items"][0].clone())),
+        }
+    }
+
+    /// Resolves `path` relative to `directory`, following symbolic links. `None` if it leads to nothing in the dataset.
+    async fn resolve(&self, directory: &str, path: &str) -> Result<Option<Found>> {
+        let names = |path: &str| path.rsplit('/').map(str::to_owned).collect::<Vec<_>>();
+        let mut at = directory.to_owned();
+        let mut pending = names(path);
+        let mut links = 0;
+        while let Some(name) = pending.pop() {
+            let next = match name.as_str() {
+                "" | "." => at.clone(),
+                ".." if at.is_empty() => break,
+                ".." => parent(&at).to_owned(),
+                name => joined(&at, name),
+            };
+            // `.` and `..` lead to a directory that is already resolved, so no request is needed.
+            if next.len() <= at.len() && !pending.is_empty() {
+                at = next;
+                continue;
+            }
+            match self.stat(&next).await? {
+                Some(entry) if entry["type"] != "symlink" && pending.is_empty() => {
+                    return Ok(Some(Found { source: next, entry }));
+                }
+                Some(entry) if entry["type"] != "symlink" => at = next,
+                Some(link) if links < MAX_LINKS && !text(&link, "target").starts_with('/') => {
+                    links += 1;
+                    pending.extend(names(text(&link, "target")));
+                }
+                _ => break,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Replaces a symbolic link by its target, if the link points outside the copy and so would not work there.
+    async fn follow(&self, mut item: Item) -> Result<Item> {
+        let target = text(&item.entry, "target");
+        // An absolute link means the same wherever the copy is.
+        let works = target.starts_with('/') || stays_inside(target, item.depth);
+        if item.entry["type"] != "symlink" || works || self.keeps_links {
+            return Ok(item);
+        }
+        item.followed.push(item.source.clone());
+        let why = match self.resolve(parent(&item.source), target).await? {
+            Some(Found { source, .. }) if item.followed.iter().any(|link| Path::new(link).starts_with(&source)) => {
+                "a directory above it"
+            }
+            Some(Found { source, entry }) => return Ok(Item { source, entry, depth: 0, ..item }),
+            None => "nothing in the dataset",
+        };
+        eprintln!("warning: the link {:?} points to {why}, and will not work in the copy", item.source);
+        Ok(item)
+    }
+
+    /// Copies an entry and everything below it.
+    async fn tree(&self, top: Item) -> Result<Copied> {
+        let top_target = top.target.display().to_string();
+        let is_tree = top.entry["type"] == "directory";
+        let mut files = 0;
+        let mut bytes = 0;
+        let mut skipped = 0;
+        let mut lost = 0;
+        let mut batch = vec![top];
+        // Directories that are left to list, each with the name after which its next page begins.
+        let mut pending = Vec::new();
+        loop {
+            let copies = futures::stream::iter(std::mem::take(&mut batch)).map(|item| async move {
+                let item = self.follow(item).await?;
+                match self.entry(&item.source, &item.entry, &item.target).await {
+                    Err(error) if is_tree && is_lost(&error) => {
+                        eprintln!("lost: {}", output::plain(&format!("{error:#}")));
+                        Ok((item, Outcome::Lost))
+                    }
+                    done => done
+                        .with_context(|| format!("writing {}", item.target.display()))
+                        .map(|outcome| (item, outcome)),
+                }
+            });
+            for (item, outcome) in copies.buffer_unordered(PARALLEL_FILES).try_collect::<Vec<_>>().await? {
+                match (outcome, item.entry["size"].as_u64()) {
+                    (Outcome::Skipped, _) => skipped += 1,
+                    (Outcome::Lost, _) => lost += 1,
+                    _ if item.entry["type"] == "directory" => pending.push((item, String::new())),
+                    (_, Some(size)) => {
+                        files += 1;
+                        bytes += size;
+                    }
+                    (_, None) => {}
+                }
+            }
+            let Some((directory, after)) = pending.pop() else {
+                let count = |files| output::count(files, "file", "files");
+                if skipped > 0 {
+                    eprintln!("left {} as they are", output::count(skipped, "existing file", "existing files"));
+                }
+                ensure!(lost == 0, "{} could not be read; the other {} are in {top_target}", count(lost), count(files));
+                return Ok(Copied { files, bytes, target: top_target });
+            };
+            let Page { entries, next } = self.page(&directory.source, &after).await?;
+            for entry in entries {
+                let name = text(&entry, "name");
+                let source = joined(&directory.source, name);
+                let target = inside(&directory.target, name)?;
+                batch.push(Item {
+                    source,
+                    entry,
+                    target,
+                    depth: directory.depth + 1,
+                    followed: directory.followed.clone(),
+                });
+            }
+            pending.extend(next.map(|after| (directory, after)));
+        }
+    }
+
+    /// Downloads a file, and returns its length. The hub breaks off a download with the wrong digest. It then serves the
+    /// next attempt from another copy, or refuses it with the cause.
+    async fn fetch(&self, url: &str, file: &fs::File) -> Result<u64> {
+        let mut attempts = 1;
+        loop {
+            let mut body = patiently(Failure::is_transient, || open(self.client, url)).await?;
+            let mut length = 0;
+            let error = loop {
+                match chunk(&mut body, url).await {
+                    Ok(Some(data)) => {
+                        write_sparse(file, length, &data)?;
+                        length += data.len() as u64;
+                    }
+                    Ok(None) => return Ok(length),
+                    Err(error) => break error,
+                }
+            };
+            if attempts == MAX_ATTEMPTS {
+                return Err(error).context("the response was interrupted");
+            }
+            attempts += 1;
+            file.set_len(0)?;
+        }
+    }
+
+    async fn entry(&self, source: &str, entry: &Value, target: &Path) -> Result<Outcome> {
+        let existing = target.symlink_metadata().ok();
+        let is_merged = entry["type"] == "directory" && existing.as_ref().is_some_and(fs::Metadata::is_dir);
+        if existing.is_some() && !is_merged && self.existing == Existing::Skip {
+            return Ok(Outcome::Skipped);
+        }
+        let mode = u32::from_str_radix(text(entry, "mode"), 8).ok().map(|mode| mode & 0o777);
+        if entry["type"] == "directory" {
+            if !is_merged {
+                fs::DirBuilder::new().mode(mode.unwrap_or(0o755) | 0o700).create(target)?;
+            }
+            return Ok(Outcome::Copied);
+        }
+        ensure!(
+            existing.is_none() || self.existing == Existing::Overwrite,
+            "it exists: overwrite it with --force, or leave it with --skip-existing"
+        );
+        if entry["type"] == "symlink" {
+            if existing.is_some() {
+                fs::remove_file(target)?;
+            }
+            std::os::unix::fs::symlink(text(entry, "target"), target)?;
+            return Ok(Outcome::Copied);
+        }
+        // A version records `FILE_MODE` if the source states no mode, so that value is not applied exactly: an existing
+        // file keeps its own mode, and a new file gets `FILE_MODE` less the umask.
+        let existing_mode = existing.filter(fs::Metadata::is_file).map(|old| old.permissions().mode() & 0o777);
+        let exact_mode = mode.filter(|mode| *mode != FILE_MODE).or(existing_mode);
+        let file = tempfile::Builder::new()
+            .prefix(".fluvial-cp-")
+            .permissions(Permissions::from_mode(if exact_mode.is_some() { 0o600 } else { FILE_MODE }))
+            .tempfile_in(target.parent().unwrap_or(target))?;
+        let url =
+            client::with_query(&format!("{}/file", self.dataset), [("path", source), ("root", self.root.as_str())]);
+        let length = self.fetch(&url, file.as_file()).await?;
+        ensure!(entry["size"] == length, "the hub's response ended early");
+        file.as_file().set_len(length)?;
+        if let Some(mode) = exact_mode {
+            file.as_file().set_permissions(Permissions::from_mode(mode))?;
+        }
+        if let Ok(time) = text(entry, "mtime").parse::<jiff::Timestamp>()
+            && let Ok(nanos) = u64::try_from(time.as_nanosecond())
+        {
+            file.as_file().set_modified(UNIX_EPOCH + Duration::from_nanos(nanos))?;
+        }
+        file.persist(target)?;
+        Ok(Outcome::Copied)
+    }
+}

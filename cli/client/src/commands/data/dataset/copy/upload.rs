@@ -1,0 +1,198 @@
+//! Copies local files into a writable dataset. Symbolic links are followed.
+
+use std::ffi::OsStr;
+use std::fs::{self, File, Metadata};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use futures::TryStreamExt as _;
+use futures::stream::FuturesUnordered;
+use http::Method;
+use kube::Client;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::copied::Copied;
+use super::download::names_directory;
+use super::outage::{Outage, patiently};
+use crate::client::{self, Call, Failure, JSON};
+use crate::commands::data::dataset::tree::joined;
+use crate::wait::WaitReason;
+
+const PARALLEL_FILES: usize = 4;
+/// The maximum size of one upload request, and so the most that a retry sends again.
+const PIECE_BYTES: u64 = 8 << 20;
+/// How many times a file is sent at most, if the agent restarts or a cutover switches the dataset's source meanwhile.
+const ATTEMPTS: usize = 3;
+const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(super) struct Upload<'a> {
+    pub client: &'a Client,
+    /// The API path of the dataset's sources.
+    pub source: String,
+    pub force: bool,
+}
+
+/// A local directory that is being listed: one level of the walk through the tree.
+struct Level {
+    identity: (u64, u64),
+    entries: fs::ReadDir,
+    target: String,
+}
+
+fn reason(error: &anyhow::Error) -> &str {
+    if let Some(Failure::Refused(status)) = error.downcast_ref() { &status.reason } else { "" }
+}
+
+/// The path that `local` gets inside `directory` of the dataset. `DIR/.` stands for the contents of `DIR`.
+fn inside(directory: &str, local: &Path) -> Result<String> {
+    let means_contents = local.as_os_str().as_encoded_bytes().ends_with(b"/.");
+    let name = if means_contents { OsStr::new("") } else { local.file_name().unwrap_or_default() };
+    Ok(joined(directory, name.to_str().with_context(|| format!("the name of {local:?} is not UTF-8"))?))
+}
+
+impl Upload<'_> {
+    async fn call(&self, method: Method, part: &str, query: &[(&str, &str)], data: Vec<u8>) -> Result<Value> {
+        let path = client::with_query(&format!("{}/{part}", self.source), query.iter().copied());
+        let call = Call { method, path: &path, content: Some(("application/octet-stream", data)), accept: JSON };
+        // The codes 429 and 503 mean that nothing was changed, so any request may be repeated. After another transient
+        // failure the outcome is unknown, and only requests that carry no piece of a file are safe to repeat.
+        let is_repeatable =
+            |failure: &Failure| matches!(failure.code(), Some(429 | 503)) || (failure.is_transient() && part != "file");
+        let answer = patiently(is_repeatable, || client::bytes(self.client, call.clone())).await?;
+        serde_json::from_slice(&answer).context("reading the hub's response")
+    }
+
+    /// Uploads the file or directory `local` to the path `destination` in the dataset.
+    pub(super) async fn copy(&self, local: &Path, destination: &str) -> Result<Copied> {
+        let path = destination.split('/').filter(|name| !matches!(*name, "" | ".")).collect::<Vec<_>>().join("/");
+        let is_directory = match self.call(Method::GET, "tree", &[("path", &path), ("stat", "true")], Vec::new()).await
+        {
+            Err(error) if reason(&error) == "NotFound" => names_directory(Path::new(destination)) && !local.is_dir(),
+            found => found?["items"][0]["type"] == "directory",
+        };
+        let top = if is_directory { inside(&path, local)? } else { path };
+        let mut files = 0;
+        let mut bytes = 0;
+        let mut running = FuturesUnordered::new();
+        let mut next = Some((local.to_owned(), top.clone()));
+        let mut levels = Vec::<Level>::new();
+        while let Some((local, target)) = next.take() {
+            let unreadable = || format!("reading {}", local.display());
+            let found = fs::metadata(&local).with_context(unreadable)?;
+            if found.is_dir() {
+                let identity = (found.dev(), found.ino());
+                ensure!(
+                    levels.iter().all(|level| level.identity != identity),
+                    "{local:?} is a link to a directory above it"
+                );
+                let entries = fs::read_dir(&local).with_context(unreadable)?;
+                levels.push(Level { identity, entries, target: target.clone() });
+            } else {
+                ensure!(found.is_file(), "{local:?} is neither a file nor a directory");
+                files += 1;
+                bytes += found.len();
+            }
+            running.push(self.entry(local, found, target));
+            if running.len() == PARALLEL_FILES {
+                running.try_next().await?;
+            }
+            while next.is_none()
+                && let Some(level) = levels.last_mut()
+            {
+                match level.entries.next().transpose().with_context(|| format!("listing for {:?}", level.target))? {
+                    Some(entry) => next = Some((entry.path(), inside(&level.target, &entry.path())?)),
+                    None => drop(levels.pop()),
+                }
+            }
+        }
+        running.try_collect::<()>().await?;
+        Ok(Copied { files, bytes, target: top })
+    }
+
+    async fn entry(&self, local: PathBuf, found: Metadata, target: String) -> Result<()> {
+        let mut attempt = 1;
+        let mut exclusive = !self.force;
+        let mut outage = Outage::new();
+        let mut may_be_stored = false;
+        loop {
+            let done = if found.is_dir() {
+                self.call(Method::PUT, "tree", &[("path", &target)], Vec::new()).await.map(drop)
+            } else {
+                self.file(&local, &target, exclusive).await
+            };
+            let Err(error) = done else { return Ok(()) };
+            // The outcome is unknown, so the file is sent again from its beginning.
+            if let Some(failure) = error.downcast_ref::<Failure>()
+                && found.is_file()
+                && failure.is_transient()
+                && !matches!(failure.code(), Some(429 | 503))
+                && outage.wait(failure).await
+            {
+                may_be_stored = true;
+                continue;
+            }
+            match reason(&error) {
+                "AlreadyExists" if may_be_stored => bail!(
+                    "{target:?} exists, and it is not known whether an attempt during the outage has written it: \
+                     overwrite it with --force"
+                ),
+                "UploadLost" if attempt < ATTEMPTS => {}
+                // The cutover may have copied this file to the new source already, so allow overwriting it.
+                "SourceSwitched" if attempt < ATTEMPTS => exclusive = false,
+                "AlreadyExists" if found.is_file() => bail!("{target:?} exists: overwrite it with --force"),
+                _ => return Err(error.context(format!("copying {}", local.display()))),
+            }
+            attempt += 1;
+        }
+    }
+
+    async fn file(&self, local: &Path, target: &str, exclusive: bool) -> Result<()> {
+        let file = File::open(local)?;
+        let id = format!("{:032x}", rand::random::<u128>());
+        let before = file.metadata()?;
+        let upload = [("path", target), ("upload", id.as_str())];
+        let size = before.len();
+        let mode = format!("{:o}", before.mode() & 0o777);
+        for offset in (0..size.max(1)).step_by(PIECE_BYTES as usize) {
+            let mut data = vec![0; (size - offset).min(PIECE_BYTES) as usize];
+            let read = file.read_exact_at(&mut data, offset);
+            let now = file.metadata()?;
+            let sent = if (now.len(), now.modified()?) == (size, before.modified()?) {
+                read?;
+                let [size, at] = [size, offset].map(|number| number.to_string());
+                let [more, exclusive] = [offset + PIECE_BYTES < now.len(), exclusive].map(|flag| flag.to_string());
+                let piece =
+                    [("size", &*size), ("mode", &mode), ("exclusive", &exclusive), ("offset", &at), ("more", &more)];
+                self.call(Method::PUT, "file", &[&upload[..], &piece].concat(), data).await
+            } else {
+                Err(anyhow!("it changed while it was read"))
+            };
+            if sent.is_err() && offset > 0 {
+                // If this request fails too, the agent discards the upload after it has been idle for a while.
+                let path = client::with_query(&format!("{}/upload", self.source), upload);
+                let _ = client::write(self.client, Method::DELETE, &path, None).await;
+            }
+            sent?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the version that has everything written so far, and returns its number.
+    pub(super) async fn scanned(&self) -> Result<Value> {
+        let deadline = Instant::now() + SCAN_TIMEOUT;
+        let mut change = u64::MAX.to_string();
+        let mut waiting = WaitReason::new();
+        while Instant::now() < deadline {
+            let mut answer = self.call(Method::POST, "scan", &[("change", &change)], Vec::new()).await?;
+            if answer["done"] == true {
+                return Ok(answer["version"].take());
+            }
+            change = answer["change"].to_string();
+            waiting.update("the files are written, and the dataset is being scanned");
+        }
+        bail!("the files are written, but the dataset was not scanned within {SCAN_TIMEOUT:?}; the scan continues")
+    }
+}

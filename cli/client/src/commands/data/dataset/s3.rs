@@ -1,0 +1,159 @@
+//! `fluvial dataset s3`: prints the settings with which S3 clients read a dataset from the nearest agent.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, ValueEnum};
+use fluvial_mount::machine;
+use http::Method;
+use kube::Client;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::args::{Namespace, duration};
+use crate::commands::common::times::explain_time;
+use crate::{client, output};
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// The datasets, each as NAME or NAME@REF. DuckDB gets a secret for each.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// The member to read from. Default: one on this machine, else the one that has most of the dataset cached.
+    #[arg(long)]
+    cluster: Option<String>,
+    /// How long the keys are valid; at most a week, and no longer than your own credentials.
+    #[arg(long, default_value = "12h", value_parser = duration)]
+    ttl: Duration,
+    /// The form of the settings.
+    #[arg(long, value_enum, default_value = "env")]
+    format: Format,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Format {
+    /// Shell variables, for `eval`.
+    Env,
+    /// A CREATE SECRET statement.
+    Duckdb,
+    /// Lines of spark-defaults.conf.
+    Spark,
+    /// One object for each dataset, for scripts.
+    Json,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Access {
+    region: String,
+    expires_at: jiff::Timestamp,
+    items: Vec<Endpoint>,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Endpoint {
+    cluster: String,
+    url: String,
+    socket: Option<String>,
+    cached: bool,
+    access_key_id: String,
+    secret_access_key: String,
+}
+
+pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
+    let namespace = arguments.namespace.of(client);
+    let names = &arguments.names;
+    let format = arguments.format;
+    let mut all = Vec::new();
+    for name in names {
+        all.push(access(client, &arguments, name).await?);
+    }
+    if matches!(format, Format::Duckdb | Format::Json) {
+        for (name, access) in names.iter().zip(&all) {
+            print(format, namespace, std::slice::from_ref(name), access, &access.items[0])?;
+        }
+        return Ok(());
+    }
+    // Shell variables and Spark settings have one endpoint for the whole bucket, so one member must serve all datasets.
+    let serves_all =
+        |one: &&Endpoint| all.iter().all(|page| page.items.iter().any(|other| other.cluster == one.cluster));
+    let endpoint = all[0].items.iter().find(serves_all).with_context(|| {
+        format!("no one member serves all of {}: name them one at a time, or use --format duckdb", names.join(", "))
+    })?;
+    print(format, namespace, names, &all[0], endpoint)
+}
+
+/// Asks the hub for the S3 endpoints and keys with which `NAME` or `NAME@REF` can be read. Fails if no member serves
+/// it.
+async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arguments, text: &str) -> Result<Access> {
+    let (name, version) = super::common::name_and_version(text, None)?;
+    explain_time(client, namespace.of(client), (name, version)).await;
+    let dataset = super::common::path(namespace.of(client), name)?;
+    let machine = machine::id();
+    let ttl = ttl.as_secs().to_string();
+    let query =
+        [("machine", machine.as_str()), ("ttlSeconds", &ttl), ("cluster", cluster.as_deref().unwrap_or_default())];
+    let path = client::with_query(
+        &format!("{dataset}/access"),
+        query.into_iter().chain(version.map(|version| ("version", version))),
+    );
+    let answer = client::write(client, Method::POST, &path, None).await?;
+    let access: Access = serde_json::from_value(answer).context("reading the hub's response")?;
+    if access.items.is_empty() {
+        let named = cluster.as_ref().map(|cluster| format!(" \"{cluster}\"")).unwrap_or_default();
+        bail!(
+            "no connected member{named} can read dataset \"{text}\" and has an S3 endpoint for this machine: start one with \
+             `fluvial member run --s3-listen IP:PORT`, or set s3Url in its chart"
+        );
+    }
+    Ok(access)
+}
+
+fn print(format: Format, namespace: &str, names: &[String], access: &Access, endpoint: &Endpoint) -> Result<()> {
+    let Access { region, expires_at, .. } = access;
+    let name = &names[0];
+    let Endpoint { cluster, url, access_key_id: id, secret_access_key: secret, .. } = endpoint;
+    // The member itself reports this URL, and shells and databases evaluate our output, so refuse special characters.
+    let is_plain = url.chars().all(|letter| letter.is_ascii_alphanumeric() || ":/.-_[]".contains(letter));
+    let (scheme, host) = match url.split_once("://") {
+        Some(parts) if is_plain => parts,
+        _ => bail!("member \"{cluster}\" has the invalid S3 URL {url:?}: correct its --s3-url"),
+    };
+    let uris: Vec<_> = names.iter().map(|name| format!("s3://{namespace}/{name}/")).collect();
+    let tls = scheme == "https";
+    let uri = uris.join(", ");
+    let note = format!("{uri} from cluster {cluster}, until {expires_at:.0}");
+    output::print(&match format {
+        Format::Env => format!(
+            "export AWS_ENDPOINT_URL='{url}';\nexport AWS_REGION={region};\nexport AWS_ALLOW_HTTP={};\n\
+             export AWS_ACCESS_KEY_ID={id};\nexport AWS_SECRET_ACCESS_KEY={secret};\nunset AWS_SESSION_TOKEN;\n# {note}",
+            !tls
+        ),
+        Format::Duckdb => format!(
+            "-- {note}\nCREATE OR REPLACE SECRET \"fluvial_{namespace}_{name}\" (\n  \
+             TYPE s3, SCOPE '{uri}', ENDPOINT '{host}', USE_SSL {tls}, URL_STYLE 'path', REGION '{region}',\n  \
+             KEY_ID '{id}',\n  SECRET '{secret}'\n);"
+        ),
+        Format::Spark => {
+            let settings = [
+                ("endpoint", url.as_str()),
+                ("endpoint.region", region),
+                ("path.style.access", "true"),
+                ("access.key", id),
+                ("secret.key", secret),
+            ];
+            let lines = settings.map(|(key, value)| format!("spark.hadoop.fs.s3a.bucket.{namespace}.{key} {value}"));
+            format!("# {}\n{}", note.replace("s3:", "s3a:"), lines.join("\n"))
+        }
+        Format::Json => {
+            let mut settings = json!(endpoint);
+            settings["uri"] = json!(uri);
+            settings["region"] = json!(region);
+            settings["expiresAt"] = json!(expires_at);
+            format!("{settings:#}")
+        }
+    })
+}

@@ -1,0 +1,432 @@
+//! `fluvial dataset ls|cat|diff`: what is in a version of a dataset. `ls` also lists folders and URIs.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use fluvial_base::manifest::Root;
+use fluvial_kinds::kinds::dataset::reference::split_path;
+use fluvial_kinds::locations::ListRequest;
+use http::Method;
+use kube::Client;
+use kube::client::Body;
+use serde_json::{Value, json};
+
+use super::common::{name_and_version, path, root, scan_now};
+use crate::args::Namespace;
+use crate::client::{self, Call, Failure, JSON};
+use crate::commands::common::places::{self, AccessArgs};
+use crate::commands::common::times::{LISTING, explain_listed_time, explain_time};
+use crate::commands::common::{front_page, outcome};
+use crate::kinds::in_path;
+use crate::lines::{self, chunk};
+use crate::location::is_location;
+use crate::output::{self, Listing};
+
+/// Entries per page: the hub's maximum.
+pub(super) const PAGE: &str = "10000";
+
+#[derive(Debug, Args)]
+pub struct Ls {
+    /// A folder such as ./photos, or a URI. Or a dataset, a version's number, tag, root or time, and a directory.
+    #[arg(value_name = "LOCATION|NAME[@REF][:PATH]")]
+    place: String,
+    /// Show mode, size and modification time.
+    #[arg(short, long)]
+    long: bool,
+    /// Include subdirectories.
+    #[arg(short = 'R', short_alias = 'r', long)]
+    recursive: bool,
+    /// Only count the files, with those in subdirectories, and add up their sizes.
+    #[arg(long, conflicts_with = "long")]
+    total: bool,
+    /// The same as NAME@ROOT.
+    #[arg(long)]
+    root: Option<String>,
+    #[command(flatten)]
+    access: AccessArgs,
+    #[command(flatten)]
+    namespace: Namespace,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Listing,
+}
+
+#[derive(Debug, Args)]
+pub struct Cat {
+    /// A dataset, a version's number, tag, root or time, and a file.
+    #[arg(value_name = "NAME[@REF][:PATH]")]
+    name: String,
+    /// A file in it.
+    path: Option<String>,
+    /// The same as NAME@ROOT.
+    #[arg(long)]
+    root: Option<String>,
+    #[command(flatten)]
+    namespace: Namespace,
+}
+
+#[derive(Debug, Args)]
+pub struct Diff {
+    /// A dataset. With @REF, that version is the older one.
+    #[arg(value_name = "NAME[@REF]")]
+    name: String,
+    /// A version of it by number, tag or root, or another dataset to compare with.
+    #[arg(value_name = "REF|DATASET[@REF]")]
+    first: Option<String>,
+    /// The newer version. Default: the sources as they are now.
+    #[arg(value_name = "REF")]
+    second: Option<String>,
+    /// Show a renamed file as removed and added.
+    #[arg(long)]
+    no_renames: bool,
+    /// Exit with 1 if there are differences, and with 2 on errors.
+    #[arg(long)]
+    exit_code: bool,
+    #[command(flatten)]
+    namespace: Namespace,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Listing,
+}
+
+impl Ls {
+    /// Whether the argument is a folder or a URI, and not a path in a dataset.
+    pub(crate) fn has_location(&self) -> bool {
+        fluvial_base::backends::of_uri(&self.place).is_some() || is_location(split_path(&self.place).0)
+    }
+}
+
+/// The files and links below a directory.
+#[derive(Default)]
+struct Total {
+    files: u64,
+    bytes: u64,
+}
+
+impl Total {
+    /// Adds an entry of a listing. In a dataset, a directory has the totals of everything below it.
+    fn add(&mut self, entry: &Value) {
+        self.files += if entry["type"] == "directory" { entry["files"].as_u64().unwrap_or(0) } else { 1 };
+        self.bytes += entry["size"].as_u64().or(entry["bytes"].as_u64()).unwrap_or(0);
+    }
+
+    fn print(&self, arguments: &Ls) -> Result<()> {
+        let files = output::count(self.files, "file", "files");
+        let size = output::bytes(self.bytes);
+        match arguments.output {
+            Listing::Table => {
+                output::print(&format!("{}: {files}, {size}", fluvial_kinds::uri::redacted(&arguments.place)))
+            }
+            Listing::Json => output::value(&json!({ "files": self.files, "bytes": self.bytes }), output::Form::Json),
+        }
+    }
+}
+
+async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
+    ensure!(arguments.root.is_none(), "--root is for a dataset: a folder or URI is listed as it is now");
+    let namespace = in_path("namespace", arguments.namespace.of(client))?;
+    let mut request = places::request(client, std::slice::from_ref(&arguments.place), &[], &arguments.access).await?;
+    request.dry_run = true;
+    let mut after = None;
+    let mut all = Vec::new();
+    let mut total = Total::default();
+    let skipped = loop {
+        request.list = Some(ListRequest { recursive: arguments.recursive || arguments.total, after });
+        let page = places::send(client, namespace, &request).await?.list.context("the hub's response has no items")?;
+        match arguments.output {
+            _ if arguments.total => {
+                page.items.iter().filter(|item| item["type"] != "directory").for_each(|item| total.add(item))
+            }
+            Listing::Table => {
+                output::print(&page.items.iter().map(|item| line(item, arguments.long)).collect::<String>())?
+            }
+            Listing::Json => all.extend(page.items),
+        }
+        after = page.next;
+        if after.is_none() {
+            break page.skipped;
+        }
+    };
+    if arguments.total {
+        total.print(arguments)?;
+    } else if arguments.output == Listing::Json {
+        output::value(&json!(all), output::Form::Json)?;
+    }
+    if skipped.failed + skipped.left_out > 0 {
+        eprintln!("warning: not everything here can be copied:");
+        for cause in outcome::causes(&[&skipped], usize::MAX).0 {
+            eprintln!("{}", output::plain(&cause.text));
+        }
+    }
+    Ok(())
+}
+
+/// Lists a directory of a dataset's version, or a folder or URI.
+pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
+    if arguments.has_location() {
+        return Box::pin(ls_location(client, &arguments)).await;
+    }
+    ensure!(arguments.access.is_empty(), "options are for folders and URIs: a dataset has its own");
+    let names = std::slice::from_ref(&arguments.place);
+    Box::pin(places::refuse_bare_folders(client, arguments.namespace.of(client), names, &[])).await?;
+    let (name, directory) = split_path(&arguments.place);
+    let (name, reference) = name_and_version(name, arguments.root.as_deref())?;
+    explain_listed_time(client, arguments.namespace.of(client), (name, reference)).await;
+    let url = format!("{}/tree", path(arguments.namespace.of(client), name)?);
+    if arguments.total {
+        let query =
+            [("path", directory.trim_matches('/')), ("root", reference.unwrap_or_default()), ("stat", "true"), LISTING];
+        let mut total = Total::default();
+        total.add(&client::get(client, &client::with_query(&url, query), JSON).await?["items"][0]);
+        return total.print(&arguments);
+    }
+    let mut version = reference.map(str::to_owned);
+    // Directories that are still to be listed, the next one last.
+    let mut open = vec![String::new()];
+    let mut all = Vec::new();
+    while let Some(below) = open.pop() {
+        let at = joined(directory.trim_matches('/'), &below);
+        let mut directories = Vec::new();
+        let mut after = None::<String>;
+        loop {
+            let mut query = vec![("path", at.as_str()), ("limit", PAGE), LISTING];
+            query.extend(version.as_deref().map(|root| ("root", root)));
+            query.extend(after.as_deref().map(|name| ("after", name)));
+            let mut page = client::get(client, &client::with_query(&url, query), JSON).await?;
+            // Pin the version, in case the dataset changes between pages.
+            version = page.get("root").and_then(Value::as_str).map(str::to_owned).or(version);
+            let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
+                bail!("the hub's response has no items");
+            };
+            let mut lines = String::new();
+            for mut item in items {
+                let relative = joined(&below, text(&item, "name"));
+                if arguments.recursive && text(&item, "type") == "directory" {
+                    directories.push(relative.clone());
+                }
+                item["path"] = json!(relative);
+                // A table is printed page by page, but JSON must be one document.
+                match arguments.output {
+                    Listing::Table => lines.push_str(&line(&item, arguments.long)),
+                    Listing::Json => all.push(item),
+                }
+            }
+            output::print(&lines)?;
+            after = page.get("next").and_then(Value::as_str).map(str::to_owned);
+            if after.is_none() {
+                break;
+            }
+        }
+        // `open` is a stack, so this makes the first subdirectory the next one to be listed.
+        directories.reverse();
+        open.extend(directories);
+    }
+    if arguments.output == Listing::Json { output::value(&json!(all), output::Form::Json) } else { Ok(()) }
+}
+
+pub(super) fn joined(directory: &str, name: &str) -> String {
+    if directory.is_empty() || name.is_empty() { format!("{directory}{name}") } else { format!("{directory}/{name}") }
+}
+
+pub(super) fn text<'a>(item: &'a Value, field: &str) -> &'a str {
+    item.get(field).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// Formats one entry of a listing. Control characters in names are escaped; `-o json` has the exact names.
+fn line(item: &Value, long: bool) -> String {
+    let mark = match text(item, "type") {
+        "directory" => "/".to_owned(),
+        "symlink" if long => format!(" -> {}", output::plain(text(item, "target"))),
+        _ => String::new(),
+    };
+    let name = output::plain(text(item, "path"));
+    if !long {
+        return format!("{name}{mark}\n");
+    }
+    let size = item.get("size").or_else(|| item.get("bytes")).and_then(Value::as_u64);
+    let size = size.map(|size| size.to_string()).unwrap_or_default();
+    let letter = match text(item, "type") {
+        "directory" => 'd',
+        "symlink" => 'l',
+        _ => '-',
+    };
+    // Sources without timestamps report 1970, or nothing.
+    let time: String = text(item, "mtime").chars().take(19).collect();
+    format!("{letter} {:<4} {size:>14} {time:<19} {name}{mark}\n", text(item, "mode"))
+}
+
+pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
+    let (name, file) = match &arguments.path {
+        Some(path) => (arguments.name.as_str(), path.as_str()),
+        None => split_path(&arguments.name),
+    };
+    if file.is_empty() {
+        bail!("a file is required: fluvial dataset cat {name} PATH");
+    }
+    let (name, reference) = name_and_version(name, arguments.root.as_deref())?;
+    explain_time(client, arguments.namespace.of(client), (name, reference)).await;
+    let mut query = vec![("path", file)];
+    query.extend(reference.map(|root| ("root", root)));
+    let url = client::with_query(&format!("{}/file", path(arguments.namespace.of(client), name)?), query);
+    let mut body = open(client, &url).await?;
+    loop {
+        match chunk(&mut body, &url).await {
+            Ok(Some(chunk)) => output::write(&chunk)?,
+            Ok(None) => return Ok(()),
+            Err(error) => {
+                let interrupted = format!("{file}: the response was interrupted, and what was printed may be wrong");
+                // The hub cannot report an error once its response has begun. Repeat the request to learn the cause.
+                open(client, &url).await.context(interrupted.clone())?;
+                return Err(error).context(format!("{interrupted}; run the command again, which tries another copy"));
+            }
+        }
+    }
+}
+
+pub(super) async fn open(client: &Client, url: &str) -> Result<Body, Failure> {
+    let call = Call { method: Method::GET, path: url, content: None, accept: "*/*" };
+    Ok(client::open(client, call).await?.into_body())
+}
+
+pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
+    match print_diff(client, &arguments).await {
+        Ok(true) if arguments.exit_code => std::process::exit(1),
+        Err(error) if arguments.exit_code => {
+            eprintln!("error: {error:#}");
+            std::process::exit(2)
+        }
+        outcome => outcome.map(drop),
+    }
+}
+
+/// Whether an argument of `diff` names a dataset and not a version. If a dataset and a tag have the same name, the
+/// dataset is meant; `@TAG` names the tag.
+async fn is_dataset(client: &Client, namespace: &str, text: &str) -> Result<bool> {
+    let (false, Ok(url)) = (text.contains('@') || text.parse::<Root>().is_ok(), path(namespace, text)) else {
+        return Ok(text.find('@').is_some_and(|at| at > 0));
+    };
+    match client::get(client, &url, JSON).await {
+        Ok(_) => Ok(true),
+        Err(failure) if matches!(failure.code(), Some(400 | 403 | 404 | 422)) => Ok(false),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
+/// Prints the differences between two versions, and returns whether there are any.
+async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
+    let namespace = arguments.namespace.of(client);
+    let (name, older) = name_and_version(&arguments.name, None)?;
+    let own = |text: &str| text.strip_prefix('@').unwrap_or(text).to_owned();
+    let (from, to) = match (older, arguments.first.as_deref(), arguments.second.as_deref()) {
+        (None, Some(from), Some(to)) => (own(from), Some(own(to))),
+        (_, Some(other), None) if is_dataset(client, namespace, other).await? => {
+            for current in [arguments.name.as_str(), other].into_iter().filter(|text| !text.contains('@')) {
+                Box::pin(scan_now(client, namespace, current)).await?;
+            }
+            (root(client, namespace, &arguments.name).await?, Some(root(client, namespace, other).await?))
+        }
+        (Some(from), to, None) | (None, Some(from), to @ None) => (own(from), to.map(own)),
+        _ => bail!("name one or two versions, as in `fluvial dataset diff {name}@1 {name}@2`"),
+    };
+    for reference in [Some(&from), to.as_ref()] {
+        explain_listed_time(client, namespace, (name, reference.map(String::as_str))).await;
+    }
+    if to.is_none() {
+        Box::pin(scan_now(client, namespace, name)).await?;
+    }
+    let mut query = vec![("from", from.as_str())];
+    if !arguments.no_renames {
+        query.push(("renames", "true"));
+    }
+    query.extend(to.as_deref().map(|to| ("to", to)));
+    let url = client::with_query(&format!("{}/diff", path(namespace, name)?), query);
+    let response = client::open(client, Call { method: Method::GET, path: &url, content: None, accept: "*/*" }).await?;
+    if response.headers().get("fluvial-compared").is_some_and(|compared| compared == "metadata") {
+        eprintln!(
+            "note: contents were not compared, only names, sizes, times and modes: a version has digests once it is copied, \
+             or after `fluvial dataset rescan {name} --digests`"
+        );
+    }
+    let mut differs = false;
+    let show = |change: &Value| {
+        differs = true;
+        Ok(match arguments.output {
+            Listing::Json => format!("{change}\n"),
+            Listing::Table => format!("{}\n", difference(change)),
+        })
+    };
+    lines::print(response.into_body(), &url, "diff", show).await?;
+    if differs && arguments.output == Listing::Table {
+        Box::pin(print_column_changes(client, namespace, name, &from, to.as_deref())).await?;
+    }
+    Ok(differs)
+}
+
+/// Prints the columns that differ between two versions of a dataset. The hub refuses if they are of two datasets, whose
+/// columns are not compared.
+async fn print_column_changes(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    from: &str,
+    to: Option<&str>,
+) -> Result<()> {
+    let query = Vec::from_iter([("since", from), front_page::WAIT].into_iter().chain(to.map(|to| ("version", to))));
+    let Ok(about) = front_page::get(client, namespace, name, &query).await else { return Ok(()) };
+    let has_tables = about.contents.as_ref().is_some_and(|contents| !contents.tables.is_empty());
+    if has_tables && !about.column_changes_note.is_empty() {
+        let what = if about.column_changes.is_some() { "" } else { "the columns were not compared: " };
+        eprintln!("note: {what}{}", output::plain(&about.column_changes_note));
+    }
+    let changes = about.column_changes.filter(|changes| !changes.is_empty());
+    changes.map_or(Ok(()), |changes| output::print(&front_page::column_changes(&changes)))
+}
+
+/// Formats one change as `+ path`, `- path`, `R old -> path` or `~ path (size, digest)`.
+fn difference(change: &Value) -> String {
+    let path = output::plain(text(change, "path"));
+    match text(change, "change") {
+        "added" => format!("+ {path}"),
+        "renamed" => format!("R {} -> {path}", output::plain(text(change, "from"))),
+        "removed" => format!("- {path}"),
+        _ => {
+            let what = change.get("what").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+            format!("~ {path} ({})", what.collect::<Vec<_>>().join(", "))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_one_line_each_whatever_their_names() {
+        let file =
+            json!({ "path": "a\nb", "type": "file", "size": 12, "mode": "0644", "mtime": "2024-05-06T07:08:09.5Z" });
+        assert_eq!(line(&file, false), "a\\nb\n");
+        assert_eq!(line(&file, true), "- 0644             12 2024-05-06T07:08:09 a\\nb\n");
+        let directory = json!({ "path": "x/d", "type": "directory", "bytes": 7, "files": 1 });
+        assert_eq!(line(&directory, false), "x/d/\n");
+        assert_eq!(line(&directory, true), format!("d {:<4} {:>14} {:<19} x/d/\n", "", 7, ""));
+        let link = json!({ "path": "l", "type": "symlink", "target": "t" });
+        assert_eq!(line(&link, false), "l\n");
+        assert!(line(&link, true).ends_with("l -> t\n"));
+    }
+
+    #[test]
+    fn differences_begin_with_a_sign() {
+        assert_eq!(difference(&json!({ "path": "a", "change": "added" })), "+ a");
+        assert_eq!(difference(&json!({ "path": "a", "change": "removed" })), "- a");
+        assert_eq!(
+            difference(&json!({ "path": "a", "change": "changed", "what": ["size", "digest"] })),
+            "~ a (size, digest)"
+        );
+    }
+
+    #[test]
+    fn argument_splits_into_dataset_and_path() {
+        assert_eq!(split_path("d"), ("d", ""));
+        assert_eq!(split_path("d:a:b/c"), ("d", "a:b/c"));
+        assert_eq!(joined("", "a"), "a");
+        assert_eq!(joined("a", "b"), "a/b");
+        assert_eq!(joined("a", ""), "a");
+    }
+}

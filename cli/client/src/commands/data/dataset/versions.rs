@@ -1,0 +1,308 @@
+//! `fluvial dataset versions|tag|untag|rollback|lineage`: a dataset's history.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::{Args, Subcommand};
+use fluvial_kinds::kinds::dataset::history::{Lineage, Run, VersionId, VersionInfo};
+use fluvial_kinds::kinds::dataset::reference::split_path;
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::common::{copies_of, name_and_version, path, scan_now};
+use super::file_history::{EraseArgs, FileHistory};
+use crate::args::{Namespace, duration};
+use crate::client::{self, JSON};
+use crate::commands::common::times::{explain_listed_time, explain_time};
+use crate::objects;
+use crate::output::{self, Form};
+use crate::wait::{self, Check};
+
+const ALLOW_LOSS: (&str, &str) = ("allowLoss", "true");
+
+/// How long `tag` waits until agents have recorded the new tag in the claims of the copies that keep the version.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
+const UNREADABLE_RESPONSE: &str = "reading the hub's response";
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the versions of a dataset, with their tags and where their bytes are. NAME:PATH shows one file's history.
+    Versions {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        erase: EraseArgs,
+    },
+    /// Name a version, by default the sources as they are now. Copies that have it then keep its bytes.
+    Tag {
+        #[command(flatten)]
+        target: Target,
+        tag: String,
+        /// Move the tag if another version has it.
+        #[arg(long)]
+        force: bool,
+        /// Move the tag even if it alone keeps its version in a cache, as the last copy.
+        #[arg(long, requires = "force")]
+        allow_loss: bool,
+        /// How long to wait for a running sync to tell whether it has kept the bytes.
+        #[arg(long, default_value = "1m", value_parser = duration)]
+        timeout: Duration,
+    },
+    /// Remove a tag. Bytes that only it has kept are deleted.
+    Untag {
+        #[command(flatten)]
+        target: Target,
+        tag: Option<String>,
+        /// Remove the tag even if it alone keeps its version in a cache, as the last copy.
+        #[arg(long)]
+        allow_loss: bool,
+    },
+    /// Make an earlier version the current one until --release. The sources are not changed.
+    Rollback {
+        #[command(flatten)]
+        target: Target,
+        /// The same as NAME@REF.
+        #[arg(value_name = "REF")]
+        reference: Option<String>,
+        /// Follow the sources again.
+        #[arg(long)]
+        release: bool,
+    },
+    /// Show the jobs that made a dataset or one of its versions, and what was made from it.
+    Lineage(Target),
+}
+
+#[derive(Debug, Args)]
+pub struct Target {
+    /// A dataset, and a version's number, tag, root or time.
+    #[arg(value_name = "NAME[@REF]")]
+    dataset: String,
+    #[command(flatten)]
+    namespace: Namespace,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Form,
+}
+
+/// Makes the API calls about one dataset's history, and prints their results.
+struct History<'a> {
+    client: &'a Client,
+    name: &'a str,
+    path: String,
+    output: Form,
+}
+
+pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
+    let (Command::Versions { target, .. }
+    | Command::Lineage(target)
+    | Command::Tag { target, .. }
+    | Command::Untag { target, .. }
+    | Command::Rollback { target, .. }) = command;
+    let (dataset, file) =
+        if matches!(command, Command::Versions { .. }) { split_path(&target.dataset) } else { (&*target.dataset, "") };
+    let (name, version) = name_and_version(dataset, None)?;
+    let namespace = target.namespace.of(client);
+    let file = file.trim_start_matches("./").trim_matches('/');
+    let file_history = FileHistory { client, namespace, name, file, output: target.output };
+    if matches!(command, Command::Lineage(_)) {
+        explain_listed_time(client, namespace, (name, version)).await;
+    } else {
+        explain_time(client, namespace, (name, version)).await;
+    }
+    let history = History { client, name, path: path(namespace, name)?, output: target.output };
+    match command {
+        Command::Versions { erase, .. } if erase.erase => {
+            ensure!(!file.is_empty() && version.is_none(), "--erase takes a path and no version, as in {name}:PATH");
+            Box::pin(file_history.erase(erase)).await
+        }
+        Command::Versions { .. } if !file.is_empty() => {
+            Box::pin(file_history.print(history.versions(version).await?)).await
+        }
+        Command::Versions { .. } => {
+            let answer = history.get("versions", version).await?;
+            history.print(&(version_table(&answer["items"])? + &kept_space(&answer["keptBytes"])), &answer["items"])
+        }
+        Command::Tag { tag, force, allow_loss, timeout, .. } => {
+            if version.is_none() {
+                Box::pin(scan_now(client, namespace, name)).await?;
+            }
+            let options = [force.then_some(("force", "true")), allow_loss.then_some(ALLOW_LOSS)];
+            history.tag(tag, version, &Vec::from_iter(options.into_iter().flatten()), *timeout).await
+        }
+        Command::Untag { tag, allow_loss, .. } => {
+            let tag = version
+                .xor(tag.as_deref())
+                .with_context(|| format!("name one tag: fluvial dataset untag {name} TAG"))?;
+            let query = Vec::from_iter([("tag", tag)].into_iter().chain(allow_loss.then_some(ALLOW_LOSS)));
+            let info = history.change(Method::DELETE, "tags", &query).await?;
+            history.print(&format!("tag {tag} removed from {name}@{}", info.version.number), &json!(info))
+        }
+        Command::Rollback { reference, release, .. } => match (version, reference.as_deref(), release) {
+            (None, None, true) => history.release().await,
+            (Some(version), None, false) | (None, Some(version), false) => history.roll_back(version).await,
+            _ => bail!("give either one version, as in {name}@1, or --release"),
+        },
+        Command::Lineage(_) => {
+            let answer = history.get("lineage", version).await?;
+            let lineage = serde_json::from_value(answer.clone()).context(UNREADABLE_RESPONSE)?;
+            history.print(&lineage_text(name, &lineage), &answer)
+        }
+    }
+}
+
+impl History<'_> {
+    async fn get(&self, route: &str, version: Option<&str>) -> Result<Value> {
+        let url = client::with_query(&format!("{}/{route}", self.path), version.map(|version| ("version", version)));
+        Ok(client::get(self.client, &url, JSON).await?)
+    }
+
+    async fn versions(&self, version: Option<&str>) -> Result<Vec<VersionInfo>> {
+        objects::decode_answer(&self.get("versions", version).await?["items"])
+    }
+
+    async fn change(&self, method: Method, route: &str, query: &[(&str, &str)]) -> Result<VersionInfo> {
+        let url = client::with_query(&format!("{}/{route}", self.path), query.iter().copied());
+        objects::decode_answer(&client::write(self.client, method, &url, None).await?)
+    }
+
+    fn print(&self, text: &str, value: &Value) -> Result<()> {
+        if self.output == Form::Table { output::print(text) } else { output::value(value, self.output) }
+    }
+
+    async fn tag(&self, tag: &str, version: Option<&str>, options: &[(&str, &str)], timeout: Duration) -> Result<()> {
+        let mut query = vec![("tag", tag)];
+        query.extend(version.map(|version| ("version", version)));
+        query.extend(options);
+        let mut info = self.change(Method::PUT, "tags", &query).await?;
+        let deadline = Instant::now() + timeout;
+        // A timeout is ignored here, because `info` then still says what is missing.
+        if info.pending {
+            _ = wait::until(timeout, async |_| {
+                info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
+                Ok(if info.pending {
+                    Check::Waiting(info.warning.clone().unwrap_or_default())
+                } else {
+                    Check::Done(())
+                })
+            })
+            .await?;
+        }
+        if !info.unclaimed_in.is_empty() {
+            _ = wait::until(CLAIM_TIMEOUT.min(deadline.saturating_duration_since(Instant::now())), async |_| {
+                info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
+                Ok(if info.unclaimed_in.is_empty() { Check::Done(()) } else { Check::QUIET })
+            })
+            .await?;
+        }
+        if !info.unclaimed_in.is_empty() {
+            eprintln!(
+                "warning: the tag is not yet recorded in {}; until an agent has done that, a hub restored from an earlier snapshot \
+                 would not keep its bytes",
+                info.unclaimed_in.join(", ")
+            );
+        }
+        let mut text = format!("{}@{tag} is {}", self.name, summary(&info));
+        match &info.warning {
+            Some(warning) => eprintln!("warning: {}", output::plain(warning)),
+            None => text += &format!("; its bytes are kept in {}", info.kept_in.join(", ")),
+        }
+        self.print(&text, &json!(info))
+    }
+
+    async fn roll_back(&self, version: &str) -> Result<()> {
+        let name = self.name;
+        let info = self.change(Method::PUT, "rollback", &[("version", version)]).await?;
+        let text = format!("{name} stays at {} until `fluvial dataset rollback {name} --release`", summary(&info));
+        self.print(&text, &json!(info))
+    }
+
+    async fn release(&self) -> Result<()> {
+        let info = self.change(Method::DELETE, "rollback", &[]).await?;
+        self.print(&format!("{} follows its sources, and is at {}", self.name, summary(&info)), &json!(info))
+    }
+}
+
+fn summary(VersionInfo { version, .. }: &VersionInfo) -> String {
+    let files = output::count(version.files, "file", "files");
+    let size = output::bytes(version.bytes);
+    format!("version {} of {:.0} ({files}, {size}, root {:.12})", version.number, version.time, version.root)
+}
+
+fn or_dash(text: String) -> String {
+    if text.is_empty() { "-".to_owned() } else { text }
+}
+
+fn version_table(answer: &Value) -> Result<String> {
+    let versions: Vec<VersionInfo> = objects::decode_answer(answer)?;
+    let row = |(at, info): (usize, &VersionInfo)| {
+        let version = &info.version;
+        let restore_point = match info.kept_until {
+            Some(expiry) => format!("restore point until {expiry:.0}"),
+            None => "restore point".to_owned(),
+        };
+        let returned = version.gaps.last().map(|gap| format!("again from {:.0}", gap.until)).unwrap_or_default();
+        let states = [
+            (!returned.is_empty(), returned.as_str()),
+            (info.current, "current"),
+            (info.held, "rolled back"),
+            (version.in_use, "in use"),
+            (version.restore_point.is_some(), &restore_point),
+        ];
+        vec![
+            version.number.to_string(),
+            format!("{:.0}", version.time),
+            format!("{:.12}", version.root),
+            version.files.to_string(),
+            output::bytes(version.bytes),
+            output::plain(answer[at]["cause"].as_str().unwrap_or(version.cause.as_str())),
+            or_dash(version.tags.join(",")),
+            copies_of(info),
+            states.iter().filter_map(|(is, state)| is.then_some(*state)).collect::<Vec<_>>().join(", "),
+        ]
+    };
+    let headings = ["VERSION", "TIME", "ROOT", "FILES", "SIZE", "CAUSE", "TAGS", "COPIES", "NOTE"];
+    let untagged = versions.iter().filter(|info| info.version.tags.is_empty());
+    untagged.filter_map(|info| info.warning.as_ref()).for_each(|why| eprintln!("warning: {}", output::plain(why)));
+    Ok(output::table(&headings.map(str::to_owned), versions.iter().enumerate().map(row).collect(), &[3, 4]))
+}
+
+/// The line below the table of versions that says how much space earlier versions take in each Storage; empty if they
+/// take none.
+fn kept_space(by_storage: &Value) -> String {
+    let in_storage = |(storage, bytes): (&String, &Value)| {
+        Some(format!("{} in {}", output::bytes(bytes.as_u64()?), output::plain(storage)))
+    };
+    let all: Vec<String> = by_storage.as_object().into_iter().flatten().filter_map(in_storage).collect();
+    if all.is_empty() { String::new() } else { format!("\nrestore points and tagged versions take {}", all.join(", ")) }
+}
+
+fn lineage_text(name: &str, lineage: &Lineage) -> String {
+    let subject = lineage.version.map_or_else(|| name.to_owned(), |number| format!("{name}@{number}"));
+    let shown = |id: &VersionId| format!("{id}{}", if id.deleted { " (deleted)" } else { "" });
+    let row = |Run { job, outputs, inherited_by }: &Run| {
+        let marks = [(job.failed, " (failed)"), (job.reported, " (reported)")];
+        let marks: String = marks.iter().filter_map(|(applies, mark)| applies.then_some(*mark)).collect();
+        let inputs: Vec<String> = job.inputs.iter().map(shown).chain(job.other_inputs.iter().cloned()).collect();
+        let written = |id: &VersionId| match inherited_by.iter().rfind(|later| later.uid == id.uid) {
+            Some(later) => format!("{} (still in @{})", shown(id), later.version),
+            None => shown(id),
+        };
+        vec![
+            output::plain(&job.name) + &marks,
+            or_dash(output::plain(&inputs.join(", "))),
+            or_dash(outputs.iter().map(written).collect::<Vec<_>>().join(", ")),
+            or_dash(output::plain(&job.creator)),
+            format!("{:.0}", job.time),
+        ]
+    };
+    let section = |title: &str, runs: &[Run]| match runs {
+        [] => format!("{title} {subject}: no job is recorded that you may see\n"),
+        _ => {
+            let headings = ["JOB", "READ", "WROTE", "CREATOR", "TIME"].map(str::to_owned);
+            format!("{title} {subject}:\n{}", output::full_table(&headings, runs.iter().map(row).collect(), &[]))
+        }
+    };
+    let note = if lineage.truncated { "older jobs have also written files of it; their record is gone\n" } else { "" };
+    format!("{}{note}\n{}", section("What made", &lineage.upstream), section("What was made from", &lineage.downstream))
+}

@@ -1,0 +1,89 @@
+//! `fluvial hook`: webhooks for change notifications from object stores and events from other systems.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result};
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use clap::{Args, Subcommand};
+use fluvial_kinds::kinds::{SecretKeySelector, SourceHook, SourceHookSpec};
+use fluvial_kinds::resource::Resource as _;
+use secrecy::{ExposeSecret as _, SecretString};
+use serde_json::json;
+
+use crate::args::Namespace;
+use crate::commands::common::options::{self, OptionsSecret};
+use crate::kinds::in_path;
+use crate::{client, objects, output};
+
+/// The key of the token in the Secret.
+const KEY: &str = "token";
+/// The length of a token: 256 bits, which cannot be guessed.
+const TOKEN_BYTES: usize = 32;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create a webhook for bucket notifications (`url`) and CloudEvents (`events`). Its token is printed only once.
+    Create(Create),
+}
+
+#[derive(Debug, Args)]
+pub struct Create {
+    name: String,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// Write the hub's CA certificates to this file, for the sender to trust.
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    print: output::CreateOutput,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    let Command::Create(Create { name, namespace, ca_file, print }) = command;
+    let path = client::kubeconfig(kubeconfig.clone())?;
+    let client = client::connect(kubeconfig).await?;
+    let namespace = namespace.of(&client);
+    in_path("namespace", namespace)?;
+    in_path("hook", &name)?;
+    let HubEndpoint { server, ca } = hub(&path)?;
+    let token: SecretString = URL_SAFE_NO_PAD.encode(rand::random::<[u8; TOKEN_BYTES]>()).into();
+    let values = BTreeMap::from([(KEY.to_owned(), token.clone())]);
+    let secret = format!("{name}-hook-token");
+    let options_secret = OptionsSecret::new(namespace, secret.clone(), format!("sourcehook.{name}"), values);
+    let reference = SecretKeySelector { name: secret, key: KEY.to_owned(), ..Default::default() };
+    let hook = SourceHook::new(namespace, &name, SourceHookSpec { token_secret_ref: reference });
+    let hook = hook.to_value().context("writing the hook as JSON")?;
+    options::create_with(&client, &objects::path(&SourceHook::INFO, namespace, None), &hook, &options_secret).await?;
+    if let Some(file) = ca_file {
+        std::fs::write(&file, ca).with_context(|| format!("writing {}", file.display()))?;
+    }
+    let own = objects::path(&SourceHook::INFO, namespace, Some(&name));
+    let [url, events] = ["notifications", "events"].map(|what| format!("{server}{own}/{what}"));
+    let answer = json!({ "url": url, "events": events, "token": token.expose_secret() });
+    let line = answer.to_string();
+    print.print_value(&line, &format!("sourcehook.fluvial.io/{name}"), || Ok(answer))
+}
+
+/// Where a hub listens, and how a client verifies it.
+pub(crate) struct HubEndpoint {
+    /// The hub's URL, without a trailing slash.
+    pub server: String,
+    /// The CA certificates, in PEM format.
+    pub ca: Vec<u8>,
+}
+
+/// Reads the hub of the current context from the kubeconfig at `path`.
+pub(crate) fn hub(path: &std::path::Path) -> Result<HubEndpoint> {
+    let shown = || format!("reading {}", path.display());
+    let file = fluvial_kube::read_kubeconfig(path).with_context(shown)?;
+    let context = file.contexts.iter().find(|context| Some(&context.name) == file.current_context.as_ref());
+    let named = context.and_then(|context| context.context.as_ref()).map(|context| &context.cluster);
+    let cluster = file.clusters.iter().find(|cluster| Some(&cluster.name) == named).and_then(|c| c.cluster.as_ref());
+    let server =
+        cluster.and_then(|cluster| cluster.server.clone()).context("it names no server").with_context(shown)?;
+    let ca = cluster.and_then(|cluster| cluster.certificate_authority_data.as_deref()).unwrap_or_default();
+    let ca = STANDARD.decode(ca).context("certificate-authority-data is not valid base64").with_context(shown)?;
+    Ok(HubEndpoint { server: server.trim_end_matches('/').to_owned(), ca })
+}

@@ -1,0 +1,193 @@
+//! `fluvial cluster`: list, approve, drain and remove member clusters.
+
+mod drain;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, Subcommand};
+use fluvial_kinds::kinds::cluster::REQUESTED_BY;
+use fluvial_kinds::kinds::{CacheLocation, Cluster, Storage};
+use fluvial_kinds::resource::Resource;
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+
+use crate::args::duration;
+use crate::client::{self, JSON, MERGE_PATCH};
+use crate::commands::objects::delete::copies::{CopyOptions, Target};
+use crate::commands::objects::delete::{gone, remove as delete};
+use crate::commands::objects::get::{self, Form, ObjectFilter};
+use crate::commands::objects::query;
+use crate::kinds::in_path;
+use crate::{objects, output};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the clusters.
+    List {
+        /// Only clusters with these labels.
+        #[arg(short = 'l', long)]
+        selector: Option<String>,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Form,
+    },
+    /// Show one cluster.
+    Get {
+        name: String,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Form,
+    },
+    /// Admit clusters that have registered themselves. To deny one, remove it.
+    Approve {
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
+    /// Stop assigning work to a cluster. Placements move their caches to other clusters, if any fit.
+    Drain {
+        name: String,
+        /// Put the cluster back into service.
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Remove a cluster, delete its caches and revoke its certificates.
+    Remove(Remove),
+}
+
+#[derive(Debug, Args)]
+pub struct Remove {
+    name: String,
+    /// Return without waiting for the removal.
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    /// Wait until it is gone; this is the default.
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait.
+    #[arg(long, default_value = "60s", value_parser = duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    copies: CopyOptions,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    match command {
+        Command::List { selector, output } => {
+            let which = ObjectFilter { labels: selector.as_deref(), ..ObjectFilter::default() };
+            get::one_kind(&client, "clusters", which, output).await
+        }
+        Command::Get { name, output } => {
+            get::one_kind(&client, "clusters", ObjectFilter { name: Some(&name), ..ObjectFilter::default() }, output)
+                .await
+        }
+        Command::Approve { names } => {
+            for name in &names {
+                approve(&client, name).await?;
+            }
+            Ok(())
+        }
+        Command::Drain { name, undo: false } => drain::run(&client, &name, &path(&name)?).await,
+        Command::Drain { name, undo: true } => {
+            let patch = json!({ "spec": { "drain": false } });
+            client::write(&client, Method::PATCH, &path(&name)?, Some((MERGE_PATCH, &patch))).await?;
+            output::print(&format!("cluster \"{name}\" accepts work again"))
+        }
+        Command::Remove(arguments) => {
+            let target =
+                Target { kind: "cluster", namespace: "", name: &arguments.name, path: &path(&arguments.name)? };
+            arguments.copies.apply(&client, target, arguments.timeout).await?;
+            let within = (!arguments.no_wait).then_some(arguments.timeout);
+            remove(&client, &arguments.name, arguments.copies, within, &mut |line| eprintln!("{line}")).await?;
+            let done = if arguments.no_wait { "is being removed" } else { "is removed: its certificates are revoked" };
+            output::print(&format!("cluster \"{}\" {done}", arguments.name))
+        }
+    }
+}
+
+fn path(name: &str) -> Result<String> {
+    Ok(objects::path(&Cluster::INFO, "", Some(in_path("cluster", name)?)))
+}
+
+/// The name of the fleet's only cluster, as the default of `--cluster`.
+pub(crate) async fn only(client: &Client) -> Result<String> {
+    const NAMED: usize = 10;
+    let names = objects::names(client, &objects::path(&Cluster::INFO, "", None), NAMED).await;
+    match names.context("choosing a cluster, as --cluster is not given")?.as_slice() {
+        [] => anyhow::bail!("the fleet has no cluster: add one with `fluvial token create --cluster NAME`"),
+        [name] => Ok(name.clone()),
+        names => {
+            anyhow::bail!("the fleet has several clusters: choose one with --cluster, such as {}", names.join(", "))
+        }
+    }
+}
+
+async fn approve(client: &Client, name: &str) -> Result<()> {
+    let patch = json!({ "spec": { "approval": "Approved" } });
+    let cluster = client::write(client, Method::PATCH, &path(name)?, Some((MERGE_PATCH, &patch))).await?;
+    ensure!(cluster["spec"]["approval"] == "Approved", "this hub is too old to approve clusters: upgrade it");
+    output::print(&match cluster["metadata"]["annotations"][REQUESTED_BY].as_str() {
+        Some(by) => format!("cluster \"{name}\" is approved, as requested with {}", output::plain(by)),
+        None => format!("cluster \"{name}\" is approved; if no agent has that name yet, the first that asks gets it"),
+    })
+}
+
+/// The clusters whose agents wait for approval, as rows for `fluvial status`.
+pub(crate) async fn waiting(client: &Client) -> Result<Vec<Value>> {
+    let sql = "select name from clusters where state = 'Pending' order by name limit 20";
+    let names = query::ask(client, sql, query::Form::Json, "linearizable").await?;
+    let mut rows = Vec::new();
+    for row in serde_json::from_slice::<Vec<Value>>(&names).context("reading the hub's response")? {
+        let cluster = match client::get(client, &path(&output::cell(&row["name"]))?, JSON).await {
+            Err(failure) if matches!(failure.code(), Some(403 | 404)) => continue,
+            cluster => cluster?,
+        };
+        if !cluster["status"]["applicant"].is_null() && cluster["spec"]["approval"] != "Approved" {
+            rows.push(json!({ "name": row["name"], "request": cluster["metadata"]["annotations"][REQUESTED_BY] }));
+        }
+    }
+    Ok(rows)
+}
+
+async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
+    let all = client::get(client, path, JSON).await?;
+    let items = all.get("items").and_then(Value::as_array).into_iter().flatten();
+    items.map(objects::decode).collect()
+}
+
+/// Removes a cluster and, if `within` is set, waits that long until it is gone. Tells `on_progress` which caches are
+/// removed and which Storages remain.
+///
+/// # Errors
+/// If an API call fails, or on timeout, in which case the removal continues.
+pub(crate) async fn remove(
+    client: &Client,
+    name: &str,
+    copies: CopyOptions,
+    within: Option<Duration>,
+    on_progress: &mut impl FnMut(&str),
+) -> Result<()> {
+    let path = path(name)?;
+    let all =
+        format!("/apis/{}/{}/{}", CacheLocation::INFO.group, CacheLocation::INFO.version, CacheLocation::INFO.plural);
+    let caches: Vec<CacheLocation> = list(client, &all).await?;
+    let caches: Vec<_> = caches.into_iter().filter(|location| location.spec.cluster == name).collect();
+    let storages: Vec<Storage> = list(client, &objects::path(&Storage::INFO, "", None)).await?;
+    let storages: Vec<String> =
+        storages.into_iter().filter(|s| s.spec.cluster == name).map(|s| s.metadata.name).collect();
+    let left = delete(client, &copies.guarded(&path)).await?;
+    if !caches.is_empty() {
+        let bytes = caches.iter().filter_map(|cache| cache.status.as_ref()).map(|status| status.cached_bytes).sum();
+        let many = output::count(caches.len() as u64, "cache", "caches");
+        on_progress(&format!("removing {many} in \"{name}\" ({})", output::bytes(bytes)));
+    }
+    if !storages.is_empty() {
+        on_progress(&format!(
+            "warning: storages that belong to \"{name}\" are kept, with their data: {}",
+            storages.join(", ")
+        ));
+    }
+    let (Some(left), Some(within)) = (left, within) else { return Ok(()) };
+    gone(client, &path, &left, within).await.with_context(|| format!("cluster \"{name}\""))
+}

@@ -1,0 +1,98 @@
+//! `fluvial cluster drain`: takes a cluster out of service, and warns of the caches that no other cluster takes over.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+
+use crate::client::{self, MERGE_PATCH};
+use crate::commands::objects::query;
+use crate::output;
+use crate::wait::{self, Check};
+
+/// How long to wait for the Placements to choose other clusters.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of Placements that one warning names.
+const NAMED: usize = 10;
+
+/// The clusters of each Placement, by `NAMESPACE/NAME`.
+type Choices = BTreeMap<String, Vec<String>>;
+
+pub(super) async fn run(client: &Client, name: &str, path: &str) -> Result<()> {
+    let before = choices(client).await;
+    client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &json!({ "spec": { "drain": true } })))).await?;
+    output::print(&format!(
+        "cluster \"{name}\" takes no new work, and Placements drop their caches there; copies in its storages stay. \
+         To use it again: fluvial cluster drain {name} --undo"
+    ))?;
+    match Box::pin(outcome(client, name, before)).await {
+        Ok(lines) => lines.iter().for_each(|line| eprintln!("warning: {}", output::plain(line))),
+        Err(error) => eprintln!("warning: it is not known whether other clusters take its caches: {error:#}"),
+    }
+    Ok(())
+}
+
+async fn choices(client: &Client) -> Result<Choices> {
+    let sql = "select namespace || '/' || name as placement, clusters from placements where datasets > 0";
+    let rows: Vec<Value> = serde_json::from_slice(&query::ask(client, sql, query::Form::Json, "linearizable").await?)?;
+    let clusters = |row: &Value| serde_json::from_str(row["clusters"].as_str().unwrap_or_default()).unwrap_or_default();
+    Ok(rows.iter().map(|row| (output::cell(&row["placement"]), clusters(row))).collect())
+}
+
+async fn outcome(client: &Client, name: &str, before: Result<Choices>) -> Result<Vec<String>> {
+    let before = before?;
+    let mut after = None;
+    let ended = wait::until(TIMEOUT, async |_| {
+        let is_chosen = after.insert(choices(client).await?).values().flatten().any(|cluster| cluster == name);
+        Ok(if is_chosen { Check::QUIET } else { Check::Done(()) })
+    })
+    .await?;
+    match (after, ended) {
+        (None, Err(why)) => bail!("the hub has not answered{why}"),
+        (after, _) => Ok(warnings(name, &before, &after.unwrap_or_default())),
+    }
+}
+
+/// Warnings about the Placements that had chosen the drained cluster `name`, and have found no replacement for it.
+fn warnings(name: &str, before: &Choices, after: &Choices) -> Vec<String> {
+    let has_it = |clusters: &[String]| clusters.iter().any(|cluster| cluster == name);
+    let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (placement, old) in before.iter().filter(|(_, old)| has_it(old)) {
+        let what = match after.get(placement) {
+            Some(new) if has_it(new) => "these Placements have not chosen again yet",
+            Some(new) if new.is_empty() => "no other cluster fits these Placements, so they now cache nothing",
+            Some(new) if new.len() < old.len() => {
+                "no further cluster fits these Placements, so they have one cache less"
+            }
+            _ => continue,
+        };
+        groups.entry(what).or_default().push(placement);
+    }
+    let line = |(what, placements): (&str, Vec<&str>)| {
+        let more = placements.len().checked_sub(NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+        format!("{what}: {}{}", placements[..placements.len().min(NAMED)].join(", "), more.unwrap_or_default())
+    };
+    groups.into_iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_placements_without_a_replacement_are_named() {
+        let choices = |value: Value| serde_json::from_value::<Choices>(value).unwrap();
+        let before =
+            choices(json!({ "moved": ["a"], "only": ["a"], "all": ["a", "b"], "other": ["b"], "slow": ["a"] }));
+        let after = choices(json!({ "moved": ["b"], "only": [], "all": ["b"], "other": [], "slow": ["a"] }));
+        let expected = [
+            "no further cluster fits these Placements, so they have one cache less: all",
+            "no other cluster fits these Placements, so they now cache nothing: only",
+            "these Placements have not chosen again yet: slow",
+        ];
+        assert_eq!(warnings("a", &before, &after), expected);
+    }
+}

@@ -1,0 +1,152 @@
+//! `fluvial doctor`: asks every hub, agent and node about its machine, and says what is wrong.
+//!
+//! Invariants: the command works even if the hubs have no majority; a check that could not be made is reported as a
+//! finding.
+
+mod bundle;
+mod data;
+mod identities;
+mod judge;
+mod routes;
+mod secrets;
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use fluvial_base::health::{Finding, Severity};
+use futures::StreamExt as _;
+use jiff::Timestamp;
+use kube::Client;
+use serde_json::{Value, json};
+
+use self::judge::Examination;
+use super::hubs;
+use crate::client::{self, JSON};
+use crate::commands::objects::query;
+use crate::output;
+
+/// How many clusters are asked at a time.
+const CONCURRENCY: usize = 32;
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Check only these clusters, and the hubs.
+    #[arg(long, value_name = "NAME")]
+    cluster: Vec<String>,
+    /// Also write a tar archive for support. It has names, addresses, states and messages, and no Secrets or specs.
+    #[arg(long, value_name = "FILE")]
+    bundle: Option<PathBuf>,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: output::Form,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+    let certificate = identities::own_certificate(kubeconfig.clone());
+    let is_expired = certificate.as_ref().is_some_and(|finding| finding.severity == Severity::Error);
+    let client = client::connect(kubeconfig).await;
+    let mut examination = Examination::default();
+    examination.findings.extend(certificate);
+    match &client {
+        Ok(client) => examine(client, &arguments.cluster, &mut examination).await,
+        Err(_) if is_expired => {}
+        Err(error) => examination.unchecked(Severity::Error, "hubs", format!("{error:#}"), "see the hubs' logs"),
+    }
+    examination.findings.sort_by_key(|finding| finding.severity);
+    if let Some(file) = &arguments.bundle {
+        bundle::write(client.as_ref().ok(), &examination, file).await?;
+        eprintln!("wrote {}", file.display());
+    }
+    let Examination { findings, checked, .. } = &examination;
+    let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count() as u64;
+    let errors = output::count(count(Severity::Error), "error", "errors");
+    if arguments.output == output::Form::Table {
+        output::print(&text(findings))?;
+        output::print(&format!(
+            "Checked {}, {} and {}: {errors}, {}.",
+            output::count(checked.hubs, "hub", "hubs"),
+            output::count(checked.agents, "agent", "agents"),
+            output::count(checked.nodes, "further node", "further nodes"),
+            output::count(count(Severity::Warning), "warning", "warnings"),
+        ))?;
+    } else {
+        output::value(&json!({ "findings": findings, "checked": checked }), arguments.output)?;
+    }
+    ensure!(count(Severity::Error) == 0, "found {errors}");
+    Ok(())
+}
+
+async fn examine(client: &Client, only: &[String], examination: &mut Examination) {
+    let rights = "it needs the role fluvial:fleet-view";
+    match hubs::details(client).await {
+        Ok(hubs) => examination.hubs(hubs, Timestamp::now()),
+        Err(failure) if failure.code() == Some(403) => {
+            examination.unchecked(Severity::Note, "hubs", "hubs and agents were not checked".to_owned(), rights);
+        }
+        Err(failure) => examination.unchecked(Severity::Error, "hubs", failure.to_string(), rights),
+    }
+    let listed = async {
+        let rows = query::ask(client, "select name, state from clusters order by name", query::Form::Json, "stale");
+        serde_json::from_slice::<Vec<Value>>(&rows.await?).context("reading the hub's response")
+    };
+    let mut clusters = listed.await.unwrap_or_else(|error| {
+        examination.unchecked(Severity::Error, "clusters", format!("{error:#}"), rights);
+        Vec::new()
+    });
+    clusters.retain(|cluster| only.is_empty() || only.iter().any(|name| cluster["name"] == name.as_str()));
+    for name in only.iter().filter(|name| !clusters.iter().any(|cluster| cluster["name"] == name.as_str())) {
+        let problem = "there is no such cluster".to_owned();
+        examination.unchecked(Severity::Error, &format!("cluster {name}"), problem, "see `fluvial cluster list`");
+    }
+    let ask = async |cluster: Value| {
+        let name = output::cell(&cluster["name"]);
+        let state = output::cell(&cluster["state"]);
+        let health = client::get(client, &format!("/apis/fluvial.io/v1alpha1/clusters/{name}/health"), JSON).await;
+        (name, state, health.unwrap_or_else(|failure| json!({ "problem": failure.to_string() })))
+    };
+    let mut answers = futures::stream::iter(clusters).map(|cluster| Box::pin(ask(cluster))).buffered(CONCURRENCY);
+    while let Some((name, state, health)) = answers.next().await {
+        examination.findings.extend(identities::second_agent(&name, &health));
+        examination.findings.extend(routes::findings(&name, &health));
+        examination.cluster(&name, &state, health);
+    }
+    if only.is_empty() {
+        match crate::commands::objects::grant_impact::findings(client).await {
+            Ok(findings) => examination.findings.extend(findings),
+            Err(error) => examination.unchecked(Severity::Note, "grants", format!("{error:#}"), "see the hubs' logs"),
+        }
+        match crate::commands::common::fleet_keys::findings(client).await {
+            Ok(findings) => examination.findings.extend(findings),
+            Err(error) => examination.unchecked(Severity::Warning, "keys", format!("{error:#}"), rights),
+        }
+        match secrets::findings(client).await {
+            Ok(findings) => examination.findings.extend(findings),
+            Err(error) => examination.unchecked(Severity::Note, "secrets", format!("{error:#}"), "see the hubs' logs"),
+        }
+        match data::findings(client, examination.answers.contains_key("hubs")).await {
+            Ok(findings) => examination.findings.extend(findings),
+            Err(error) => {
+                examination.unchecked(Severity::Warning, "datasets", format!("{error:#}"), "see the hubs' logs")
+            }
+        }
+    }
+}
+
+/// Formats the findings. Findings that differ only in their subject are shown together.
+fn text(findings: &[Finding]) -> String {
+    const NAMED: usize = 3;
+    let mut groups: Vec<(&Finding, Vec<&str>)> = Vec::new();
+    for finding in findings {
+        match groups.iter_mut().find(|(first, _)| first.problem == finding.problem && first.advice == finding.advice) {
+            Some((_, subjects)) => subjects.push(&finding.subject),
+            None => groups.push((finding, vec![&finding.subject])),
+        }
+    }
+    let show = |(finding, subjects): (&Finding, Vec<&str>)| {
+        let more = subjects.len().checked_sub(NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+        let subjects = subjects[..subjects.len().min(NAMED)].join(", ") + &more.unwrap_or_default();
+        let line = output::plain(&format!("{subjects}: {}", finding.problem));
+        format!("{:<8} {line}\n         {}\n", output::cell(&json!(finding.severity)), output::plain(&finding.advice))
+    };
+    groups.into_iter().map(show).collect()
+}

@@ -1,0 +1,96 @@
+//! The checks of the data: lost places, work that is held up, and the ages of the last backup, check and hub snapshot.
+
+use anyhow::Result;
+use fluvial_base::health::{Finding, Severity};
+use fluvial_kinds::display::age;
+use jiff::{SignedDuration, Timestamp};
+use kube::Client;
+use serde_json::Value;
+
+use crate::commands::fleet::risks::{self, LastSuccess, MAX_ROWS, Risk};
+use crate::output::cell;
+
+/// Stale reads, so that a hub without a majority can answer too.
+const CONSISTENCY: &str = "stale";
+
+pub(super) async fn findings(client: &Client, sees_hubs: bool) -> Result<Vec<Finding>> {
+    let mut findings = Vec::new();
+    for risk in risks::lists() {
+        let rows = risks::if_known(client, &risk.sql, CONSISTENCY).await?.unwrap_or_default();
+        findings.extend(of_list(&risk, &rows));
+    }
+    let successes = risks::last_successes(client, sees_hubs, CONSISTENCY).await?;
+    findings.extend(successes.iter().filter_map(|last| of_age(last, Timestamp::now())));
+    Ok(findings)
+}
+
+fn of_list(risk: &Risk, rows: &[Value]) -> Vec<Finding> {
+    let finding =
+        |subject, problem, advice| Finding { severity: Severity::Warning, subject, check: risk.key, problem, advice };
+    let of_row = |row: &Value| {
+        let namespace = row["namespace"].as_str().map(|namespace| format!("{namespace}/")).unwrap_or_default();
+        finding(
+            format!("{} {namespace}{}", risk.noun, cell(&row["name"])),
+            cell(&row["reason"]),
+            risk.advice.to_owned(),
+        )
+    };
+    let more = (rows.len() > MAX_ROWS).then(|| {
+        let problem = format!("there are more than these {MAX_ROWS}");
+        finding(risk.title.to_owned(), problem, format!("list all: fluvial query \"{}\"", risk.sql))
+    });
+    rows.iter().take(MAX_ROWS).map(of_row).chain(more).collect()
+}
+
+/// A finding about the age of the last backup, check or hub snapshot, with the limits of the shipped alert rules. If
+/// there never was one, only the hub snapshot gets a note, because not everybody wants backups.
+fn of_age(last: &LastSuccess, now: Timestamp) -> Option<Finding> {
+    let (days, subject, advice) = match last.key {
+        "backup" => (8, "datasets", "run `fluvial backup` with --schedule"),
+        "check" => (35, "datasets", "run `fluvial verify`, or let `fluvial protect` do it"),
+        _ => (2, "hubs", "run `fluvial hub snapshot save` on a timer"),
+    };
+    let (severity, problem) = match last.time {
+        None if subject == "hubs" => (Severity::Note, "no hub snapshot is on record".to_owned()),
+        None => return None,
+        Some(time) => {
+            let is_old = now.duration_since(time) > SignedDuration::from_hours(24 * days);
+            let problem = format!("the last {} was {} ago", last.what, age(time, now.max(time)));
+            (if is_old { Severity::Warning } else { Severity::Note }, problem)
+        }
+    };
+    let advice = if severity == Severity::Note && last.time.is_some() {
+        format!("it becomes a warning after {days} days")
+    } else {
+        advice.to_owned()
+    };
+    Some(Finding { severity, subject: subject.to_owned(), check: "age", problem, advice })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_long_list_ends_with_the_query_for_all() {
+        let rows = vec![json!({ "namespace": "team", "name": "photos", "reason": "why" }); MAX_ROWS + 1];
+        let found = of_list(&risks::lists()[1], &rows);
+        assert_eq!((found.len(), found[0].subject.as_str()), (MAX_ROWS + 1, "dataset team/photos"));
+        assert!(found[MAX_ROWS].advice.contains("from datasets where at_risk = 1"));
+    }
+
+    #[test]
+    fn an_old_success_is_a_warning() {
+        let severity = |key, days: Option<i64>| {
+            let now = Timestamp::UNIX_EPOCH;
+            let time = days.map(|days| now - SignedDuration::from_hours(24 * days));
+            of_age(&LastSuccess { key, what: key, time }, now).map(|finding| finding.severity)
+        };
+        let note = Some(Severity::Note);
+        let warning = Some(Severity::Warning);
+        assert_eq!([None, Some(1), Some(3)].map(|days| severity("hubSnapshot", days)), [note, note, warning]);
+        assert_eq!([None, Some(3), Some(9)].map(|days| severity("backup", days)), [None, note, warning]);
+    }
+}

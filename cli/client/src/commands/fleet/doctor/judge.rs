@@ -1,0 +1,126 @@
+//! Turns the answers of hubs and clusters into findings.
+
+use fluvial_base::health::Severity::{Error, Note, Warning};
+use fluvial_base::health::{Finding, Machine, Severity};
+use jiff::Timestamp;
+use serde::{Deserialize as _, Serialize};
+use serde_json::{Map, Value};
+
+use crate::output::cell;
+
+/// A hub that is more than this many revisions behind gets a warning. Smaller lags are normal while writes go on.
+const LAG: u64 = 1000;
+
+#[derive(Debug, Default)]
+pub(super) struct Examination {
+    pub(super) findings: Vec<Finding>,
+    pub(super) checked: Checked,
+    /// The raw answers of the hubs and clusters, for the support archive.
+    pub(super) answers: Map<String, Value>,
+    /// The version of the hub that answered, with which all other machines are compared.
+    version: String,
+}
+
+/// How many machines were measured.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Checked {
+    pub(super) hubs: u64,
+    pub(super) agents: u64,
+    pub(super) nodes: u64,
+}
+
+impl Examination {
+    fn add(&mut self, severity: Severity, subject: &str, check: &'static str, problem: String, advice: &str) {
+        let subject = subject.to_owned();
+        let advice = advice.to_owned();
+        self.findings.push(Finding { severity, subject, check, problem, advice });
+    }
+
+    pub(super) fn unchecked(&mut self, severity: Severity, subject: &str, why: String, advice: &str) {
+        self.add(severity, subject, "reachability", why, advice);
+    }
+
+    /// Adds the findings about the hubs in `list`. `now` is this machine's time when the list arrived.
+    pub(super) fn hubs(&mut self, list: Value, now: Timestamp) {
+        let hubs = list["items"].as_array().cloned().unwrap_or_default();
+        let mut answering = hubs.iter().filter(|hub| hub["id"] == list["self"]);
+        if let Some(own) = answering.find_map(|hub| Machine::deserialize(&hub["machine"]).ok()) {
+            self.version.clone_from(&own.version);
+            let here = Machine { version: env!("CARGO_PKG_VERSION").to_owned(), time: now, ..Machine::default() };
+            self.findings.extend(here.received_at(own.time).findings("this command", &own.version));
+        }
+        let voters = hubs.iter().filter(|hub| hub["role"] == "voter").count();
+        if !hubs.iter().any(|hub| hub["leader"] == true) {
+            let advice = &format!("start the missing hubs; {}", crate::commands::fleet::hubs::LOST_MAJORITY);
+            self.add(Error, "hubs", "majority", "there is no leader, so nothing can be changed".to_owned(), advice);
+        } else if voters < 3 {
+            let problem = "with fewer than three hubs, the loss of one stops all changes".to_owned();
+            self.add(if voters == 1 { Note } else { Warning }, "hubs", "majority", problem, "run three in production");
+        }
+        for hub in &hubs {
+            let name = cell(&hub["name"]);
+            let address = cell(&hub["address"]);
+            if let Ok(machine) = Machine::deserialize(&hub["machine"]) {
+                self.checked.hubs += 1;
+                self.findings.extend(machine.findings(&name, &self.version));
+            }
+            match hub["state"].as_str() {
+                Some("Ready") => {}
+                Some("NotReady") => {
+                    let advice = format!(
+                        "its /readyz and its log say why; if only this hub stays so, replace it: `fluvial hub remove {name}`"
+                    );
+                    self.unchecked(Error, &name, "it is not ready".to_owned(), &advice);
+                }
+                Some("Unreachable") => {
+                    let advice = format!("start it, or replace it: `fluvial hub remove {name}`");
+                    self.unchecked(Error, &name, format!("the other hubs do not reach it at {address}"), &advice);
+                }
+                _ => self.add(Warning, &name, "version", "it is too old to be checked".to_owned(), "upgrade it"),
+            }
+            if let Some(lag) = hub["lag"].as_u64().filter(|lag| *lag > LAG) {
+                self.add(
+                    Warning,
+                    &name,
+                    "lag",
+                    format!("it is {lag} revisions behind"),
+                    "if that lasts, check its disk and network",
+                );
+            }
+        }
+        self.answers.insert("hubs".to_owned(), list);
+    }
+
+    pub(super) fn cluster(&mut self, name: &str, state: &str, health: Value) {
+        let subject = format!("cluster {name}");
+        match (Machine::deserialize(&health["machine"]), state) {
+            (Ok(agent), _) => {
+                self.checked.agents += 1;
+                self.findings.extend(agent.findings(&subject, &self.version));
+                for node in &agent.nodes {
+                    self.checked.nodes += 1;
+                    self.findings.extend(node.findings(&format!("node {name}/{}", node.name), &self.version));
+                }
+            }
+            (_, "Pending") => {
+                let advice = "start its agent, or approve it if `fluvial status` lists it as waiting";
+                self.unchecked(Warning, &subject, "its agent has never connected".to_owned(), advice);
+            }
+            (_, "Leaving") => self.unchecked(Note, &subject, "it is being removed".to_owned(), "wait for that"),
+            (_, "Ready") => {
+                self.unchecked(Warning, &subject, cell(&health["problem"]), "see its agent's log and version")
+            }
+            _ => {
+                let advice =
+                    "check that its agent runs, and its log; if it is gone for good, `fluvial cluster remove` it";
+                self.unchecked(Error, &subject, format!("it is {state}: {}", cell(&health["problem"])), advice);
+            }
+        }
+        let missing: Vec<String> = health["missingFeatures"].as_array().into_iter().flatten().map(cell).collect();
+        if state == "Ready" && !missing.is_empty() {
+            let problem = format!("its agent is older than the hub, and lacks {}", missing.join(", "));
+            self.add(Warning, &subject, "version", problem, "upgrade it: work that needs these features waits");
+        }
+        self.answers.insert(subject, health);
+    }
+}

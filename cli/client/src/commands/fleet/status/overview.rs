@@ -1,0 +1,138 @@
+//! Lays out `fluvial status` for a person: the data first, then what is running and what is wrong, and last the fleet.
+
+use std::time::Duration;
+
+use fluvial_kinds::display::human_duration;
+use serde_json::{Value, json};
+
+use crate::commands::common::copy_state::{BEHIND, in_words, when};
+use crate::commands::fleet::risks::{LastSuccess, MAX_ROWS};
+use crate::output::{self, places};
+
+/// The sections about the data. Rows in these sections, and in those of [`WORK`], are normal and signal no problem.
+const DATA: [&str; 2] = ["copies", "datasets"];
+const WORK: [&str; 2] = ["running", "syncs"];
+const FLEET: [&str; 3] = ["hubs", "clusters", "storages"];
+/// A cache that is fuller than this many per cent is worth a look.
+const NEARLY_FULL: f64 = 90.0;
+
+/// A list of the status, with its key in the JSON output.
+pub(super) struct Section {
+    pub key: &'static str,
+    pub title: &'static str,
+    /// One row more than [`MAX_ROWS`] means that there are others.
+    pub rows: Vec<Value>,
+    /// What to do about the rows.
+    pub advice: String,
+}
+
+pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
+    let rows = |key: &str| sections.iter().find(|section| section.key == key).map_or(&[][..], |section| &section.rows);
+    let is_shown = |section: &&Section| match section.key {
+        _ if output::is_verbose() => true,
+        "datasets" => {
+            let is_listed =
+                |row: &Value, copy: &Value| copy["dataset"] == row["name"] && copy["namespace"] == row["namespace"];
+            !section.rows.iter().all(|row| rows("copies").iter().any(|copy| is_listed(row, copy)))
+        }
+        "hubs" => section.rows.iter().any(|hub| hub["state"] != "Ready" || hub["role"] == "learner"),
+        "clusters" => {
+            section.rows.iter().any(|row| row["state"] != "Ready" || row["full_percent"].as_f64() > Some(NEARLY_FULL))
+        }
+        "storages" => false,
+        _ => true,
+    };
+    let rank = |section: &&Section| {
+        [&DATA[..], &WORK, &[], &FLEET].iter().position(|keys| keys.contains(&section.key)).unwrap_or(2)
+    };
+    let mut shown: Vec<&Section> =
+        sections.iter().filter(|section| !section.rows.is_empty()).filter(is_shown).collect();
+    shown.sort_by_key(rank);
+    let is_running = !rows("running").is_empty();
+    let has_problems = shown.iter().any(|section| rank(section) == 2 || (rank(section) == 3 && !output::is_verbose()));
+    let mut closing = Vec::new();
+    if DATA.iter().all(|key| rows(key).is_empty()) && rows("unlisted").is_empty() {
+        closing.push("There is no data yet. To make a first copy: fluvial sync ./FOLDER --to TARGET".to_owned());
+    }
+    let is_behind = rows("copies").iter().any(|row| copy(row)["state"] == BEHIND);
+    closing.extend(match (is_running, has_problems) {
+        (false, false) if is_behind => {
+            Some("Nothing is running. To update a copy that is behind, repeat its sync.".to_owned())
+        }
+        (false, false) => Some("Nothing is running, and nothing needs attention.".to_owned()),
+        (true, false) => Some("Nothing needs attention.".to_owned()),
+        (_, true) => None,
+    });
+    closing.extend(successes.iter().filter_map(last_success));
+    closing.extend(fleet(rows("hubs"), rows("clusters")));
+    shown.into_iter().map(table).collect::<String>() + &closing.join("\n")
+}
+
+fn last_success(LastSuccess { what, time, .. }: &LastSuccess) -> Option<String> {
+    let when = time.map(when).or_else(|| output::is_verbose().then(|| "none".to_owned()))?;
+    Some(format!("Last {what}: {when}."))
+}
+
+/// One line for a fleet in which everything answers.
+fn fleet(hubs: &[Value], clusters: &[Value]) -> Option<String> {
+    if clusters.is_empty() || hubs.iter().chain(clusters).any(|row| row["state"] != "Ready") {
+        return None;
+    }
+    let hubs = (!hubs.is_empty()).then(|| format!("{} and ", output::count(hubs.len() as u64, "hub", "hubs")));
+    let names: Vec<String> = clusters.iter().map(|cluster| output::cell(&cluster["name"])).collect();
+    let clusters = match &names[..] {
+        [only] => format!("the cluster {only}"),
+        [_, _] | [_, _, _] => format!("the clusters {}", names.join(", ")),
+        _ if names.len() > MAX_ROWS => format!("more than {MAX_ROWS} clusters"),
+        _ => format!("{} clusters", names.len()),
+    };
+    Some(format!("The fleet is ready: {}{clusters}.", hubs.unwrap_or_default()))
+}
+
+/// Rewords a row of the section `copies` for people.
+fn copy(row: &Value) -> Value {
+    // A sync that finds changes but stops before copying them makes no new version. The copy then still has the current
+    // version, although it is out of date.
+    let is_outdated = row["is_equal"] == 0 && row["has_failed_since"] == 1;
+    let is_source = row["source"] == row["uri"];
+    let state = if is_source && row["state"] == "Ready" {
+        "is the source".to_owned()
+    } else {
+        in_words(&output::cell(&row["state"]), row["current"] == 1 && !is_outdated, row["is_equal"] != 0)
+    };
+    let synced = row["verified_at"].as_str().and_then(|time| time.parse().ok()).map(when);
+    let source = if is_source { json!("(the copy itself)") } else { row["source"].clone() };
+    let namespace = &row["namespace"];
+    let dataset = &row["dataset"];
+    let uri = &row["uri"];
+    json!({ "namespace": namespace, "dataset": dataset, "source": source, "copy": uri, "state": state, "last synced": synced })
+}
+
+/// Formats a section as a table with a title. A column's suffix `_bytes`, `_seconds` or `_percent` chooses its format.
+pub(super) fn table(Section { key, title, rows, advice }: &Section) -> String {
+    let more = if rows.len() > MAX_ROWS { format!(" (the first {MAX_ROWS})") } else { String::new() };
+    let rows: Vec<Value> =
+        rows.iter().take(MAX_ROWS).map(|row| if *key == "copies" { copy(row) } else { row.clone() }).collect();
+    let Some(first) = rows.first().and_then(Value::as_object) else { return String::new() };
+    let is_one_namespace = rows.iter().all(|row| row["namespace"] == "default");
+    let columns: Vec<&String> = first.keys().filter(|column| *column != "namespace" || !is_one_namespace).collect();
+    let cell = |column: &str, value: &Value| match column.split_once('_') {
+        Some((_, "bytes")) => output::bytes(value.as_u64().unwrap_or(0)),
+        Some((_, "seconds")) => human_duration(Duration::from_secs(value.as_u64().unwrap_or(0))),
+        Some((_, "percent")) => value.as_f64().map_or_else(|| "-".to_owned(), |share| format!("{}%", share.floor())),
+        None if let Some(time) = value.as_str().filter(|_| ["ended", "since"].contains(&column)) => {
+            time.parse().map_or_else(|_| output::plain(time), when)
+        }
+        None if let Some(files) = value.as_u64().filter(|_| column == "files") => output::number(files),
+        _ => places::as_paths(&output::cell(value)),
+    };
+    let heading = |column: &&String| match column.split('_').next().unwrap_or(column) {
+        "ended" => "LAST TRIED".to_owned(),
+        "total" => "SIZE".to_owned(),
+        word => word.to_uppercase(),
+    };
+    let headings: Vec<String> = columns.iter().map(heading).collect();
+    let cells = rows.iter().map(|row| columns.iter().map(|column| cell(column, &row[column])).collect());
+    let advice = if advice.is_empty() { String::new() } else { output::sentence(advice) + "\n" };
+    format!("{title}{more}:\n{}{advice}\n", output::table(&headings, cells.collect(), &[]))
+}

@@ -1,0 +1,351 @@
+//! Handles the copies that deleting a dataset, namespace, Storage or cluster would leave behind: they are kept or
+//! removed first.
+//!
+//! Invariant: files are removed only if the user asks for that by a flag or at the prompt, and the object is deleted
+//! only after the files are gone.
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use clap::Args;
+use fluvial_base::old_messages;
+use fluvial_base::quoting::sql_literal;
+use fluvial_base::reason::Reason;
+use fluvial_kinds::kinds::dataset;
+use fluvial_kinds::kinds::{DataMigrate, Dataset, MigrateMode};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::uri::Uri;
+use http::Method;
+use kube::Client;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::commands::common::operation;
+use crate::commands::common::progress::Progress;
+use crate::commands::migrate;
+use crate::commands::objects::query::QUERY;
+use crate::wait::{self, Check};
+use crate::{client, objects, output};
+
+/// What to do with the copies.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct CopyOptions {
+    /// Leave the files of dataset copies in their Storages. The default for scripts; on a terminal you are asked.
+    #[arg(long, conflicts_with = "remove_copies")]
+    keep_copies: bool,
+    /// First remove the dataset copies that the deletion would leave in Storages. Sources are not touched.
+    #[arg(long)]
+    remove_copies: bool,
+    /// Go on even if a cache has the last copy of a version or, with --remove-copies, a Storage has that of a restore point.
+    #[arg(long)]
+    allow_loss: bool,
+}
+
+/// The object that is about to be deleted.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Target<'a> {
+    /// The singular name of the object's kind.
+    pub kind: &'a str,
+    pub namespace: &'a str,
+    pub name: &'a str,
+    /// The object's API path.
+    pub path: &'a str,
+}
+
+#[derive(Debug, Deserialize)]
+struct Row {
+    namespace: String,
+    dataset: String,
+    uri: String,
+    bytes: u64,
+}
+
+#[derive(Deserialize)]
+struct Accepted {
+    removing: Vec<String>,
+}
+
+impl Target<'_> {
+    /// The SQL query that lists the object's copies; `None` for a kind that has no copies.
+    fn sql(&self) -> Option<String> {
+        let equals = |column: &str, value: &str| format!("{column} = {}", sql_literal(value));
+        let condition = match self.kind {
+            "dataset" => format!("{} and {}", equals("namespace", self.namespace), equals("dataset", self.name)),
+            "namespace" | "storage" | "cluster" => equals(self.kind, self.name),
+            _ => return None,
+        };
+        Some(format!("select namespace, dataset, uri, bytes from homes where {condition} order by uri"))
+    }
+}
+
+impl CopyOptions {
+    /// The path of a deletion that the hub refuses if a version would be lost without the user's consent.
+    pub(crate) fn guarded(self, path: &str) -> String {
+        client::with_query(path, [("allowLoss", if self.allow_loss { "true" } else { "false" })])
+    }
+
+    /// Removes the target's copies if requested, and waits up to `timeout` until they are gone.
+    ///
+    /// # Errors
+    /// If the user cancels, the hub refuses, or the time is up. The target must not be deleted then.
+    pub(crate) async fn apply(self, client: &Client, target: Target<'_>, timeout: Duration) -> Result<()> {
+        let Some(sql) = target.sql() else {
+            if self.remove_copies {
+                bail!("--remove-copies is for a dataset, namespace, storage or cluster, not for a {}", target.kind);
+            }
+            return Ok(());
+        };
+        let interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+        if self.keep_copies || !(self.remove_copies || interactive) {
+            return Ok(());
+        }
+        let copies = list(client, &sql).await?;
+        if copies.is_empty() {
+            return Ok(());
+        }
+        // Dry-run the deletion first, so that no copy is removed if the hub would refuse it. The hub's warnings that
+        // copies stay are not printed, since the copies may yet be removed.
+        let path = &format!("{}&dryRun=All", self.guarded(target.path));
+        client::open(client, client::Call { method: Method::DELETE, path, content: None, accept: client::JSON })
+            .await?;
+        if !self.remove_copies && !confirm_removal(&copies).await? {
+            return Ok(());
+        }
+        let not_deleted = || format!("{} \"{}\" is not deleted", target.kind, target.name);
+        let filter = matches!(target.kind, "storage" | "cluster").then_some((target.kind, target.name));
+        remove(client, &copies, &sql, (filter, self.allow_loss.then_some(true)), timeout)
+            .await
+            .with_context(not_deleted)
+            .map(drop)
+    }
+}
+
+/// Removes the copies of one dataset from one Storage, after the same checks as before a deletion.
+pub(crate) async fn remove_from(
+    client: &Client,
+    namespace: &str,
+    dataset: &str,
+    storage: &str,
+    allow_loss: bool,
+    timeout: Duration,
+) -> Result<()> {
+    let homes = objects::require::<Dataset>(client, namespace, dataset).await?.status.unwrap_or_default().homes;
+    let storages: BTreeSet<&str> = homes.iter().map(|copy| copy.storage.as_str()).collect();
+    if !storages.contains(storage) {
+        let others = if storages.is_empty() { "none".to_owned() } else { Vec::from_iter(storages).join(", ") };
+        bail!("dataset \"{dataset}\" has no copy in Storage \"{}\"; those with one: {others}", output::plain(storage));
+    }
+    let sql = format!(
+        "select namespace, dataset, uri, bytes from homes where namespace = '{namespace}' and dataset = '{dataset}' and \
+         storage = '{storage}' order by uri"
+    );
+    let options = (Some(("storage", storage)), Some(allow_loss));
+    if remove(client, &list(client, &sql).await?, &sql, options, timeout).await? == 0 {
+        bail!("the copy in Storage \"{storage}\" is the source of dataset \"{dataset}\" since a cutover, so it stays");
+    }
+    Ok(())
+}
+
+/// Removes `copies`, prints each removed one, and returns their number. `sql` lists the copies that are still there.
+async fn remove(
+    client: &Client,
+    copies: &[Row],
+    sql: &str,
+    (filter, allow_loss): (Option<(&str, &str)>, Option<bool>),
+    timeout: Duration,
+) -> Result<usize> {
+    let mut removal = Removal { client, filter, allow_loss, sql, timeout, removing: BTreeSet::new() };
+    removal.run(copies).await?;
+    let removing = removal.removing;
+    for copy in copies.iter().filter(|copy| removing.contains(&copy.uri)) {
+        eprintln!("removed {} ({})", output::plain(&copy.uri), output::bytes(copy.bytes));
+    }
+    if removing.iter().any(|uri| Uri::parse(uri).is_ok_and(|uri| uri.is_object_store())) {
+        eprintln!(
+            "note: a bucket with versioning or soft delete keeps the old versions of these objects, and bills for \
+                 them, until a lifecycle rule expires them"
+        );
+    }
+    Ok(removing.len())
+}
+
+/// Lists the copies that the user may see. The hub warns of the other copies when the object is deleted.
+async fn list(client: &Client, sql: &str) -> Result<Vec<Row>> {
+    let answer = client::post(client, QUERY, &json!({ "sql": sql })).await.context("listing the copies")?;
+    serde_json::from_str(&answer).context("reading the list of copies")
+}
+
+/// Asks on the terminal whether the copies are to be removed. Fails if the user cancels.
+async fn confirm_removal(copies: &[Row]) -> Result<bool> {
+    eprintln!("These copies would stay in their Storages:");
+    for Row { namespace, dataset, uri, bytes } in copies {
+        eprintln!("  {namespace}/{dataset}: {} ({})", output::plain(uri), output::bytes(*bytes));
+    }
+    eprint!("[k]eep the files, [r]emove them permanently, or [c]ancel? ");
+    let line = fluvial_runtime::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+    match line.transpose().context("reading the answer")?.unwrap_or_default().trim() {
+        "k" | "keep" => Ok(false),
+        "r" | "remove" => Ok(true),
+        _ => bail!("cancelled: nothing is deleted"),
+    }
+}
+
+/// The stages of a removal, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The hub only says whether it would accept the request.
+    DryRun,
+    /// Sources are scanned and agents check the places, but nothing is removed yet.
+    Check,
+    Remove,
+}
+
+/// The removal of a target's copies.
+struct Removal<'a> {
+    client: &'a Client,
+    /// The Storage or the cluster that the removal is limited to, as a query parameter.
+    filter: Option<(&'a str, &'a str)>,
+    allow_loss: Option<bool>,
+    sql: &'a str,
+    timeout: Duration,
+    /// The URIs of the copies that the hub has agreed to remove. A copy that has become its dataset's source is not
+    /// among them.
+    removing: BTreeSet<String>,
+}
+
+impl Removal<'_> {
+    /// Runs the stages. All datasets finish a stage before the next begins, so a refusal in the checks leaves every
+    /// copy in place.
+    async fn run(&mut self, copies: &[Row]) -> Result<()> {
+        let datasets: BTreeSet<_> = copies.iter().map(|copy| (&*copy.namespace, &*copy.dataset)).collect();
+        for stage in [Stage::DryRun, Stage::Check, Stage::Remove] {
+            for dataset in &datasets {
+                self.request(*dataset, stage).await?;
+            }
+            if stage != Stage::DryRun {
+                for dataset in &datasets {
+                    self.wait(*dataset, stage).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn request(&mut self, (namespace, name): (&str, &str), stage: Stage) -> Result<()> {
+        let option = match stage {
+            Stage::DryRun => Some(("dryRun", "All")),
+            Stage::Check => Some(("check", "true")),
+            Stage::Remove => None,
+        };
+        let path = format!("{}/copies", objects::path(&Dataset::INFO, namespace, Some(name)));
+        let loss = self.allow_loss.map(|is_allowed| ("allowLoss", if is_allowed { "true" } else { "false" }));
+        let path = client::with_query(&path, self.filter.into_iter().chain(option).chain(loss));
+        let call = client::Call { method: Method::DELETE, path: &path, content: None, accept: client::JSON };
+        let answer: Accepted =
+            serde_json::from_slice(&client::bytes(self.client, call).await?).context("reading the hub's answer")?;
+        self.removing.extend(answer.removing);
+        Ok(())
+    }
+
+    /// Waits until a dataset's copies have passed the checks or, in the last stage, are gone. If the hub first wants a
+    /// remaining copy verified, runs that verification and repeats the request.
+    async fn wait(&mut self, (namespace, name): (&str, &str), stage: Stage) -> Result<()> {
+        let mut verified = BTreeSet::new();
+        // Each verification starts a new wait, with the whole timeout.
+        while self.wait_once((namespace, name), stage, &mut verified).await? == Waited::Verified {}
+        Ok(())
+    }
+
+    /// Waits until a stage of the removal is over. If the hub refuses the removal until a remaining copy is verified,
+    /// verifies one and repeats the request. `verified` names the Storages that were already tried.
+    async fn wait_once(
+        &mut self,
+        (namespace, name): (&str, &str),
+        stage: Stage,
+        verified: &mut BTreeSet<String>,
+    ) -> Result<Waited> {
+        let timeout = self.timeout;
+        let mut uri = format!("a copy of dataset {name}");
+        let waited = wait::until(timeout, async |_| {
+            let left = list(self.client, self.sql).await.context("the removal of its copies may continue")?;
+            let is_left = |copy: &&Row| {
+                (&*copy.namespace, &*copy.dataset) == (namespace, name) && self.removing.contains(&copy.uri)
+            };
+            let row = left.iter().find(is_left);
+            // A user who may remove copies may still lack the right to read the dataset.
+            let found = objects::require::<Dataset>(self.client, namespace, name).await.ok();
+            let status = found.and_then(|found| found.status).unwrap_or_default();
+            // A copy also leaves the list when the hub stops tracking it but keeps its files, because they are in use.
+            let Some(row) = row else {
+                return match status.untracked_copies().first() {
+                    Some(copy) if copy.reason == Reason::InUse && self.removing.contains(&copy.uri) => {
+                        bail!("a copy of dataset {name} is kept: {}", output::plain(&copy.message))
+                    }
+                    _ => Ok(Check::Done(Waited::Ended)),
+                };
+            };
+            uri = output::plain(&row.uri);
+            match status.removal.as_deref() {
+                Some(removal @ dataset::Removal { refusal: Some(why), .. }) => {
+                    let kept = format!("{uri} of dataset {name} is kept: {}", output::plain(why));
+                    let mut to_verify: Vec<&String> = removal.verify.iter().collect();
+                    // An older hub does not say which copies to verify, and accepts any current one.
+                    if old_messages::asks_for_verification(why) {
+                        let staying =
+                            status.homes.iter().filter(|dataset_copy| !self.removing.contains(&dataset_copy.uri));
+                        to_verify.extend(
+                            staying
+                                .filter(|dataset_copy| status.is_current(dataset_copy))
+                                .map(|dataset_copy| &dataset_copy.storage),
+                        );
+                    }
+                    // Each Storage is tried only once. When none is left, the refusal is final.
+                    let storage = to_verify.into_iter().find(|storage| verified.insert((*storage).clone()));
+                    if let Err(error) = verify(self.client, row, storage.context(kept.clone())?).await {
+                        eprintln!("{error:#}");
+                    }
+                    self.request((namespace, name), stage).await.context(kept)?;
+                    Ok(Check::Done(Waited::Verified))
+                }
+                removal if stage == Stage::Check && removal.is_none_or(|removal| removal.approved_time.is_some()) => {
+                    if let Some(loss) = removal.and_then(|removal| removal.loss.as_deref()) {
+                        eprintln!("warning: {uri} is the last copy of {} of dataset {name}", output::plain(loss));
+                    }
+                    Ok(Check::Done(Waited::Ended))
+                }
+                _ => Ok(Check::QUIET),
+            }
+        })
+        .await?;
+        let state = if stage == Stage::Check { "is still being checked" } else { "continues" };
+        waited.map_err(|why| {
+            anyhow!(
+                "{uri} is still there after {timeout:?}{why}, and its removal {state} (see `fluvial describe dataset {name} -n \
+                 {namespace}`): run this command again to finish"
+            )
+        })
+    }
+}
+
+/// How a wait for a removal has ended.
+#[derive(PartialEq, Eq)]
+enum Waited {
+    /// The stage is over.
+    Ended,
+    /// A remaining copy was verified, and the removal was requested again.
+    Verified,
+}
+
+/// Verifies the dataset's copy in `storage`, which is to stay, so that the hub can rely on that copy in place of the
+/// source.
+async fn verify(client: &Client, Row { namespace, dataset, .. }: &Row, storage: &str) -> Result<()> {
+    eprintln!("verifying the copy of {dataset} in Storage {storage}, which is to stay");
+    let mut request = DataMigrate::new(namespace, "", migrate::spec(dataset, Some(storage), None, MigrateMode::Verify));
+    request.metadata.generate_name = format!("{dataset}-");
+    let name = operation::make(client, &request).await?.name;
+    let ended = migrate::follow(client, namespace, &name, operation::DAY, &mut Progress::stderr()).await?;
+    eprintln!("{}", output::plain(&ended.operation.message));
+    Ok(())
+}

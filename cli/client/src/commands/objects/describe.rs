@@ -1,0 +1,278 @@
+//! `fluvial describe`: a summary of one object, and its events. Kinds without a summary show their spec and status.
+
+mod dataset;
+mod operation;
+mod subject;
+
+use std::path::PathBuf;
+
+use anyhow::{Result, bail};
+use clap::Args;
+use fluvial_kinds::kinds::{CacheLocation, OPERATIONS};
+use fluvial_kinds::meta::LAST_APPLIED;
+use jiff::Timestamp;
+use kube::Client;
+use serde_json::{Map, Value};
+
+use super::get::{self, ObjectFilter};
+use super::query;
+use crate::args::{Namespace, namespace_flag};
+use crate::client::{self, JSON};
+use crate::commands::common::copy_state::when;
+use crate::commands::common::front_page;
+use crate::kinds::{Kind, Kinds};
+use crate::objects;
+use crate::output::{self, Line, Tone};
+
+/// The maximum number of caches to show, since each one costs a request.
+const MAX_CACHES: usize = 20;
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// A kind: plural, singular or short name. Or, alone, an object's name, or a folder or URI that has been synced.
+    #[arg(value_name = "KIND|NAME|LOCATION")]
+    kind: String,
+    name: Option<String>,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// Print the whole object instead.
+    #[arg(short, long, value_enum, default_value_t)]
+    output: output::Form,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    let namespace = arguments.namespace.of(&client);
+    let (kind, name) = match arguments.name {
+        Some(name) => (arguments.kind, name),
+        None => subject::find(&client, namespace, &arguments.kind).await?,
+    };
+    show(&client, &kind, namespace, &name, arguments.output).await
+}
+
+/// Prints an object and its events.
+pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &str, form: output::Form) -> Result<()> {
+    let kinds = Kinds::discover(client).await?;
+    let kind = kinds.named(kind)?;
+    let flag = namespace_flag(namespace, client.default_namespace());
+    let mut object =
+        match client::get(client, &client::with_query(&kind.one(namespace, name)?, [client::VISIBLE]), JSON).await {
+            Err(failure) if failure.is_not_found() => {
+                bail!("{failure}; `fluvial get {}{flag}` lists them", kind.plural)
+            }
+            object => object?,
+        };
+    if kind.is_secret() {
+        output::hide_secrets(&mut object);
+    }
+    if form != output::Form::Table {
+        return output::value(&object, form);
+    }
+    let summary = match kind.kind.as_str() {
+        "Dataset" => {
+            // A hub of an earlier release has no front page, and the rest of the summary is still of use.
+            let about = Box::pin(front_page::get(client, namespace, name, &[front_page::WAIT])).await.ok();
+            Some(dataset::summary(&objects::decode(&object)?, about.as_deref(), &flag))
+        }
+        "Cluster" | "Storage" => Some(columns(client, kind, &object).await?),
+        name if OPERATIONS.iter().any(|info| info.kind == name) => {
+            Some(operation::summary(&object, client.default_namespace())?)
+        }
+        _ => None,
+    };
+    match summary {
+        Some(summary) => output::say(&[summary, lifecycle(&object)].concat())?,
+        None => output::print(&text(&object)?)?,
+    }
+    let events = match events(client, &kinds, &object).await {
+        Err(error) if client::is_forbidden(&error) => vec![Line::plain("Events: you may not list them")],
+        events => events?,
+    };
+    // A user who may read the object may still lack the right to query its caches.
+    let caches = Box::pin(caches(client, namespace, &object)).await.unwrap_or_default();
+    output::say(&[caches, events].concat())
+}
+
+/// Summarises an object by the columns that `fluvial get` shows for it, followed by its unmet conditions.
+async fn columns(client: &Client, kind: &Kind, object: &Value) -> Result<Vec<Line>> {
+    let which = ObjectFilter { name: object["metadata"]["name"].as_str(), ..ObjectFilter::default() };
+    let cells = get::cells(client, kind, which).await?;
+    let fact =
+        |(heading, cell): &(String, String)| Line::fact(if heading == "Name" { &kind.kind } else { heading }, cell);
+    let mut lines: Vec<Line> = cells.iter().filter(|(_, cell)| !cell.is_empty()).map(fact).collect();
+    for condition in object["status"]["conditions"].as_array().into_iter().flatten() {
+        let message = output::cell(&condition["message"]);
+        let is_unmet = condition["status"] == if condition["type"] == "Stalled" { "True" } else { "False" };
+        if is_unmet && condition["type"] != "Reconciling" && !lines.iter().any(|line| line.text.contains(&message)) {
+            lines.push(Line { tone: Tone::Bad, ..Line::fact("Problem", &message) });
+        }
+    }
+    Ok(lines)
+}
+
+/// The labels that people have given to an object, and whether it is being deleted.
+fn lifecycle(object: &Value) -> Vec<Line> {
+    let metadata = &object["metadata"];
+    let labels =
+        metadata["labels"].as_object().into_iter().flatten().filter(|(key, _)| !key.starts_with("fluvial.io/"));
+    let labels: Vec<String> = labels.map(|(key, value)| format!("{key}={}", output::cell(value))).collect();
+    let mut lines = Vec::from_iter((!labels.is_empty()).then(|| Line::fact("Labels", &labels.join(", "))));
+    lines.extend(metadata["deletionTimestamp"].as_str().map(|time| Line::fact("Deleting", &format!("since {time}"))));
+    lines
+}
+
+/// The first caches of a dataset, or of the datasets that a Placement names, and how they get their files.
+async fn caches(client: &Client, namespace: &str, object: &Value) -> Result<Vec<Line>> {
+    let datasets = match object["kind"].as_str() {
+        Some("Dataset") => std::slice::from_ref(&object["metadata"]["name"]),
+        Some("Placement") => object["spec"]["datasets"]["names"].as_array().map_or(&[][..], Vec::as_slice),
+        _ => return Ok(Vec::new()),
+    };
+    // Valid names contain no quotes, so they can go into the SQL unescaped.
+    let names = datasets.iter().filter_map(Value::as_str).collect::<Vec<_>>().join("', '");
+    let sql = format!(
+        "select dataset || '.' || cluster as name from cache_locations \
+         where namespace = '{namespace}' and dataset in ('{names}') order by 1 limit {MAX_CACHES}"
+    );
+    let caches: Vec<Value> =
+        serde_json::from_slice(&query::ask(client, &sql, query::Form::Json, "linearizable").await?)?;
+    let mut lines = Vec::new();
+    for name in caches.iter().filter_map(|cache| cache["name"].as_str()) {
+        let Some(CacheLocation { spec, status, .. }) = objects::get(client, namespace, name).await? else { continue };
+        let status = status.unwrap_or_default();
+        let route = if status.route.is_empty() { String::new() } else { format!(", {}", status.route) };
+        let size = output::bytes(status.cached_bytes);
+        let text = format!("{} in {} is {}, with {size}{route}", spec.dataset, spec.cluster, status.phase);
+        lines.push(Line::fact("Cache", &text));
+    }
+    lines.extend((caches.len() == MAX_CACHES).then(|| Line::note("`fluvial get cachelocations` lists all caches")));
+    Ok(lines)
+}
+
+/// An object's events, the oldest first.
+async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Vec<Line>> {
+    let Ok(kind) = kinds.named("events") else { return Ok(Vec::new()) };
+    let meta = |field: &str| {
+        object.get("metadata").and_then(|meta| meta.get(field)).and_then(Value::as_str).unwrap_or_default().to_owned()
+    };
+    let name = meta("name");
+    let uid = meta("uid");
+    let namespace = meta("namespace");
+    let fields = format!("involvedObject.name={name},involvedObject.uid={uid}");
+    // The events of a cluster-scoped object may be in any namespace.
+    let namespace = Some(namespace.as_str()).filter(|namespace| !namespace.is_empty());
+    let which = ObjectFilter { namespace, fields: Some(&fields), ..ObjectFilter::default() };
+    let list = get::fetch(client, kind, which, JSON).await?;
+    let mut events: Vec<&Value> = list["items"].as_array().into_iter().flatten().collect();
+    let time = |event: &Value| event["lastTimestamp"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
+    let revision = |event: &Value| output::cell(&event["metadata"]["resourceVersion"]).parse::<u64>().ok();
+    events.sort_by_key(|event| (time(event), revision(event)));
+    let line = |event: &&Value| {
+        let [reason, message] = ["reason", "message"].map(|field| output::cell(&event[field]));
+        let time = time(event).map_or_else(|| "once".to_owned(), when);
+        if event["type"] == "Warning" {
+            Line::new(Tone::Warning, format!("  {time}, Warning: {reason}: {message}"))
+        } else {
+            Line::plain(format!("  {time}, {reason}: {message}"))
+        }
+    };
+    let heading = (!events.is_empty()).then(|| Line::plain("Events:"));
+    Ok(heading.into_iter().chain(events.iter().map(line)).collect())
+}
+
+/// Formats an object's metadata, spec, status and conditions.
+fn text(object: &Value) -> Result<String> {
+    let empty = Map::new();
+    let fields = object.as_object().unwrap_or(&empty);
+    let metadata = fields.get("metadata").and_then(Value::as_object).unwrap_or(&empty);
+    let mut out = String::new();
+    let mut line = |label: &str, value: Option<&Value>| {
+        if let Some(value) = value.filter(|value| !value.is_null()) {
+            out.push_str(&format!("{:<14}{}\n", format!("{label}:"), output::cell(value)));
+        }
+    };
+    line("Name", metadata.get("name"));
+    line("Namespace", metadata.get("namespace"));
+    line("Kind", fields.get("kind"));
+    line("API version", fields.get("apiVersion"));
+    line("UID", metadata.get("uid"));
+    line("Created", metadata.get("creationTimestamp"));
+    line("Deleting", metadata.get("deletionTimestamp"));
+    line("Generation", metadata.get("generation"));
+    for (label, field) in [("Labels", "labels"), ("Annotations", "annotations"), ("Finalizers", "finalizers")] {
+        let mut value = metadata.get(field).cloned().unwrap_or(Value::Null);
+        if let Some(map) = value.as_object_mut() {
+            // This annotation only repeats the spec.
+            map.remove(LAST_APPLIED);
+        }
+        section(&mut out, label, &value)?;
+    }
+    let mut conditions = Value::Null;
+    for (field, value) in fields {
+        if ["apiVersion", "kind", "metadata"].contains(&field.as_str()) {
+            continue;
+        }
+        let mut value = value.clone();
+        if field == "status"
+            && let Some(status) = value.as_object_mut()
+        {
+            conditions = status.remove("conditions").unwrap_or(Value::Null);
+        }
+        section(&mut out, &capitalised(field), &value)?;
+    }
+    if let Some(list) = conditions.as_array().filter(|list| !list.is_empty()) {
+        let headings = ["TYPE", "STATUS", "REASON", "SINCE", "MESSAGE"].map(str::to_owned);
+        let keys = ["type", "status", "reason", "lastTransitionTime", "message"];
+        let row = |c: &Value| keys.iter().map(|key| c.get(key).map(output::cell).unwrap_or_default()).collect();
+        out.push_str("Conditions:\n");
+        out.push_str(&output::table(&headings, list.iter().map(row).collect(), &[]));
+    }
+    Ok(out)
+}
+
+fn section(out: &mut String, label: &str, value: &Value) -> Result<()> {
+    let empty = match value {
+        Value::Null => true,
+        Value::Object(map) => map.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        _ => false,
+    };
+    if !empty {
+        out.push_str(&format!("{label}:\n{}", indented(&output::yaml(value)?)));
+    }
+    Ok(())
+}
+
+fn indented(text: &str) -> String {
+    text.lines().map(|line| if line.is_empty() { "\n".to_owned() } else { format!("  {line}\n") }).collect()
+}
+
+fn capitalised(word: &str) -> String {
+    let mut chars = word.chars();
+    chars.next().map(|first| first.to_uppercase().chain(chars).collect()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_object_is_shown_from_its_name_to_its_conditions() {
+        let object = json!({
+            "apiVersion": "fluvial.io/v1alpha1", "kind": "Storage",
+            "metadata": { "name": "s", "uid": "u", "generation": 2, "labels": { "a": "b" }, "annotations": {} },
+            "spec": { "uri": "s3://bucket", "options": {} },
+            "status": { "homes": 0, "conditions": [
+                { "type": "Ready", "status": "False", "reason": "Away", "lastTransitionTime": "T", "message": "gone" },
+            ] },
+        });
+        assert_eq!(
+            text(&object).unwrap(),
+            "Name:         s\nKind:         Storage\nAPI version:  fluvial.io/v1alpha1\nUID:          u\nGeneration:   2\n\
+             Labels:\n  a: b\nSpec:\n  uri: s3://bucket\n  options: {}\nStatus:\n  homes: 0\n\
+             Conditions:\nTYPE    STATUS   REASON   SINCE   MESSAGE\nReady   False    Away     T       gone\n"
+        );
+    }
+}

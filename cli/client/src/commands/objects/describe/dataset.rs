@@ -1,0 +1,144 @@
+//! The summary of a dataset: where it comes from, whether its copies are current, what is wrong, and how to read it.
+
+use fluvial_kinds::about::About;
+use fluvial_kinds::kinds::dataset::SOURCE_IS_MIRROR;
+use fluvial_kinds::kinds::dataset::annotations::READ_CONTENTS;
+use fluvial_kinds::kinds::dataset::scanned::READING_METADATA;
+use fluvial_kinds::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
+use fluvial_kinds::uri::redacted;
+
+use crate::commands::common::copy_state::{in_words, when};
+use crate::commands::common::{front_page, outcome};
+use crate::output::{self, Line, Tone};
+
+/// Summarises a dataset. `flag` is the namespace option to append to suggested commands, and may be empty.
+pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> Vec<Line> {
+    let unknown = DatasetStatus::default();
+    let status = dataset.status.as_ref().unwrap_or(&unknown);
+    let name = format!("{}{flag}", dataset.metadata.name);
+    let mut lines = vec![Line::fact("Dataset", &dataset.metadata.name)];
+    let description = dataset.metadata.annotations.get(DESCRIPTION);
+    lines.extend(description.map(|text| Line::fact("About", &Vec::from_iter(text.lines()).join(" "))));
+    for source in dataset.sources() {
+        let patterns = [("only", &source.include), ("without", &source.exclude)];
+        let patterns = patterns.iter().filter(|(_, all)| !all.is_empty());
+        let patterns: String = patterns.map(|(which, all)| format!(", {which} {}", all.join(" "))).collect();
+        lines.push(Line::fact("Source", &(redacted(&source.mount_point) + &patterns)));
+    }
+    lines.push(Line::fact("Contents", &contents(status)));
+    if let Some(report) = &status.report {
+        let (causes, is_whole) = outcome::causes(&[report], usize::MAX);
+        lines.extend(causes);
+        lines.extend(
+            (!is_whole).then(|| Line::new(Tone::Faint, format!("  To list them: fluvial dataset report {name}"))),
+        );
+    }
+    lines.extend(about.iter().flat_map(|about| front_page::summary(about, &dataset.metadata.name, flag)));
+    if dataset.metadata.annotations.get(READ_CONTENTS).is_some_and(|value| value == "false") {
+        lines.push(Line::fact(
+            "Tables",
+            &format!("not read until `fluvial dataset annotate {name} --read-contents true`"),
+        ));
+    }
+    lines.extend(status.homes.iter().map(|dataset_copy| copy(dataset, status, dataset_copy)));
+    lines.extend(next_steps(dataset, status, flag));
+    if status.homes.is_empty() {
+        lines.push(Line::fact("Copies", &format!("none; `fluvial sync {name} --to TARGET` makes one")));
+    }
+    for rule in status.protection.iter().flat_map(|protection| &protection.rules).filter(|state| !state.rule.is_empty())
+    {
+        let copies = output::count(rule.wanted.into(), "copy", "copies");
+        let points = output::count(status.restore_points().count() as u64, "restore point", "restore points");
+        lines.push(Line::fact("Protected", &format!("the rule {} keeps {copies}, with {points}", rule.rule)));
+    }
+    lines.extend(
+        problems(dataset, status).iter().map(|problem| Line { tone: Tone::Bad, ..Line::fact("Problem", problem) }),
+    );
+    if status.root.is_some() {
+        lines.push(Line::fact("To read it", &format!("`fluvial ls {name}`, or `fluvial mount {name} DIRECTORY`")));
+        lines.extend(about.map(|about| Line::fact("In Python", &about.python)));
+    }
+    lines
+}
+
+fn contents(status: &DatasetStatus) -> String {
+    if status.root.is_none() {
+        return "not listed yet".to_owned();
+    }
+    let files = output::count(status.files, "file", "files");
+    let held = if status.rollback.is_some() { " (rolled back)" } else { "" };
+    let listed = status.scanned_time.map(|time| format!(", listed {}", when(time))).unwrap_or_default();
+    format!("{files}, {}, version {}{held}{listed}", output::bytes(status.total_bytes), status.version)
+}
+
+fn copy(dataset: &Dataset, status: &DatasetStatus, dataset_copy: &DatasetCopy) -> Line {
+    if dataset.has_source_in(dataset_copy) {
+        return Line::fact("Copy", &format!("{} has become the source", dataset_copy.uri));
+    }
+    let is_current = is_current(status, dataset_copy);
+    let state = in_words(dataset_copy.state_name(), is_current, is_exact(dataset_copy));
+    let why = dataset_copy.outage.as_ref().map(|outage| format!(": {}", outage.message)).unwrap_or_default();
+    let line = Line::fact(
+        "Copy",
+        &format!("{} is {state} (synced {}){why}", dataset_copy.uri, when(dataset_copy.verified_time)),
+    );
+    Line { tone: if is_current { Tone::Good } else { Tone::Warning }, ..line }
+}
+
+fn is_current(status: &DatasetStatus, copy: &DatasetCopy) -> bool {
+    status.has_current(copy) && copy.account.as_ref().is_none_or(|account| !account.is_outdated)
+}
+
+fn is_exact(copy: &DatasetCopy) -> bool {
+    copy.account.as_ref().is_none_or(|account| account.counts.is_equal())
+}
+
+/// What to do about the copies that are not plainly up to date.
+fn next_steps(dataset: &Dataset, status: &DatasetStatus, flag: &str) -> Vec<Line> {
+    let name = &dataset.metadata.name;
+    let has_rule = status.protection.iter().flat_map(|protection| &protection.rules).any(|rule| !rule.rule.is_empty());
+    let step = |copy: &DatasetCopy| match copy.state {
+        _ if dataset.has_source_in(copy) || copy.outage.is_some() => None,
+        CopyState::Incomplete if status.first_sync.is_some() => {
+            Some(Line::fact("First sync", &format!("is under way: `fluvial op list{flag}` shows its progress")))
+        }
+        CopyState::Damaged => Some(Line::fact("To repair", &format!("`fluvial verify {name} --repair{flag}`"))),
+        CopyState::Ready | CopyState::Incomplete if copy.mirror && !has_rule && !is_current(status, copy) => {
+            Some(Line::fact("To update", "repeat the copy's `fluvial sync`"))
+        }
+        CopyState::Ready if !is_exact(copy) => {
+            let sql = format!("select path, message from copy_entries where dataset = '{name}'");
+            Some(Line::fact("Exceptions", &format!("`fluvial query \"{sql}\"`")))
+        }
+        _ => None,
+    };
+    let mut lines = Vec::new();
+    for line in status.homes.iter().filter_map(step) {
+        if !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
+    lines
+}
+
+/// The messages of the dataset's problems, without duplicates.
+fn problems(dataset: &Dataset, status: &DatasetStatus) -> Vec<String> {
+    let is_problem = |condition: &&Condition| match condition.kind.as_str() {
+        SOURCE_IS_MIRROR | "Stalled" | "AwaitingFiles" => condition.status == ConditionStatus::True,
+        "Reconciling" => false,
+        _ if condition.reason == READING_METADATA => false,
+        _ => condition.status == ConditionStatus::False,
+    };
+    let conditions = status.conditions.iter().filter(is_problem).map(|condition| condition.message.clone());
+    let rules =
+        status.protection.iter().flat_map(|protection| &protection.rules).filter_map(|rule| rule.problem.clone());
+    let outside = status.outside.iter().map(|place| place.reason.clone());
+    let mut all: Vec<String> = Vec::new();
+    for problem in dataset.redundancy().risk.into_iter().chain(rules).chain(outside).chain(conditions) {
+        if !problem.is_empty() && !all.iter().any(|known| known.contains(&problem)) {
+            all.push(problem);
+        }
+    }
+    all
+}

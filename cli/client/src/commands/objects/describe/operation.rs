@@ -1,0 +1,67 @@
+//! The summary of an operation: what it does, how far it has come or how it has ended, and what holds it up.
+
+use anyhow::Result;
+use fluvial_kinds::kinds::datamigrate::MigratePlan;
+use fluvial_kinds::kinds::{OperationPhase, OperationStatus};
+use serde_json::Value;
+
+use crate::commands::common::copy_state::when;
+use crate::commands::common::operation::dataset_of;
+use crate::commands::common::outcome::{Outcome, route, work_of};
+use crate::objects;
+use crate::output::{self, Line, Tone};
+
+pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Line>> {
+    let stored = &operation["status"];
+    let status: OperationStatus =
+        if stored.is_null() { OperationStatus::default() } else { objects::decode_answer(stored)? };
+    let name = output::cell(&operation["metadata"]["name"]);
+    let mut lines = vec![Line::fact("Operation", &format!("{name} ({})", work_of(operation)))];
+    lines.extend(dataset_of(operation).map(|dataset| Line::fact("Dataset", dataset)));
+    if stored["plan"].is_object() && operation["spec"]["mode"] != "verify" && stored["targets"].is_null() {
+        lines.extend(route(&objects::decode_answer::<MigratePlan>(&stored["plan"])?));
+    } else if !status.executor.is_empty() {
+        lines.push(Line::fact("Cluster", &status.executor));
+    }
+    if let Some(schedule) = operation["spec"]["schedule"].as_str().filter(|schedule| !schedule.is_empty()) {
+        let next = status.runs.as_ref().and_then(|runs| runs.next_schedule_time);
+        lines.push(Line::fact(
+            "Schedule",
+            &next.map_or(schedule.to_owned(), |next| format!("{schedule}, next at {next:.0}")),
+        ));
+    }
+    let outcome = Outcome::of(operation, usual_namespace, None)?;
+    lines.push(Line::fact("State", &state(stored, &status, outcome.is_success())));
+    for step in stored["steps"].as_array().into_iter().flatten() {
+        let parts = ["name", "phase", "message"].map(|field| output::cell(&step[field]));
+        lines.push(Line::fact("Step", parts.join(": ").trim_end_matches(": ")));
+    }
+    let problem = match &status.problem {
+        Some(problem) => Some(format!("{}: {} (first seen {})", problem.reason, problem.message, when(problem.since))),
+        None if status.phase == OperationPhase::Failed => Some(format!("{}: {}", status.reason, status.message)),
+        None => None,
+    };
+    match problem {
+        Some(problem) => lines.push(Line { tone: Tone::Bad, ..Line::fact("Problem", &problem) }),
+        None if outcome.is_success() || status.message.is_empty() => {}
+        None => lines.push(Line::fact("Message", &status.message)),
+    }
+    if status.phase.is_final() || stored["passes"]["nextTime"].is_string() {
+        lines.extend(outcome.lines(0));
+    }
+    Ok(lines)
+}
+
+fn state(stored: &Value, status: &OperationStatus, is_success: bool) -> String {
+    let progress = &status.progress;
+    let phase = stored["phase"].as_str().unwrap_or(status.phase.as_str());
+    match (status.finished_time, status.started_time) {
+        (Some(end), _) => format!("{phase}, ended {}", when(end)),
+        _ if is_success => "Following its source".to_owned(),
+        (None, Some(start)) if progress.bytes_total > 0 => {
+            let [done, all] = [progress.bytes_done, progress.bytes_total].map(output::bytes);
+            format!("{phase} at {done} of {all}, started {}", when(start))
+        }
+        _ => phase.to_owned(),
+    }
+}

@@ -1,0 +1,177 @@
+//! `fluvial load`: prefetches all or part of a dataset into its caches.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, ValueEnum};
+use fluvial_kinds::kinds::{
+    CommonSpec, DataLoad, DataLoadSpec, DataLoadStatus, Dataset, DatasetMount, DatasetRef, LoadTarget, LoadTier,
+    OperationPhase, Placement,
+};
+use fluvial_kinds::registration::CLUSTER_LABEL;
+use fluvial_kinds::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use serde_json::json;
+
+use crate::client;
+use crate::commands::common::operation;
+use crate::commands::data::dataset::name_and_version;
+use crate::kinds::in_path;
+use crate::objects;
+use crate::output;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+enum Tier {
+    /// Load into the cache.
+    #[default]
+    Disk,
+    /// Also load into the kernel's page cache.
+    PageCache,
+}
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// With a number, tag or root after the @: a version that a Placement or mount holds.
+    #[arg(value_name = "DATASET[@REF]")]
+    dataset: String,
+    /// A file or directory of the dataset; all of it if none is given.
+    #[arg(long = "path", value_name = "PATH")]
+    paths: Vec<String>,
+    /// The cluster to load in. Default: all that cache the dataset.
+    #[arg(long)]
+    cluster: Option<String>,
+    #[arg(long, value_enum, default_value_t)]
+    tier: Tier,
+    /// Rescan the sources first.
+    #[arg(long)]
+    metadata: bool,
+    /// Only show what would be loaded where. --timeout then defaults to 60s.
+    #[arg(long, conflicts_with_all = ["wait", "name"])]
+    dry_run: bool,
+    #[command(flatten)]
+    schedule: operation::ScheduleArgs,
+    #[command(flatten)]
+    start: operation::StartArgs,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
+    let load = new_operation(&namespace, &arguments)?;
+    crate::commands::common::times::explain_time(&client, &namespace, name_and_version(&arguments.dataset, None)?)
+        .await;
+    let operation::Made { name, stored: created } = operation::make(&client, &load).await?;
+    // A user who may not create the Placement gets no warning here: the load's status says that a cache is missing.
+    if arguments.start.wait
+        && let Err(error) = Box::pin(ensure_cache(&client, &load)).await
+        && !client::is_forbidden(&error)
+    {
+        eprintln!("warning: {error:#}");
+    }
+    let named = (&DataLoad::INFO, namespace.as_str(), name.as_str());
+    if arguments.dry_run {
+        let planned = operation::plan(&client, named, arguments.start.timeout).await?;
+        let status = objects::decode_answer(&planned)?;
+        return show_plan(&status, arguments.start.output);
+    }
+    operation::report_created(&client, named, &created, &arguments.start).await
+}
+
+/// Creates a Placement if nothing caches the wanted version in the wanted cluster, since the load would otherwise wait for one.
+async fn ensure_cache(client: &Client, load: &DataLoad) -> Result<()> {
+    let namespace = &load.metadata.namespace;
+    let spec = &load.spec;
+    let dataset = objects::require::<Dataset>(client, namespace, &spec.dataset.name).await?;
+    let meta = &dataset.metadata;
+    let status = dataset.status.clone().unwrap_or_default();
+    // The clusters that cache the wanted version. A Placement that has chosen none yet has an empty name here.
+    let mut holders: Vec<String> = Vec::new();
+    if spec.version.is_empty() {
+        holders.extend(meta.labels.get(CLUSTER_LABEL).cloned());
+        holders.extend(status.engines.iter().map(|engine| engine.cluster.clone()));
+    }
+    for DatasetMount { spec: mount, status, .. } in objects::list(client, namespace).await? {
+        let is_writable = status.is_some_and(|status| status.mode == "read-write");
+        if mount.dataset == meta.name && mount.version == spec.version && !is_writable {
+            holders.push(mount.cluster);
+        }
+    }
+    for Placement { spec: placement, status, .. } in objects::list(client, namespace).await? {
+        if placement.datasets.includes(meta) && placement.version == spec.version {
+            let chosen = status.map(|status| status.clusters).filter(|clusters| !clusters.is_empty());
+            holders.extend(chosen.unwrap_or_else(|| [placement.clusters.names, vec![String::new()]].concat()));
+        }
+    }
+    let cluster = match status.source_cluster {
+        _ if !spec.cluster.is_empty() && !holders.contains(&spec.cluster) => spec.cluster.clone(),
+        Some(cluster) if holders.is_empty() => cluster,
+        _ => return Ok(()),
+    };
+    let placement = json!({
+        "apiVersion": Placement::INFO.api_version(), "kind": Placement::INFO.kind,
+        "metadata": {
+            "generateName": format!("{:.40}-preload-", meta.name),
+            "ownerReferences": [{ "apiVersion": dataset.api_version, "kind": "Dataset", "name": meta.name, "uid": meta.uid }],
+        },
+        "spec": { "datasets": { "names": [meta.name] }, "clusters": { "names": [cluster] }, "onDemand": true, "version": spec.version },
+    });
+    let path = objects::path(&Placement::INFO, namespace, None);
+    let created = client::write(client, Method::POST, &path, Some((client::JSON, &placement))).await?;
+    let name = output::cell(&created["metadata"]["name"]);
+    eprintln!("nothing cached dataset {} yet: created the Placement {name} in cluster {cluster}", meta.name);
+    Ok(())
+}
+
+fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataLoad> {
+    let (dataset, version) = name_and_version(&arguments.dataset, None)?;
+    let target = |path: &String| LoadTarget { path: path.clone(), replicas: None };
+    let operation::ScheduleFields { policy, schedule, trigger } = arguments.schedule.fields();
+    let spec = DataLoadSpec {
+        dataset: DatasetRef { name: dataset.to_owned(), ..DatasetRef::default() },
+        version: version.unwrap_or_default().to_owned(),
+        load_metadata: arguments.metadata,
+        target: arguments.paths.iter().map(target).collect(),
+        cluster: arguments.cluster.clone().unwrap_or_default(),
+        tier: match arguments.tier {
+            Tier::Disk => LoadTier::Disk,
+            Tier::PageCache => LoadTier::PageCache,
+        },
+        common: CommonSpec {
+            priority: arguments.start.priority,
+            dry_run: arguments.dry_run,
+            policy,
+            schedule,
+            trigger,
+            ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
+            ..CommonSpec::default()
+        },
+        ..DataLoadSpec::default()
+    };
+    let mut operation = DataLoad::new(namespace, arguments.start.name.as_deref().unwrap_or_default(), spec);
+    if operation.metadata.name.is_empty() {
+        operation.metadata.generate_name = format!("{dataset}-");
+    }
+    Ok(operation)
+}
+
+fn show_plan(status: &DataLoadStatus, form: output::Form) -> Result<()> {
+    if status.operation.phase != OperationPhase::Complete {
+        bail!("the dataset cannot be loaded: {}: {}", status.operation.reason, status.operation.message);
+    }
+    if form != output::Form::Table {
+        return output::value(&serde_json::to_value(&status.clusters).context("writing the plan")?, form);
+    }
+    let headings = ["CLUSTER", "CACHED", "TOTAL", "FILES", "NOTE"].map(str::to_owned);
+    let line = |load: &fluvial_kinds::kinds::ClusterLoad| {
+        let progress = &load.progress;
+        vec![
+            load.cluster.clone(),
+            output::bytes(progress.bytes_done),
+            output::bytes(progress.bytes_total),
+            format!("{} of {}", progress.files_done, progress.files_total),
+            output::plain(&load.message),
+        ]
+    };
+    output::print(&output::table(&headings, status.clusters.iter().map(line).collect(), &[1, 2]))
+}

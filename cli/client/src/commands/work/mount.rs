@@ -1,0 +1,482 @@
+//! `fluvial mount`, `fluvial unmount`: mount datasets on this machine.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use clap::Args;
+use fluvial_base::manifest::Digest;
+use fluvial_base::owner::Owner;
+use fluvial_base::reason::Reason;
+use fluvial_kinds::kinds::dataset::annotations;
+use fluvial_kinds::kinds::{
+    CacheLocation, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase, DatasetMountSpec,
+    DatasetMountStatus,
+};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_mount::device::{FS_TYPE, MountLine, mount_point, mounted_at, mounted_below};
+use fluvial_mount::machine;
+use fluvial_mount::placeholder::is_placeholder;
+use http::Method;
+use kube::Client;
+use nix::unistd::{AccessFlags, Group, Uid, User, access};
+
+use crate::args::{Namespace, duration};
+use crate::client::{self, JSON, MERGE_PATCH};
+use crate::commands::data::dataset::{name_and_version, scanned};
+use crate::kinds::in_path;
+use crate::scans::scan_problem;
+use crate::signals::shutdown_signal;
+use crate::wait::{self, Check};
+use crate::{objects, output};
+
+/// The poll interval for checking that a mount still exists.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// An agent retries a mount forever. The command gives up when the same problem has lasted this long.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(15);
+/// How many digits of a hash a mount's name has: enough to tell the mounts of one dataset apart.
+const NAME_DIGITS: usize = 8;
+
+#[derive(Debug, Args)]
+pub struct Mount {
+    /// With a number, tag or root after the @, the mount is read-only and stays at that version.
+    #[arg(value_name = "DATASET[@REF]")]
+    dataset: String,
+    /// An empty or new directory.
+    directory: PathBuf,
+    /// The member that mounts it. Default: one on this machine, preferably with the dataset cached.
+    #[arg(long)]
+    cluster: Option<String>,
+    /// The node to mount on. Default: the machine of the cluster's agent.
+    #[arg(long, requires = "cluster")]
+    node: Option<String>,
+    /// Mount read-only even if the dataset is writable.
+    #[arg(long)]
+    read_only: bool,
+    /// Who owns the files, by name or id. In writable folders, they keep their own owners. Default: the agent's user.
+    #[arg(long, value_name = "USER[:GROUP]", value_parser = owner)]
+    owner: Option<Owner>,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// Return once it is mounted. Otherwise the command waits, and unmounts on SIGINT or SIGTERM.
+    #[arg(short, long)]
+    detach: bool,
+    /// How long to wait until it is mounted.
+    #[arg(long, default_value = "2m", value_parser = duration)]
+    timeout: Duration,
+}
+
+#[derive(Debug, Args)]
+pub struct Unmount {
+    /// The directory, or the name of the DatasetMount.
+    #[arg(value_name = "DIRECTORY|NAME")]
+    what: String,
+    #[command(flatten)]
+    namespace: Namespace,
+    /// Do not wait until what was written can be read as a version of the dataset.
+    #[arg(long)]
+    no_wait: bool,
+    /// How long to wait until it is gone, and then for that version.
+    #[arg(long, default_value = "1m", value_parser = duration)]
+    timeout: Duration,
+}
+
+/// Parses `USER[:GROUP]` with this machine's accounts. The group defaults to the user's own.
+fn owner(text: &str) -> Result<Owner, String> {
+    let (user, group) = text.split_once(':').unwrap_or((text, ""));
+    let number = |text: &str| text.parse().ok().filter(|id| *id != u32::MAX);
+    let account =
+        number(user).map_or_else(|| User::from_name(user), |uid| User::from_uid(Uid::from_raw(uid))).ok().flatten();
+    let uid = number(user).or(account.as_ref().map(|account| account.uid.as_raw()));
+    let uid = uid.ok_or_else(|| format!("this machine has no user {user:?}: give a name, or ids as in 1000:1000"))?;
+    if group.is_empty() {
+        return Ok(Owner { uid, gid: account.map_or(uid, |account| account.gid.as_raw()) });
+    }
+    let gid = number(group).or_else(|| Some(Group::from_name(group).ok()??.gid.as_raw()));
+    Ok(Owner { uid, gid: gid.ok_or_else(|| format!("this machine has no group {group:?}"))? })
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result<()> {
+    // Catch signals from the start, so that an interrupt cannot end the process and leave a DatasetMount behind.
+    let mut stop = std::pin::pin!(shutdown_signal()?);
+    let client = client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
+    let directory = std::path::absolute(&arguments.directory).context("reading the directory")?;
+    let Some(shown) = directory.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
+    let (dataset, version) = name_and_version(&arguments.dataset, None)?;
+    objects::check_exists::<Dataset>(&client, &namespace, dataset).await?;
+    crate::commands::common::times::explain_time(&client, &namespace, (dataset, version)).await;
+    let here = match local_clusters(&client, &namespace, dataset, States::Ready).await {
+        // With --cluster, the local clusters are needed only for the early check of the directory below.
+        Err(_) if arguments.cluster.is_some() => Vec::new(),
+        here => here?,
+    };
+    let cluster = match arguments.cluster {
+        Some(cluster) => objects::check_exists::<Cluster>(&client, "", &cluster).await.map(|()| cluster)?,
+        None => {
+            let granted = with_folder(&client, &namespace, dataset, shown, &here).await;
+            best_cluster(&client, &namespace, dataset, granted).await?
+        }
+    };
+    // The directory can be checked only if the mount will be on this machine.
+    if here.contains(&cluster) && arguments.node.is_none() {
+        check_directory(&directory)?;
+    }
+    if let Some(problem) = scan_problem(&client, &namespace, dataset).await
+        && version.is_none()
+    {
+        eprintln!("dataset \"{}\": {}", arguments.dataset, output::plain(&problem));
+    }
+    let spec = DatasetMountSpec {
+        dataset: dataset.to_owned(),
+        version: version.unwrap_or_default().to_owned(),
+        cluster,
+        directory: shown.to_owned(),
+        node: arguments.node.unwrap_or_default(),
+        read_only: arguments.read_only || version.is_some(),
+        owner: arguments.owner,
+    };
+    let name = name_of(&spec);
+    let is_forced_read_only = match create(&client, &namespace, &name, &spec).await {
+        // A user with whom the dataset is only shared may not write to it, so try again read-only.
+        Err(error) if client::is_forbidden(&error) && !spec.read_only => {
+            create(&client, &namespace, &name, &DatasetMountSpec { read_only: true, ..spec.clone() }).await?;
+            true
+        }
+        created => created.map(|()| false)?,
+    };
+    let mounted = tokio::select! {
+        mounted = until_mounted(&client, &namespace, &name, arguments.timeout) => mounted,
+        () = &mut stop => Err(anyhow::anyhow!("stopped before it was mounted")),
+    };
+    let status = match mounted {
+        Ok(status) => status,
+        // The agent would otherwise keep trying to mount after this command has failed.
+        Err(error) => {
+            delete(&client, &namespace, &name).await?;
+            return Err(error);
+        }
+    };
+    report_mounted(&arguments.dataset, &spec, &status, is_forced_read_only)?;
+    if arguments.detach {
+        return Ok(());
+    }
+    // In the foreground, the command lasts as long as the mount: until a signal, or until someone else unmounts it.
+    loop {
+        tokio::select! {
+            () = &mut stop => {
+                delete(&client, &namespace, &name).await?;
+                until_gone(&directory, "", arguments.timeout).await?;
+                let mount = DatasetMount { status: Some(status), ..DatasetMount::new(&namespace, &name, spec) };
+                until_readable(&client, &mount, arguments.timeout).await;
+                return Ok(());
+            }
+            () = tokio::time::sleep(POLL_INTERVAL) => {
+                // Ignore errors: the mount keeps working while the hub is unavailable.
+                if let Ok(None) = objects::get::<DatasetMount>(&client, &namespace, &name).await {
+                    output::print(&format!("{} was unmounted from {shown}", spec.dataset))?;
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+/// Says where the dataset is mounted and, if the user cannot write there, why not.
+fn report_mounted(
+    dataset: &str,
+    spec: &DatasetMountSpec,
+    status: &DatasetMountStatus,
+    is_forced_read_only: bool,
+) -> Result<()> {
+    let remark = if status.message.is_empty() { String::new() } else { format!(" ({})", status.message) };
+    output::print(&format!("{dataset} is mounted at {} by {}: {}{remark}", spec.directory, spec.cluster, status.mode))?;
+    if is_forced_read_only {
+        eprintln!("it is read-only: you are not allowed to write to this dataset");
+    } else if !spec.read_only && !status.read_only_reason.is_empty() {
+        eprintln!("it is read-only: {}", output::plain(&status.read_only_reason));
+    }
+    let directory = Path::new(&spec.directory);
+    if status.mode == "read-write" && access(directory, AccessFlags::W_OK) == Err(nix::errno::Errno::EACCES) {
+        let uid = nix::unistd::getuid();
+        eprintln!("you may not write to its top directory; to own the files of a bucket, mount it with --owner {uid}");
+    }
+    Ok(())
+}
+
+pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
+    let directory = std::path::absolute(&arguments.what).context("reading the directory")?;
+    let mounts = match objects::list::<DatasetMount>(&client, &namespace).await {
+        Err(error) if client::is_forbidden(&error) => {
+            own_mounts(&client, &namespace, &arguments.what, &directory).await?
+        }
+        mounts => mounts?,
+    };
+    let mut found = None;
+    for mount in mounts {
+        let named = mount.metadata.name == arguments.what;
+        if !named && Path::new(&mount.spec.directory) != directory {
+            continue;
+        }
+        let here = local_clusters(&client, &namespace, &mount.spec.dataset, States::Any).await?;
+        let local = here.contains(&mount.spec.cluster);
+        // If several DatasetMounts name this directory, choose the one that is actually mounted there.
+        if named || (local && (found.is_none() || is_occupied(&directory, &mount.metadata.uid)?)) {
+            found = Some((mount, local));
+        }
+    }
+    let Some((mount, local)) = found else {
+        bail!(
+            "nothing is mounted at \"{}\", and no DatasetMount of namespace {namespace} has this name",
+            arguments.what
+        )
+    };
+    delete(&client, &namespace, &mount.metadata.name).await?;
+    if local {
+        until_gone(Path::new(&mount.spec.directory), &mount.metadata.uid, arguments.timeout).await?;
+    }
+    if !arguments.no_wait {
+        until_readable(&client, &mount, arguments.timeout).await;
+    }
+    output::print(&format!("{} is unmounted from {}", mount.spec.dataset, mount.spec.directory))
+}
+
+/// Waits until the writes of an unmounted mount are in a version of the dataset. A failure is only a warning, since the
+/// unmount itself has succeeded.
+async fn until_readable(client: &Client, mount: &DatasetMount, limit: Duration) {
+    let could_write = |status: &DatasetMountStatus| {
+        status.phase == DatasetMountPhase::Mounted && status.mode == "read-write" && status.read_only_reason.is_empty()
+    };
+    if mount.status.as_ref().is_some_and(could_write)
+        && let Err(error) = Box::pin(scan_writes(client, &mount.metadata.namespace, &mount.spec.dataset, limit)).await
+    {
+        eprintln!("warning: what was written is at the sources, but may not be in a version yet: {error:#}");
+    }
+}
+
+/// Requests a scan and waits for it, because the mount's last writes may never have been reported to the hub.
+async fn scan_writes(client: &Client, namespace: &str, dataset: &str, limit: Duration) -> Result<()> {
+    let status = objects::get::<Dataset>(client, namespace, dataset).await?.and_then(|dataset| dataset.status);
+    // Skip the scan if the dataset's version does not come from a scan, as after a restore, and no change was reported
+    // since: a scan would replace that version.
+    if status
+        .is_none_or(|status| status.scanned_root.is_none() && status.scan.source_changes == status.scan.listed_changes)
+    {
+        return Ok(());
+    }
+    let request = jiff::Timestamp::now().to_string();
+    let patch = serde_json::json!({ "metadata": { "annotations": { annotations::REQUESTED: request } } });
+    client::write(
+        client,
+        Method::PATCH,
+        &crate::commands::data::dataset::path(namespace, dataset)?,
+        Some((MERGE_PATCH, &patch)),
+    )
+    .await?;
+    scanned(client, namespace, dataset, limit, &request).await.map(drop)
+}
+
+/// A deterministic name for a dataset's mount at one directory of one machine.
+fn name_of(spec: &DatasetMountSpec) -> String {
+    let node = if spec.node.is_empty() { String::new() } else { format!("\0{}", spec.node) };
+    let text = format!("{}\0{}{node}", spec.cluster, spec.directory);
+    let hash = Digest::of(text.as_bytes()).to_string();
+    format!("{}-{}", spec.dataset, &hash[..NAME_DIGITS])
+}
+
+/// Finds mounts by name or directory, for a user who may not list DatasetMounts. For a directory, the kernel's mount
+/// table gives the dataset, from which the mount's name is derived.
+async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Path) -> Result<Vec<DatasetMount>> {
+    let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
+    let line = mounted_at(&resolved).context("reading the mount table")?.filter(is_ours);
+    let mut names = Vec::new();
+    // In the mount table, the source of a mount is `NAMESPACE/DATASET@UID`.
+    if let Some(dataset) = line.as_ref().and_then(|line| line.source.split(['/', '@']).nth(1)) {
+        let plain = directory.to_string_lossy().trim_end_matches('/').to_owned();
+        for cluster in local_clusters(client, namespace, dataset, States::Any).await? {
+            let spec = DatasetMountSpec { dataset: dataset.to_owned(), cluster, ..DatasetMountSpec::default() };
+            names.extend(
+                [plain.clone(), format!("{plain}/")]
+                    .map(|directory| name_of(&DatasetMountSpec { directory, ..spec.clone() })),
+            );
+        }
+    } else if in_path("mount", what).is_ok() {
+        names.push(what.to_owned());
+    }
+    let mut found = Vec::new();
+    for name in names {
+        found.extend(objects::get::<DatasetMount>(client, namespace, &name).await?);
+    }
+    Ok(found)
+}
+
+/// Fails early for a directory that this machine's agent would reject.
+fn check_directory(directory: &Path) -> Result<()> {
+    let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
+    if mounted_at(&resolved).context("reading the mount table")?.is_some_and(|line| line.fs_type == FS_TYPE) {
+        return Ok(());
+    }
+    let shown = directory.display();
+    match std::fs::read_dir(directory).map(|mut entries| entries.next()) {
+        Ok(Some(_)) => {
+            bail!("{shown} is not empty, and a mount would hide its files: choose an empty or new directory")
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotADirectory => bail!("{shown} is not a directory"),
+        _ => Ok(()),
+    }
+}
+
+/// Which clusters to look for. New mounts need a Ready one; existing mounts outlive their agent's session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum States {
+    Ready,
+    Any,
+}
+
+/// The clusters whose agents see the same mounts as this process.
+async fn local_clusters(client: &Client, namespace: &str, dataset: &str, states: States) -> Result<Vec<String>> {
+    let machine = machine::id();
+    let any_state = states == States::Any;
+    let mut here = match objects::list::<Cluster>(client, "").await {
+        // A user who may not list clusters can still get these names through a dataset that they may read.
+        Err(error) if client::is_forbidden(&error) => {
+            let path = format!("{}/clusters", crate::commands::data::dataset::path(namespace, dataset)?);
+            let query = [("machine", machine.as_str()), ("anyState", if any_state { "true" } else { "false" })];
+            let answer = client::get(client, &client::with_query(&path, query), JSON).await;
+            return serde_json::from_value(answer?["items"].take()).context("reading the hub's response");
+        }
+        clusters => clusters?,
+    };
+    here.retain(|cluster| {
+        cluster.machine() == Some(machine.as_str()) && (any_state || cluster.state() == ClusterState::Ready)
+    });
+    Ok(here.into_iter().map(|cluster| cluster.metadata.name).collect())
+}
+
+/// Narrows `clusters` to those on which the user may mount in `directory`, by dry runs. If none allows it, returns all,
+/// so that the real request reports the refusal.
+async fn with_folder(
+    client: &Client,
+    namespace: &str,
+    dataset: &str,
+    directory: &str,
+    clusters: &[String],
+) -> Vec<String> {
+    if clusters.len() <= 1 {
+        return clusters.to_vec();
+    }
+    let path = client::with_query(&objects::path(&DatasetMount::INFO, namespace, None), [("dryRun", "All")]);
+    let mut granted = Vec::new();
+    for cluster in clusters {
+        let dataset = dataset.to_owned();
+        let directory = directory.to_owned();
+        let spec =
+            DatasetMountSpec { dataset, cluster: cluster.clone(), directory, read_only: true, ..Default::default() };
+        let trial = serde_json::json!(DatasetMount::new(namespace, &name_of(&spec), spec));
+        if !client::post(client, &path, &trial).await.is_err_and(|error| client::is_forbidden(&error)) {
+            granted.push(cluster.clone());
+        }
+    }
+    if granted.is_empty() { clusters.to_vec() } else { granted }
+}
+
+/// Of the clusters that can mount here, the one that has most of the dataset cached, or else the first by name.
+async fn best_cluster(client: &Client, namespace: &str, dataset: &str, mut names: Vec<String>) -> Result<String> {
+    names.sort();
+    let mut best: Option<(u64, String)> = None;
+    for name in names {
+        let location = match objects::get::<CacheLocation>(client, namespace, &format!("{dataset}.{name}")).await {
+            Err(error) if client::is_forbidden(&error) => None,
+            location => location?,
+        };
+        let cached = location.and_then(|location| location.status).map_or(0, |status| status.cached_bytes);
+        if best.as_ref().is_none_or(|(max, _)| cached > *max) {
+            best = Some((cached, name));
+        }
+    }
+    match best {
+        Some((_, name)) => Ok(name),
+        None => bail!(
+            "no member agent runs on this machine: start one with `fluvial member join` and `fluvial member run`, \
+             or use --cluster to name the member to mount on"
+        ),
+    }
+}
+
+async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMountSpec) -> Result<()> {
+    if let Some(known) = objects::get::<DatasetMount>(client, namespace, name).await? {
+        let shared = known.metadata.annotations.contains_key("fluvial.io/mounted-by");
+        let spec = DatasetMountSpec { read_only: spec.read_only || shared, ..spec.clone() };
+        if known.spec == spec && known.metadata.deletion_timestamp.is_none() {
+            return Ok(());
+        }
+        bail!("DatasetMount {name} already exists for another mount: delete it with `fluvial unmount {name}`");
+    }
+    let object =
+        serde_json::to_value(DatasetMount::new(namespace, name, spec.clone())).context("writing it as JSON")?;
+    let path = objects::path(&DatasetMount::INFO, namespace, None);
+    client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
+    Ok(())
+}
+
+async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
+    let path = objects::path(&DatasetMount::INFO, namespace, Some(name));
+    match client::write(client, Method::DELETE, &path, None).await {
+        Err(failure) if !failure.is_not_found() => Err(failure.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Waits until the mount is ready, and returns its status.
+async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Duration) -> Result<DatasetMountStatus> {
+    let mut last = String::new();
+    let waited = wait::until(limit, async |wait| {
+        let Some(mount) = objects::get::<DatasetMount>(client, namespace, name).await? else {
+            bail!("DatasetMount {name} was deleted")
+        };
+        let status = mount.status.unwrap_or_default();
+        last.clone_from(&status.message);
+        match status.phase {
+            DatasetMountPhase::Mounted => Ok(Check::Done(status)),
+            DatasetMountPhase::Failed => bail!("{}", std::mem::take(&mut last)),
+            phase => {
+                // An engine can take minutes to start. That counts as a failure only once one of its components has
+                // exited.
+                let is_starting = last.is_empty()
+                    || (status.effective_reason() == Reason::EngineNotReady && !last.contains(" exited"));
+                if phase == DatasetMountPhase::Mounting && !is_starting && wait.lasted(&last) > GIVE_UP_AFTER {
+                    bail!("it has been failing for {GIVE_UP_AFTER:?}");
+                }
+                Ok(Check::Waiting(last.clone()))
+            }
+        }
+    })
+    .await;
+    let waited = waited.and_then(|ended| {
+        ended.map_err(|_| {
+            anyhow!("the mount is not done after {limit:?}; it is still in progress: check its status with `fluvial get datasetmount {name}`")
+        })
+    });
+    if last.is_empty() { waited } else { waited.with_context(|| format!("mounting: {last}")) }
+}
+
+fn is_ours(line: &MountLine) -> bool {
+    line.fs_type == FS_TYPE || is_placeholder(line)
+}
+
+/// Whether the mount with this uid, or its placeholder, is at the directory. An empty uid stands for any mount.
+fn is_occupied(directory: &Path, uid: &str) -> Result<bool> {
+    let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
+    let lines = mounted_below(&resolved).context("reading the mount table")?;
+    Ok(lines.iter().any(|line| line.directory == resolved && is_ours(line) && line.source.ends_with(uid)))
+}
+
+/// Waits until the directory is no longer [occupied](is_occupied).
+async fn until_gone(directory: &Path, uid: &str, limit: Duration) -> Result<()> {
+    let gone =
+        wait::until(limit, async |_| Ok(if is_occupied(directory, uid)? { Check::QUIET } else { Check::Done(()) }));
+    gone.await?
+        .map_err(|_| anyhow!("{} is still mounted after {limit:?}: its agent may be disconnected", directory.display()))
+}

@@ -1,0 +1,220 @@
+//! `fluvial op`: operations that run or have run.
+
+mod list;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use clap::{Args, Subcommand};
+use fluvial_kinds::kinds::{DataBackup, DataMigrate, DataRestore, OPERATIONS};
+use fluvial_kinds::resource::Resource as _;
+use http::Method;
+use jiff::Timestamp;
+use kube::Client;
+use serde_json::{Value, json};
+
+use super::process;
+use crate::args::{Namespace, duration};
+use crate::client::{self, JSON, MERGE_PATCH};
+use crate::commands::common::{operation, outcome, report};
+use crate::commands::objects::get::{self, ObjectFilter};
+use crate::commands::objects::{delete, describe, edit};
+use crate::kinds::{Kind, Kinds};
+use crate::{objects, output};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List operations of all kinds, newest first.
+    List {
+        #[command(flatten)]
+        namespace: Namespace,
+        /// In all namespaces.
+        #[arg(short = 'A', long, conflicts_with = "namespace")]
+        all_namespaces: bool,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: get::Form,
+    },
+    /// Show how far an operation has come, or how it has ended.
+    Describe {
+        #[command(flatten)]
+        target: Target,
+        /// Print the whole object instead.
+        #[arg(short, long, value_enum, default_value_t)]
+        output: output::Form,
+    },
+    /// Edit an operation in $EDITOR.
+    Edit(Target),
+    /// Delete an operation or a schedule; one that is running is cancelled.
+    Delete(Target),
+    /// Wait until an operation ends; exit with 0 only if it succeeds.
+    Wait {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+        /// How long to wait; the operation continues afterwards. Default: 24h.
+        #[arg(long, value_parser = duration)]
+        timeout: Option<Duration>,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: output::Form,
+    },
+    /// List every file that an operation left out, could not copy or found damaged, with the reason.
+    Report {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: report::Form,
+    },
+    /// Print the output of a job.
+    Logs {
+        name: String,
+        /// Keep printing until the job ends.
+        #[arg(short, long)]
+        follow: bool,
+        #[command(flatten)]
+        namespace: Namespace,
+    },
+    /// Pause an operation, keeping its progress.
+    Pause {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+    },
+    /// Resume a paused operation.
+    Resume {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+    },
+    /// Cancel an operation. A migration's partial copy is removed; a sync's stays, and loaded files stay cached.
+    Cancel {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Target {
+    name: String,
+    #[command(flatten)]
+    namespace: Namespace,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    match command {
+        Command::List { namespace, all_namespaces, output } => {
+            let which =
+                ObjectFilter { namespace: (!all_namespaces).then(|| namespace.of(&client)), ..ObjectFilter::default() };
+            let known = Kinds::discover(&client).await?;
+            let kinds: Vec<&Kind> = OPERATIONS.iter().map(|info| known.named(info.plural)).collect::<Result<_>>()?;
+            if !matches!(output, get::Form::Table | get::Form::Wide) {
+                return get::show(&client, &kinds, which, output).await;
+            }
+            list::print(&client, &kinds, which, output == get::Form::Wide).await
+        }
+        Command::Describe { target: Target { name, namespace }, output } => {
+            let namespace = namespace.of(&client);
+            let info = operation::find(&client, namespace, &name).await?;
+            describe::show(&client, info.plural, namespace, &name, output).await
+        }
+        Command::Edit(Target { name, namespace }) => {
+            let namespace = namespace.of(&client);
+            let info = operation::find(&client, namespace, &name).await?;
+            edit::edit(&client, info.plural, namespace, &name).await
+        }
+        Command::Delete(Target { name, namespace }) => {
+            let namespace = namespace.of(&client);
+            let info = operation::find(&client, namespace, &name).await?;
+            let pending = delete::remove(&client, &operation::path(info, namespace, &name)?).await?;
+            output::print(&format!(
+                "operation \"{name}\" {}",
+                if pending.is_some() { "is being deleted" } else { "deleted" }
+            ))
+        }
+        Command::Wait { name, namespace, timeout, output } => {
+            let namespace = namespace.of(&client);
+            let info = operation::find(&client, namespace, &name).await?;
+            operation::wait(&client, (info, namespace, &name), timeout, output).await
+        }
+        Command::Report { name, namespace, output } => {
+            report::print(&client, &reporters(&client, namespace.of(&client), &name).await?, output).await
+        }
+        Command::Logs { name, follow, namespace } => process::logs(&client, namespace.of(&client), &name, follow).await,
+        Command::Pause { name, namespace } => {
+            change(&client, namespace.of(&client), &name, "pause", true).await?;
+            output::print(&format!("operation \"{name}\" is being paused; to continue it: fluvial op resume {name}"))
+        }
+        Command::Resume { name, namespace } => {
+            change(&client, namespace.of(&client), &name, "pause", false).await?;
+            output::print(&format!("operation \"{name}\" is being resumed"))
+        }
+        Command::Cancel { name, namespace } => {
+            let namespace = namespace.of(&client);
+            let cancelled = change(&client, namespace, &name, "cancel", true).await?;
+            let what = match outcome::work_of(&cancelled).as_str() {
+                "load" => "data already loaded stays cached",
+                "process" => "its process is stopped",
+                "sync" | "cutover" => "the files that it has copied stay",
+                "verify" => "it checks no more files",
+                _ => "its partial output is removed",
+            };
+            output::print(&format!("operation \"{name}\" is being cancelled: {what}"))
+        }
+    }
+}
+
+/// The API paths of the operations whose reports make up the report of `name`: the operation itself, the last run of a
+/// schedule, or the steps of a flow. Only migrations, backups and restores have reports; other kinds handle all files
+/// or fail.
+async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<report::Reporter>> {
+    let info = operation::find(client, namespace, name).await?;
+    let mut object = client::get(client, &operation::path(info, namespace, name)?, JSON).await?;
+    if !object["status"]["runs"].is_null() {
+        let all = client::get(client, &objects::path(info, namespace, None), JSON).await?;
+        let is_run = |run: &&Value| run["metadata"]["ownerReferences"][0]["uid"] == object["metadata"]["uid"];
+        let ended =
+            |run: &&Value| run["status"]["finishedTime"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
+        let last = all["items"].as_array().into_iter().flatten().filter(is_run).max_by_key(ended);
+        object = last.with_context(|| format!("schedule \"{name}\" has not run yet"))?.clone();
+    }
+    let name = object["metadata"]["name"].as_str().unwrap_or(name);
+    let steps = |part: &str| object[part]["steps"].as_array().into_iter().flatten();
+    let started = steps("status").filter_map(|step| {
+        Some((
+            steps("spec").find(|declared| declared["name"] == step["name"])?["kind"].as_str()?,
+            step["operation"].as_str()?,
+        ))
+    });
+    let path = |(kind, name)| {
+        let info =
+            [&DataMigrate::INFO, &DataBackup::INFO, &DataRestore::INFO].into_iter().find(|info| info.kind == kind)?;
+        Some(operation::path(info, namespace, name).map(Into::into))
+    };
+    let mut reporters = started.chain([(info.kind, name)]).filter_map(path).collect::<Result<Vec<_>>>()?;
+    // A sync to several targets has one operation for each. With `--follow`, those are deleted after each pass.
+    let targets = object["status"]["targets"].as_array().into_iter().flatten();
+    for part in targets.filter_map(|target| target["operation"].as_str()) {
+        let path = operation::path(info, namespace, part)?;
+        match client::get(client, &path, JSON).await {
+            Ok(part) => {
+                let copy = part["status"]["plan"]["toUri"].as_str().map(str::to_owned);
+                reporters.push(report::Reporter { path, copy });
+            }
+            Err(failure) if failure.is_not_found() => eprintln!("warning: the report of the part {part} is deleted"),
+            Err(failure) => return Err(failure.into()),
+        }
+    }
+    Ok(reporters)
+}
+
+/// Sets a boolean field in an operation's spec, and returns the operation's kind.
+async fn change(client: &Client, namespace: &str, name: &str, field: &str, requested: bool) -> Result<Value> {
+    let patch = json!({ "spec": { field: requested } });
+    let info = operation::find(client, namespace, name).await?;
+    client::write(client, Method::PATCH, &operation::path(info, namespace, name)?, Some((MERGE_PATCH, &patch)))
+        .await
+        .map_err(Into::into)
+}

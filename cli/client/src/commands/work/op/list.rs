@@ -1,0 +1,109 @@
+//! `fluvial op list`: the operations of all kinds in one table, newest first.
+
+use std::cmp::Reverse;
+
+use anyhow::Result;
+use fluvial_base::transfer::Changes;
+use fluvial_kinds::display::age;
+use jiff::Timestamp;
+use kube::Client;
+use serde_json::Value;
+
+use crate::client::JSON;
+use crate::commands::common::copy_state::when;
+use crate::commands::common::operation::dataset_of;
+use crate::commands::common::outcome::work_of;
+use crate::commands::objects::get::{self, ObjectFilter};
+use crate::kinds::Kind;
+use crate::output::{self, places};
+
+const HEADINGS: [&str; 7] = ["NAMESPACE", "KIND", "DATASET", "STATE", "SUBMITTED", "NAME", "RESULT"];
+const WIDE_HEADINGS: [&str; 8] = ["NAMESPACE", "NAME", "KIND", "DATASET", "PHASE", "DONE", "AGE", "REASON"];
+
+pub(super) async fn print(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, wide: bool) -> Result<()> {
+    let first = usize::from(which.namespace.is_some());
+    let mut rows = Vec::new();
+    for kind in kinds {
+        let mut list = get::fetch(client, kind, which, JSON).await?;
+        for item in list["items"].as_array_mut().into_iter().flatten() {
+            item["kind"] = kind.kind.as_str().into();
+            // Creation times are whole seconds. Operations from the same second are ordered by their last change.
+            let revision = item["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse::<u64>().ok());
+            let mut row = if wide { wide_row(item) } else { row(item) };
+            rows.push(((created(item), revision), row.split_off(first)));
+        }
+    }
+    if rows.is_empty() {
+        eprintln!("no operations found");
+        return Ok(());
+    }
+    rows.sort_by_key(|(order, _)| Reverse(*order));
+    let rows = rows.into_iter().map(|(_, row)| row).collect();
+    output::print(&if wide {
+        output::full_table(&WIDE_HEADINGS.map(str::to_owned)[first..], rows, &[])
+    } else {
+        output::narrow_table(&HEADINGS.map(str::to_owned)[first..], rows)
+    })
+}
+
+fn created(operation: &Value) -> Option<Timestamp> {
+    operation["metadata"]["creationTimestamp"].as_str()?.parse().ok()
+}
+
+fn phase(operation: &Value) -> String {
+    output::plain(operation["status"]["phase"].as_str().unwrap_or("Pending"))
+}
+
+fn percent(operation: &Value) -> String {
+    let bytes = |field: &str| operation["status"]["progress"][field].as_u64().unwrap_or(0);
+    // A job does not report progress.
+    output::percent(bytes("bytesDone"), if operation["kind"] == "DataProcess" { 0 } else { bytes("bytesTotal") })
+}
+
+/// The reason and the message of the operation's problem, or else of the operation itself.
+fn why(operation: &Value) -> [String; 2] {
+    let status = &operation["status"];
+    let why = if status["problem"].is_object() { &status["problem"] } else { status };
+    ["reason", "message"].map(|field| output::cell(&why[field]))
+}
+
+fn row(operation: &Value) -> Vec<String> {
+    let status = &operation["status"];
+    let [reason, message] = why(operation);
+    let state = match phase(operation).as_str() {
+        _ if status["problem"].is_object() => "Held up".to_owned(),
+        "Pending" if reason == "Following" => reason,
+        "Executing" => format!("Running {}", percent(operation)).trim_end_matches(" -").to_owned(),
+        phase => phase.to_owned(),
+    };
+    let changes = serde_json::from_value::<Changes>(status["changes"].clone()).ok();
+    let result = match changes.filter(|_| status["reason"] == "Synced").map(|changes| changes.counts()) {
+        Some(counts) => format!("{counts}; {message}"),
+        None if status["problem"].is_object() => format!("{}: {message}", output::cell(&status["problem"]["reason"])),
+        None => message,
+    };
+    vec![
+        output::cell(&operation["metadata"]["namespace"]),
+        work_of(operation),
+        dataset_of(operation).map_or_else(|| "-".to_owned(), output::plain),
+        state,
+        created(operation).map(when).unwrap_or_default(),
+        output::cell(&operation["metadata"]["name"]),
+        places::as_paths(result.trim_start_matches("; ")),
+    ]
+}
+
+fn wide_row(operation: &Value) -> Vec<String> {
+    let mut reason = why(operation).to_vec();
+    reason.retain(|part| !part.is_empty());
+    vec![
+        output::cell(&operation["metadata"]["namespace"]),
+        output::cell(&operation["metadata"]["name"]),
+        work_of(operation),
+        dataset_of(operation).map_or_else(|| "-".to_owned(), output::plain),
+        phase(operation),
+        percent(operation),
+        created(operation).map(|created| age(created, Timestamp::now().max(created))).unwrap_or_default(),
+        reason.join(": "),
+    ]
+}

@@ -1,0 +1,92 @@
+//! ① Sets of an object's fields, in the `FieldsV1` format of `metadata.managedFields`. A list is one field.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Values nested deeper than this count as a single field, so that an object with its field sets stays within the JSON
+/// parser's depth limit.
+const MAX_DEPTH: usize = 32;
+
+/// A tree of keys of the form `f:NAME`. A leaf stands for the field with all that is below it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FieldSet(BTreeMap<String, FieldSet>);
+
+fn name(key: &str) -> &str {
+    key.strip_prefix("f:").unwrap_or(key)
+}
+
+impl FieldSet {
+    /// The fields that have a value.
+    pub(crate) fn of(object: &Value) -> Self {
+        Self::changed(&Value::Null, object)
+    }
+
+    /// The fields that were added, changed or removed.
+    pub(crate) fn changed(old: &Value, new: &Value) -> Self {
+        Self::diff(old, new, MAX_DEPTH).unwrap_or_default()
+    }
+
+    fn diff(old: &Value, new: &Value, depth: usize) -> Option<Self> {
+        if depth == 0 || [old, new].iter().any(|value| !value.is_object() && !value.is_null()) {
+            return (old != new).then(Self::default);
+        }
+        let old_keys = old.as_object().into_iter().flat_map(|fields| fields.keys());
+        let added = new.as_object().into_iter().flat_map(|fields| fields.keys()).filter(|key| old.get(key).is_none());
+        let below = |key: &String| Some((format!("f:{key}"), Self::diff(&old[key], &new[key], depth - 1)?));
+        Some(Self(old_keys.chain(added).filter_map(below).collect())).filter(|set| !set.is_empty())
+    }
+
+    /// Keeps only the keys that name fields. Kubernetes' libraries also write `.` for an object itself, and keys for
+    /// the items of lists.
+    pub(crate) fn normalize(&mut self) {
+        self.0.retain(|key, _| key.starts_with("f:"));
+        self.0.values_mut().for_each(Self::normalize);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn extend(&mut self, other: Self) {
+        for (key, below) in other.0 {
+            self.0.entry(key).or_default().extend(below);
+        }
+    }
+
+    pub(crate) fn subtract(&mut self, other: &Self) {
+        self.0.retain(|key, below| {
+            other.0.get(key).is_none_or(|other| {
+                below.subtract(other);
+                !other.is_empty() && !below.is_empty()
+            })
+        });
+    }
+
+    pub(crate) fn intersection(&self, other: &Self) -> Self {
+        let mut both = self.clone();
+        let mut only_here = self.clone();
+        only_here.subtract(other);
+        both.subtract(&only_here);
+        both
+    }
+
+    /// The path of the first field, such as `.spec.replicas`.
+    pub(crate) fn first(&self) -> Option<String> {
+        let (key, below) = self.0.first_key_value()?;
+        Some(format!(".{}{}", name(key), below.first().unwrap_or_default()))
+    }
+
+    /// Removes these fields from `object`, along with any nested object that becomes empty.
+    pub(crate) fn remove_from(&self, object: &mut Value) {
+        let Some(fields) = object.as_object_mut() else { return };
+        for (key, below) in &self.0 {
+            let Some(field) = fields.get_mut(name(key)) else { continue };
+            below.remove_from(field);
+            if below.is_empty() || field.as_object().is_some_and(serde_json::Map::is_empty) {
+                fields.remove(name(key));
+            }
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! ① Field ownership for server-side apply: which manager set which fields of an object.
+//!
+//! Tracking starts with the first write that names its manager, as kubectl, Helm and Flux do. Objects that programs
+//! create by the million thus carry no `managedFields`.
+//!
+//! Invariants: an apply removes a field only if its manager had applied that field before and no other manager owns it;
+//! an apply changes another manager's field only with `force`; repeating an apply changes nothing.
+//!
+//! Deliberately absent: ownership of the status, of finalizers and of owner references. An apply can only add
+//! finalizers and owner references.
+
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::operation::AWAITS_REFERENCES;
+use fluvial_kinds::meta::{LAST_APPLIED, OF_CREATOR};
+use fluvial_kinds::names::printable;
+use http::HeaderMap;
+use http::header::USER_AGENT;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::as_written;
+use super::field_set::FieldSet;
+use crate::request::options::Options;
+
+/// The media type of an apply.
+pub(crate) const MEDIA_TYPE: &str = "application/apply-patch+yaml";
+/// The longest name of a manager, as in Kubernetes.
+const MAX_NAME: usize = 128;
+/// The maximum number of managers per object. Beyond it, the earliest managers lose the ownership of their fields.
+const MAX_MANAGERS: usize = 32;
+/// The managers of `kubectl apply`, with and without `--server-side`.
+const KUBECTL: &str = "kubectl";
+const KUBECTL_CLIENT_SIDE: &str = "kubectl-client-side-apply";
+const APPLY: &str = "Apply";
+const UPDATE: &str = "Update";
+
+/// An item of `metadata.managedFields`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Entry {
+    manager: String,
+    operation: String,
+    api_version: String,
+    fields_type: String,
+    fields_v1: FieldSet,
+    /// See [`as_written::KEY`].
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    as_written: Value,
+}
+
+impl Entry {
+    fn new(manager: &str, operation: &str, object: &Value, fields_v1: FieldSet) -> Self {
+        Self {
+            manager: manager.to_owned(),
+            operation: operation.to_owned(),
+            api_version: object["apiVersion"].as_str().unwrap_or_default().to_owned(),
+            fields_type: "FieldsV1".to_owned(),
+            fields_v1,
+            as_written: Value::Null,
+        }
+    }
+
+    fn applies_client_side(&self) -> bool {
+        let has_annotation = || !self.fields_v1.intersection(&last_applied_field()).is_empty();
+        self.operation == UPDATE && (self.manager == KUBECTL_CLIENT_SIDE || has_annotation())
+    }
+}
+
+fn last_applied_field() -> FieldSet {
+    FieldSet::of(&json!({ "metadata": { "annotations": { LAST_APPLIED: "" } } }))
+}
+
+/// The author of a write.
+#[derive(Debug)]
+pub(crate) struct Manager {
+    name: String,
+    /// Whether the request names its manager in `fieldManager`.
+    is_named: bool,
+    /// For a server-side apply, the applied configuration and the set of its fields.
+    applied: Option<(Value, FieldSet)>,
+    force: bool,
+}
+
+/// The entries of a stored object's `managedFields`. If the object was applied client-side before tracking began, an
+/// entry is derived from its last-applied annotation.
+fn entries(object: &Value) -> Vec<Entry> {
+    let mut entries = Vec::<Entry>::deserialize(&object["metadata"]["managedFields"]).unwrap_or_default();
+    let annotation = last_applied_field();
+    if let Some(manifest) = object["metadata"]["annotations"][LAST_APPLIED].as_str()
+        && entries.iter().all(|entry| entry.fields_v1.intersection(&annotation).is_empty())
+        && let Ok(manifest) = serde_json::from_str(manifest)
+    {
+        let mut fields = FieldSet::of(&ownable(&manifest));
+        fields.extend(annotation);
+        entries.iter().for_each(|entry| fields.subtract(&entry.fields_v1));
+        entries.push(Entry::new(KUBECTL_CLIENT_SIDE, UPDATE, object, fields));
+    }
+    entries
+}
+
+/// The `managedFields` that an update asks for, or `None` to keep the stored entries. As in Kubernetes, `[{}]` clears
+/// them, and an empty or invalid list changes nothing.
+fn edited(requested: &Value, before: &[Entry]) -> Option<Vec<Entry>> {
+    if *requested == json!([{}]) {
+        return Some(Vec::new());
+    }
+    let mut entries = Vec::<Entry>::deserialize(requested).ok().filter(|entries| !entries.is_empty())?;
+    for entry in &mut entries {
+        if entry.manager.len() > MAX_NAME || ![APPLY, UPDATE].contains(&entry.operation.as_str()) {
+            return None;
+        }
+        entry.fields_v1.normalize();
+        let same = before.iter().find(|old| old.manager == entry.manager && old.operation == entry.operation);
+        entry.as_written = same.map(|old| old.as_written.clone()).unwrap_or_default();
+    }
+    Some(entries)
+}
+
+/// The part of an object that can have owners.
+fn ownable(object: &Value) -> Value {
+    let mut fields = object.as_object().cloned().unwrap_or_default();
+    fields.retain(|key, _| !matches!(key.as_str(), "apiVersion" | "kind" | "status"));
+    if let Some(Value::Object(metadata)) = fields.get_mut("metadata") {
+        metadata.retain(|key, _| key == "labels" || key == "annotations");
+        if let Some(Value::Object(annotations)) = metadata.get_mut("annotations") {
+            annotations.retain(|key, _| !OF_CREATOR.contains(&key.as_str()) && key != AWAITS_REFERENCES);
+        }
+    }
+    // A Secret stores the keys of `stringData` under `data`.
+    if let Some(plain) = fields.remove("stringData") {
+        json_patch::merge(fields.entry("data").or_insert(Value::Null), &plain);
+    }
+    Value::Object(fields)
+}
+
+impl Manager {
+    /// The manager of any write other than an apply. As in Kubernetes, its name defaults to the client's name in
+    /// `User-Agent`.
+    pub(crate) fn updating(options: &Options, headers: &HeaderMap) -> Self {
+        let named = options.text("fieldManager");
+        let client = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()?.split('/').next());
+        let name = named.or(client.filter(|client| !client.is_empty())).unwrap_or("unknown");
+        let name = name[..name.floor_char_boundary(MAX_NAME)].to_owned();
+        Self { name, is_named: named.is_some(), applied: None, force: true }
+    }
+
+    /// The manager of a server-side apply.
+    pub(crate) fn applying(options: &Options, configuration: &Value) -> Result<Self, ApiError> {
+        let name = options.text("fieldManager").filter(|name| name.len() <= MAX_NAME).ok_or_else(|| {
+            ApiError::BadRequest(format!(
+                "server-side apply needs the query parameter fieldManager, of at most {MAX_NAME} bytes"
+            ))
+        })?;
+        let content = ownable(configuration);
+        let fields = FieldSet::of(&content);
+        Ok(Self {
+            name: name.to_owned(),
+            is_named: true,
+            applied: Some((content, fields)),
+            force: options.flag("force")?,
+        })
+    }
+
+    fn operation(&self) -> &'static str {
+        if self.applied.is_some() { APPLY } else { UPDATE }
+    }
+
+    fn is(&self, entry: &Entry) -> bool {
+        entry.manager == self.name && entry.operation == self.operation()
+    }
+
+    /// Whether this apply replaces `entry`. An apply replaces its manager's own entry, and
+    /// `kubectl apply --server-side` also replaces the entry of a client-side apply.
+    fn succeeds(&self, entry: &Entry) -> bool {
+        self.applied.is_some() && (self.is(entry) || (self.name == KUBECTL && entry.applies_client_side()))
+    }
+
+    /// Removes the fields that an apply no longer lists and that no other manager owns.
+    pub(crate) fn prune(&self, object: &mut Value) {
+        let Some((_, applied)) = &self.applied else { return };
+        let (own, others): (Vec<_>, Vec<_>) = entries(object).into_iter().partition(|entry| self.succeeds(entry));
+        for Entry { fields_v1: mut dropped, .. } in own {
+            dropped.subtract(applied);
+            others.iter().for_each(|other| dropped.subtract(&other.fields_v1));
+            dropped.remove_from(object);
+        }
+    }
+
+    /// Sets the `managedFields` of `new`, which replaces `old` (null for a new object). `requested` is the value of
+    /// `managedFields` in the request.
+    ///
+    /// # Errors
+    /// The description of a conflict.
+    pub(crate) fn record(&self, old: &Value, requested: &Value, new: &mut Value) -> Result<(), String> {
+        if !self.is_named && old["metadata"]["managedFields"].is_null() {
+            return Ok(());
+        }
+        let mut entries = entries(old);
+        if self.applied.is_none()
+            && let Some(edited) = edited(requested, &entries)
+        {
+            entries = edited;
+        }
+        entries.retain(|entry| self.is(entry) || !self.succeeds(entry));
+        let content = ownable(new);
+        let changed = FieldSet::changed(&ownable(old), &content);
+        for entry in &mut entries {
+            if !self.force
+                && !self.is(entry)
+                && let Some(field) = entry.fields_v1.intersection(&changed).first()
+            {
+                return Err(format!(
+                    "apply failed: conflict with \"{}\": {}; leave the field out, or force the apply to take it over",
+                    printable(&entry.manager),
+                    printable(&field)
+                ));
+            }
+            entry.fields_v1.subtract(&changed);
+        }
+        let own = entries.iter().position(|entry| self.is(entry)).unwrap_or_else(|| {
+            entries.push(Entry::new(&self.name, self.operation(), new, FieldSet::default()));
+            entries.len() - 1
+        });
+        let own = &mut entries[own];
+        match &self.applied {
+            Some((configuration, applied)) => {
+                own.fields_v1.clone_from(applied);
+                // Never copy a Secret's values into `managedFields`.
+                own.as_written =
+                    if new["kind"] == "Secret" { Value::Null } else { as_written::lost(configuration, &content) };
+            }
+            None => own.fields_v1.extend(FieldSet::of(&content).intersection(&changed)),
+        }
+        entries.retain(|entry| !entry.fields_v1.is_empty() || !entry.as_written.is_null());
+        if !entries.is_empty() {
+            new["metadata"]["managedFields"] = json!(entries[entries.len().saturating_sub(MAX_MANAGERS)..]);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,13 @@
+//! ① Checks and marks that a write gets on its way to the store.
+
+pub(crate) mod creator;
+pub mod escalation;
+pub(crate) mod fleet_keys;
+pub(crate) mod flow_steps;
+pub(crate) mod identities;
+pub mod impersonation;
+pub(crate) mod last_caches;
+pub(crate) mod restore_scope;
+pub(crate) mod shared_inputs;
+pub(crate) mod shared_mounts;
+pub(crate) mod trust;

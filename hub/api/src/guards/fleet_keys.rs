@@ -1,0 +1,87 @@
+//! ① The Secrets that hold the keys of Storages and repositories: who may access them, and the check that a Secret is
+//! unused before it is deleted.
+
+use fluvial_base::store::{ASSIGNMENTS, KeyValue};
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::admission::is;
+use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
+use fluvial_hub_core::objects::{Objects, visit_all};
+use fluvial_hub_core::path::Target;
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
+use fluvial_kinds::kinds::{BackupRepository, Dataset, KINDS, Secret, Storage};
+use fluvial_kinds::resource::{KindInfo, Resource as _, Scope};
+use fluvial_raft::Consistency;
+use http::Extensions;
+use serde_json::Value;
+
+use crate::request::checks::allowed;
+
+/// Whether to allow a request for a single Secret in the system namespace that the roles deny. A caller who may write
+/// Storages or repositories has the same rights there as in the namespace `default`, for which their roles were
+/// written. This adds no power, because a Storage can name any Secret.
+pub(crate) fn allows(extensions: &Extensions, target: &Target, verb: Verb) -> bool {
+    let may = |verb, KindInfo { group, plural: resource, .. }, namespace: &str, name: &str| {
+        allowed(extensions, verb, ActionTarget::Resource { group, resource, subresource: "", namespace, name }, None)
+            .is_ok()
+    };
+    let may_write = |verb| may(verb, Storage::INFO, "", "") || may(verb, BackupRepository::INFO, "", "");
+    is::<Secret>(&target.kind.info)
+        && target.namespace_text() == SYSTEM_NAMESPACE
+        && (verb == Verb::Create || target.name.is_some())
+        && (may_write(Verb::Create) || may_write(Verb::Patch))
+        && may(verb, Secret::INFO, DEFAULT_NAMESPACE, target.name.as_deref().unwrap_or_default())
+}
+
+/// Whether `value` refers to `secret`, a namespace and a name, anywhere below a field with "secret" in its name. This
+/// also finds the references in embedded Kubernetes types. A reference without a namespace matches every namespace.
+fn names(value: &Value, secret: (&str, &str), is_reference: bool) -> bool {
+    match value {
+        Value::String(text) => is_reference && text == secret.1,
+        Value::Array(items) => items.iter().any(|item| names(item, secret, is_reference)),
+        Value::Object(_)
+            if is_reference && value["namespace"].as_str().is_some_and(|namespace| namespace != secret.0) =>
+        {
+            false
+        }
+        Value::Object(fields) => fields
+            .iter()
+            .any(|(key, field)| names(field, secret, is_reference || key.to_lowercase().contains("secret"))),
+        _ => false,
+    }
+}
+
+/// Whether a stored value under `prefix` names the Secret below the JSON pointer `part`.
+async fn is_named(objects: &Objects, prefix: &str, part: &str, secret: (&str, &str)) -> Result<bool, ApiError> {
+    let is_user = |kv: &KeyValue| {
+        let text = str::from_utf8(&kv.value).ok().filter(|text| text.contains(secret.1));
+        let value = text.and_then(|text| serde_json::from_str::<Value>(text).ok());
+        value.is_some_and(|value| value.pointer(part).is_some_and(|part| names(part, secret, false)))
+    };
+    let mut is_found = false;
+    visit_all(&*objects.store, prefix, Consistency::Linearizable, |page| is_found |= page.iter().any(is_user)).await?;
+    Ok(is_found)
+}
+
+/// The check for a deletion with `requireUnused`.
+///
+/// # Errors
+/// 422 if a spec names the Secret. 409 if only an assignment or a cutover still names it; these catch up with the specs
+/// later.
+pub(crate) async fn require_unused(objects: &Objects, namespace: &str, name: &str) -> Result<(), ApiError> {
+    let subject = Subject::new(&Secret::INFO, name);
+    let secret = (namespace, name);
+    for info in KINDS.iter().map(|kind| &kind.info).filter(|info| !info.group.is_empty()) {
+        let prefix = if info.scope == Scope::Cluster { info.prefix() } else { info.namespace_prefix(namespace) };
+        if is_named(objects, &prefix, "/spec", secret).await? {
+            return Err(ApiError::invalid(subject, "metadata.name", format!("a {} uses it", info.kind)));
+        }
+    }
+    if is_named(objects, &Dataset::INFO.prefix(), "/status/cutover/source", secret).await?
+        || is_named(objects, ASSIGNMENTS, "", secret).await?
+    {
+        return Err(ApiError::Conflict { subject, message: "work that is under way uses it".to_owned() });
+    }
+    Ok(())
+}

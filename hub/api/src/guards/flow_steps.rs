@@ -1,0 +1,47 @@
+//! ① The author of a flow needs the rights to create its steps, because the hub creates them on the author's behalf.
+
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::admission::is;
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_kinds::access::ActionTarget;
+use fluvial_kinds::kinds::DataFlow;
+use fluvial_kinds::kinds::dataflow::DataFlowSpec;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
+use http::Extensions;
+use serde_json::Value;
+
+use crate::request::checks::allowed;
+
+/// Checks that a caller who creates or changes a flow may create the operation of each step. An update that only stops
+/// the flow needs no such right.
+///
+/// # Errors
+/// 403 naming the first kind that the caller may not create.
+pub(crate) fn check(
+    extensions: &Extensions,
+    info: &KindInfo,
+    new: &Value,
+    old: Option<&Value>,
+) -> Result<(), ApiError> {
+    if !is::<DataFlow>(info) {
+        return Ok(());
+    }
+    let read = |object: &Value| DataFlow::from_value(object).map_err(|error| ApiError::BadRequest(error.to_string()));
+    let DataFlow { metadata, spec, .. } = read(new)?;
+    if old.map(read).transpose()?.is_some_and(|old| only_stops(old.spec, spec.clone())) {
+        return Ok(());
+    }
+    spec.steps.iter().try_for_each(|step| {
+        let KindInfo { group, plural: resource, .. } = step.kind.kind().info;
+        let on = ActionTarget::Resource { group, resource, subresource: "", namespace: &metadata.namespace, name: "" };
+        allowed(extensions, Verb::Create, on, Some(Subject::new(info, &metadata.name)))
+    })
+}
+
+/// Whether an update does no more than pause, suspend or cancel.
+fn only_stops(mut old: DataFlowSpec, mut new: DataFlowSpec) -> bool {
+    old.common.pause |= new.common.pause;
+    old.common.cancel |= new.common.cancel;
+    old.common.trigger.get_or_insert_default().suspend |= new.common.trigger.get_or_insert_default().suspend;
+    old == new
+}

@@ -1,0 +1,71 @@
+//! ① Mounts of one shared dataset, for users who may not mount the other datasets of its namespace.
+//!
+//! RBAC cannot limit `create` by a field of the object. A share therefore uses a rule on `datasetmounts` with the
+//! resource name `dataset:NAME`, which no real mount can have. That rule stands for the caller's own read-only mounts
+//! of the dataset, which must be named `NAME-SUFFIX`.
+
+use axum::body::Body;
+use fluvial_hub_core::access::{Verb, authorize};
+use fluvial_hub_core::objects::Objects;
+use fluvial_hub_core::path::{Part, Target};
+use fluvial_hub_core::shares::{MOUNTED_BY, MOUNTED_BY_GROUPS};
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::access::{ActionTarget, UserInfo};
+use fluvial_kinds::kinds::{Dataset, DatasetMount};
+use fluvial_kinds::resource::Resource as _;
+use fluvial_raft::Consistency;
+use http::request::Parts;
+use serde_json::{Value, json};
+
+use crate::request::checks::caller;
+use crate::request::{body, negotiate};
+
+/// Checks whether a share allows a request that the ordinary rules deny. If so, returns the body with which to process
+/// the request.
+pub(crate) async fn admit(
+    objects: &Objects,
+    parts: &Parts,
+    target: &Target,
+    verb: Verb,
+    request: Body,
+) -> Result<Option<Body>, ApiError> {
+    let info = &DatasetMount::INFO;
+    let namespace = target.namespace_text();
+    let (caller, rights) = caller(&parts.extensions);
+    let is_mount = target.kind.info.kind == info.kind && target.part == Part::Whole;
+    if !is_mount {
+        return Ok(None);
+    }
+    let Some(UserInfo { user, groups }) = caller.user_info() else { return Ok(None) };
+    let shared_dataset = |mount: &str| {
+        let (dataset, _) = mount.rsplit_once('-')?;
+        let name = &format!("dataset:{dataset}");
+        let on = ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
+        authorize(&rights, &caller, verb, on).is_ok().then(|| dataset.to_owned())
+    };
+    match (verb, target.name.as_deref()) {
+        (Verb::Create, None) if negotiate::content_type(&parts.headers) == "application/json" => {
+            let Ok(bytes) = body::read(request).await else { return Ok(None) };
+            let object: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+            let Ok(DatasetMount { metadata, spec, .. }) = DatasetMount::from_value(&object) else { return Ok(None) };
+            if !spec.read_only || shared_dataset(&metadata.name).as_ref() != Some(&spec.dataset) {
+                return Ok(None);
+            }
+            let dataset = objects.get::<Dataset>(namespace, &spec.dataset, Consistency::Linearizable).await?;
+            let Some(dataset) = dataset else { return Ok(None) };
+            // Build a new mount from the checked fields only, so that the guest cannot set finalizers or other owners.
+            let mut mount = DatasetMount::new(namespace, &metadata.name, spec);
+            // The mount is deleted with the dataset, because a later dataset of the same name is not shared.
+            mount.metadata.owner_references = vec![dataset.object.as_owner()];
+            mount.metadata.annotations.insert(MOUNTED_BY.to_owned(), user.to_owned());
+            mount.metadata.annotations.insert(MOUNTED_BY_GROUPS.to_owned(), json!(groups).to_string());
+            Ok(Some(Body::from(json!(mount).to_string())))
+        }
+        (Verb::Get | Verb::Delete, Some(name)) if shared_dataset(name).is_some() => {
+            let found = objects.get::<DatasetMount>(namespace, name, Consistency::Linearizable).await?;
+            let is_own = |mount: DatasetMount| mount.metadata.annotations.get(MOUNTED_BY).is_some_and(|by| by == user);
+            Ok(found.is_none_or(|stored| is_own(stored.object)).then_some(request))
+        }
+        _ => Ok(None),
+    }
+}

@@ -1,0 +1,9 @@
+//! ① The verbs on objects: get, list, watch, create, update, patch and delete.
+
+pub(crate) mod delete_request;
+pub(crate) mod pages;
+pub mod read;
+pub(crate) mod scale;
+pub(crate) mod visible;
+pub mod watch;
+pub mod write;

@@ -1,0 +1,189 @@
+//! ① DELETE requests for one object or a collection: their options and responses.
+
+use axum::response::Response;
+use fluvial_base::footprint::Footprint;
+use fluvial_base::memory::Account;
+use fluvial_hub_core::admission;
+use fluvial_hub_core::copies::describe_copies;
+use fluvial_hub_core::delete::{DeleteOutcome, Deletion, Preconditions, delete_object};
+use fluvial_hub_core::path::Target;
+use fluvial_hub_core::status::{ApiError, Subject, deleted, json_response};
+use fluvial_hub_core::stored;
+use fluvial_hub_core::{garbage, namespaces};
+use fluvial_kinds::kinds::{Dataset, Namespace, Secret};
+use fluvial_kinds::resource::{Kind, Writers};
+use http::{HeaderMap, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::read::{self, answer};
+use super::write::warn;
+use crate::guards::{fleet_keys, last_caches};
+use crate::request::body::{self, BodyFormat};
+use crate::request::negotiate::content_type;
+use crate::request::options::Options;
+use crate::request::protobuf;
+use crate::state::ApiState;
+use crate::warnings::copies;
+
+/// How many objects a namespace deletion removes before responding; the leader removes the rest.
+const MAX_INLINE_DELETES: usize = 200;
+
+/// The fields of `DeleteOptions` that matter here.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct DeleteOptions {
+    kind: Option<String>,
+    preconditions: Option<Preconditions>,
+    propagation_policy: Option<String>,
+    dry_run: Option<Vec<String>>,
+}
+
+pub(crate) fn parse_deletion(options: &Options, headers: &HeaderMap, bytes: &[u8]) -> Result<Deletion, ApiError> {
+    let body: DeleteOptions = if bytes.iter().all(u8::is_ascii_whitespace) {
+        DeleteOptions::default()
+    } else {
+        let value = match content_type(headers).as_str() {
+            protobuf::MEDIA_TYPE => protobuf::parse_delete_options(bytes).unwrap_or_default(),
+            media_type => body::parse(bytes, BodyFormat::of(media_type)?, false)?,
+        };
+        if !value.is_object() {
+            return Err(ApiError::BadRequest("invalid DeleteOptions: the body contains no object".into()));
+        }
+        serde_json::from_value(value)
+            .map_err(|error| ApiError::BadRequest(format!("the body is not valid DeleteOptions: {error}")))?
+    };
+    if body.kind.as_deref().is_some_and(|kind| kind != "DeleteOptions" && !kind.is_empty()) {
+        return Err(ApiError::BadRequest("expected DeleteOptions, but the body is another kind".into()));
+    }
+    let orphan = match body.propagation_policy.as_deref().or_else(|| options.text("propagationPolicy")) {
+        None | Some("" | "Background" | "Foreground") => false,
+        Some("Orphan") => true,
+        Some(other) => {
+            return Err(ApiError::BadRequest(format!(
+                "propagationPolicy \"{}\" must be Background, Foreground or Orphan",
+                fluvial_kinds::names::printable(other)
+            )));
+        }
+    };
+    let dry_run = match body.dry_run.as_deref() {
+        None | Some([]) => options.dry_run()?,
+        Some([all]) if all == "All" => true,
+        Some(_) => return Err(ApiError::BadRequest("dryRun must be [\"All\"]".into())),
+    };
+    Ok(Deletion { preconditions: body.preconditions.unwrap_or_default(), orphan, dry_run })
+}
+
+fn may_delete(kind: &Kind) -> Result<(), ApiError> {
+    let info = &kind.info;
+    if matches!(info.writers, Writers::Users | Writers::HubUntilDeleted) {
+        return Ok(());
+    }
+    Err(ApiError::MethodNotAllowed {
+        message: format!("{} can be read but not modified: only the hub writes them", info.plural),
+    })
+}
+
+/// `DELETE` of one object.
+pub async fn delete(
+    state: &ApiState,
+    target: &Target,
+    name: &str,
+    options: &Options,
+    headers: &HeaderMap,
+    bytes: &[u8],
+) -> Result<Response, ApiError> {
+    may_delete(target.kind)?;
+    let deletion = parse_deletion(options, headers, bytes)?;
+    let now = state.clock.now();
+    let mut kept = copies::within(state, &target.kind.info, name).await;
+    let info = &target.kind.info;
+    let namespace = target.namespace_text();
+    if admission::is::<Secret>(info) && options.flag("requireUnused")? {
+        Box::pin(fleet_keys::require_unused(&state.objects, namespace, name)).await?;
+    }
+    let last_copies = Box::pin(last_caches::check_deletion(state, target, name, options)).await?;
+    let is_dataset = admission::is::<Dataset>(info) && !deletion.dry_run && !deletion.orphan;
+    let runtimes = if is_dataset { admission::runtimes_of(&state.objects, namespace, name).await? } else { Vec::new() };
+    let is_namespace = admission::is::<Namespace>(info);
+    let left = if is_namespace { namespaces::deletion_warnings(&state.objects, name).await? } else { Vec::new() };
+    let fate = match delete_object(&state.objects, now, target.kind, namespace, name, &deletion).await {
+        Err(ApiError::NotFound(subject)) if state.deleted_runtimes.take(&info.key(namespace, name)) => {
+            return Ok(json_response(StatusCode::OK, &deleted(&subject, "")));
+        }
+        fate => fate?,
+    };
+    state.deleted_runtimes.remember(runtimes);
+    let (DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) = &fate;
+    kept.extend(describe_copies(&target.kind.info, object));
+    let mut response = match fate {
+        DeleteOutcome::Gone(object) => {
+            let subject = Subject::new(&target.kind.info, name);
+            json_response(StatusCode::OK, &deleted(&subject, stored::meta(&object, "uid")))
+        }
+        DeleteOutcome::Marked(object) => {
+            if is_namespace && !deletion.dry_run {
+                // Most namespaces are small enough to be fully deleted before the response.
+                garbage::empty_namespace(&state.objects, now, name, MAX_INLINE_DELETES).await?;
+            }
+            answer(state, target, headers, options, StatusCode::OK, &object)?
+        }
+    };
+    warn(&mut response, &left);
+    warn(&mut response, &last_copies);
+    warn(&mut response, &copies::warnings(kept));
+    Ok(response)
+}
+
+/// `DELETE` of a collection: deletes every object that the selectors match.
+///
+/// # Errors
+/// The first error of [`delete_object`]. The objects that were deleted before the error stay deleted.
+pub async fn delete_collection(
+    state: &ApiState,
+    target: &Target,
+    options: &Options,
+    headers: &HeaderMap,
+    bytes: &[u8],
+) -> Result<Response, ApiError> {
+    may_delete(target.kind)?;
+    let deletion = parse_deletion(options, headers, bytes)?;
+    let info = &target.kind.info;
+    // Deleting frees memory and space, so it proceeds even if the user's memory budget is used up. In that case only
+    // the response is shortened.
+    let unlimited = ApiState { memory: Account::default(), ..state.clone() };
+    let mut pages = read::pages(&unlimited, target, options).await?;
+    let mut names = Vec::new();
+    while let Some(objects) = pages.next(state).await? {
+        let name = |object| ["namespace", "name"].map(|field| stored::meta(object, field).to_owned());
+        names.extend(objects.iter().map(name));
+    }
+    let mut memory = state.memory.empty("deleted objects");
+    let mut items = Vec::new();
+    let mut kept = Vec::new();
+    for [namespace, name] in &names {
+        kept.extend(copies::within(state, info, name).await);
+        let object =
+            match delete_object(&state.objects, state.clock.now(), target.kind, namespace, name, &deletion).await {
+                Ok(DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) => object,
+                // Another request has deleted the object meanwhile.
+                Err(ApiError::NotFound(_)) => continue,
+                Err(error) => return Err(error),
+            };
+        kept.extend(describe_copies(info, &object));
+        let fits = memory.grow(3 * Footprint::of_value(&object).memory).is_ok();
+        let metadata = json!({ "namespace": namespace, "name": name, "uid": stored::meta(&object, "uid") });
+        items.push(if fits {
+            object
+        } else {
+            json!({ "kind": info.kind, "apiVersion": info.api_version(), "metadata": metadata })
+        });
+    }
+    let metadata = json!({ "resourceVersion": state.objects.store.revision().to_string() });
+    let list = json!({
+        "kind": format!("{}List", info.kind), "apiVersion": info.api_version(), "metadata": metadata, "items": items,
+    });
+    let mut response = json_response(StatusCode::OK, &list);
+    warn(&mut response, &copies::warnings(kept));
+    Ok(response)
+}

@@ -1,0 +1,114 @@
+//! ① Reads a collection page by page, for lists, deletions and the first events of watches.
+//!
+//! Invariants: all pages show one revision; a page counts against its user's memory until the next one is read.
+
+use fluvial_base::footprint::Footprint;
+use fluvial_base::memory::Reservation;
+use fluvial_base::store::Revision;
+use fluvial_hub_core::objects::PAGE;
+use fluvial_hub_core::path::Target;
+use fluvial_hub_core::status::ApiError;
+use fluvial_hub_core::stored;
+use fluvial_hub_core::unreadable::unless_rotated;
+use fluvial_kinds::resource::Kind;
+use fluvial_raft::{Consistency, ListRequest, StoreError};
+use serde_json::Value;
+
+use crate::request::continuation::Continuation;
+use crate::request::selection::Selection;
+use crate::state::ApiState;
+
+/// The stored size at which a page ends. Decoded, it takes about ten times as much.
+const PAGE_BYTES: usize = 256 * 1024;
+
+/// How far a collection has been read.
+#[derive(Debug, Default)]
+pub(crate) struct Position {
+    pub revision: Revision,
+    /// The token with which a client continues, if a limit has ended the list early.
+    pub next: String,
+    pub remaining: Option<u64>,
+}
+
+/// The objects of a collection that a selection matches.
+pub(crate) struct Pages {
+    kind: &'static Kind,
+    selection: Selection,
+    /// The next request to the store; `None` at the end.
+    request: Option<ListRequest>,
+    /// How many more objects are wanted.
+    limit: Option<usize>,
+    is_continued: bool,
+    memory: Reservation,
+    pub position: Position,
+}
+
+impl Pages {
+    /// Pages of at most `limit` objects in all, which begin where `first` says.
+    pub fn new(
+        state: &ApiState,
+        target: &Target,
+        selection: Selection,
+        first: ListRequest,
+        limit: Option<usize>,
+    ) -> Self {
+        let counts_remaining = limit.is_some() && selection.is_everything();
+        Self {
+            kind: target.kind,
+            selection,
+            is_continued: first.after.is_some(),
+            request: Some(ListRequest { counts_remaining, max_bytes: Some(PAGE_BYTES), ..first }),
+            limit,
+            memory: state.memory.empty("pages of lists"),
+            position: Position::default(),
+        }
+    }
+
+    /// The next page, which may be empty, or `None` at the end.
+    ///
+    /// # Errors
+    /// 410 for a compacted revision, 429 or 413 if the user's memory has no room, or a store error.
+    pub async fn next(&mut self, state: &ApiState) -> Result<Option<Vec<Value>>, ApiError> {
+        self.memory.shrink_to(0);
+        let Some(mut request) = self.request.take() else { return Ok(None) };
+        // Without a selector, read only as many objects as are returned.
+        let wanted = if self.selection.is_everything() { self.limit.unwrap_or(PAGE) } else { PAGE };
+        request.limit = Some(wanted.min(PAGE));
+        let page = state.objects.store.list(request.clone()).await.map_err(|error| self.explain(error))?;
+        self.position.revision = page.revision;
+        let mut objects = Vec::new();
+        for (index, kv) in page.items.iter().enumerate() {
+            let object = stored::decode(&state.objects, self.kind, kv, kv.mod_revision)?;
+            let object = unless_rotated(&state.objects.vault, object, page.revision)?;
+            if self.selection.matches(&object) {
+                self.memory.grow(Footprint::of_value(&object).memory)?;
+                objects.push(object);
+            }
+            let has_more = index + 1 < page.items.len() || page.more;
+            if has_more && self.limit.is_some_and(|limit| objects.len() >= limit) {
+                let continuation = Continuation { revision: page.revision, after: kv.key.clone() };
+                self.position.next = continuation.seal(&state.objects.vault, &request.prefix)?;
+                self.position.remaining = page.remaining;
+                return Ok(Some(objects));
+            }
+        }
+        self.limit = self.limit.map(|limit| limit - objects.len());
+        self.request = page.more.then(|| ListRequest {
+            after: page.items.last().map(|kv| kv.key.clone()),
+            revision: Some(page.revision),
+            consistency: Consistency::Stale,
+            ..request
+        });
+        Ok(Some(objects))
+    }
+
+    /// Reports compaction during a continued list as an expired continue token.
+    fn explain(&self, error: StoreError) -> ApiError {
+        match error {
+            StoreError::Compacted { .. } if self.is_continued => ApiError::Expired {
+                message: "the provided continue token is too old: begin the list again without it".into(),
+            },
+            other => other.into(),
+        }
+    }
+}

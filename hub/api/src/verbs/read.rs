@@ -1,0 +1,290 @@
+//! ① get and list.
+//!
+//! Invariants: all pages of a list show one revision; a read without `resourceVersion` is linearizable.
+
+use axum::response::{IntoResponse as _, Response};
+use fluvial_base::memory::Reservation;
+use fluvial_base::reason::Reason;
+use fluvial_base::store::Revision;
+use fluvial_hub_core::path::Target;
+use fluvial_hub_core::status::{ApiError, Subject, json_response};
+use fluvial_hub_core::stored;
+use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::readiness::{self, Server};
+use fluvial_kinds::resource::{Kind, Resource as _};
+use fluvial_raft::{Consistency, ListRequest, StoreError};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, StatusCode};
+use serde_json::{Value, json};
+
+use super::pages::{Pages, Position};
+use crate::catalog::PendingOutage;
+use crate::fields::as_written;
+use crate::request::continuation::Continuation;
+use crate::request::negotiate::{Shape, shape};
+use crate::request::options::{Options, VersionMatch};
+use crate::request::selection::Selection;
+use crate::state::ApiState;
+use crate::table::{self, Include};
+
+/// A stored object as clients see it.
+pub(crate) fn shown(kind: &Kind, mut object: Value) -> Value {
+    as_written::restore(kind, &mut object);
+    readiness::derive(kind.info.kind, Server::Hub, &mut object);
+    object
+}
+
+/// Adds the outages of Storages to the copies in datasets' statuses. The planner writes an outage into each status only
+/// later.
+async fn add_outages(state: &ApiState, kind: &Kind, objects: &mut [Value]) {
+    if kind.info.kind != Dataset::INFO.kind || objects.iter().all(|object| object["status"]["homes"].is_null()) {
+        return;
+    }
+    // If the catalog cannot be read, show the stored status unchanged.
+    let outages = state.catalog.pending_outages().await.unwrap_or_default();
+    let homes = objects.iter_mut().filter_map(|object| object.pointer_mut("/status/homes")?.as_array_mut());
+    for copy in homes.flatten().filter(|copy| copy["absence"].is_null()) {
+        if let Some(PendingOutage { message, since, .. }) =
+            outages.iter().find(|outage| copy["storage"] == outage.storage)
+        {
+            copy["absence"] = json!({ "reason": Reason::Unreachable, "message": message, "since": since });
+        }
+    }
+}
+
+/// Renders one object in the requested representation.
+///
+/// # Errors
+/// 406 if the representation is unsupported.
+pub fn answer(
+    state: &ApiState,
+    target: &Target,
+    headers: &HeaderMap,
+    options: &Options,
+    code: StatusCode,
+    object: &Value,
+) -> Result<Response, ApiError> {
+    if let Some(paths) = target.scale() {
+        return Ok(json_response(code, &super::scale::of(paths, object)));
+    }
+    Ok(match shape(headers)? {
+        Shape::Object => json_response(code, &shown(target.kind, object.clone())),
+        Shape::Metadata => json_response(code, &table::metadata(object)),
+        Shape::Table => {
+            let list = json!({ "resourceVersion": stored::meta(object, "resourceVersion") });
+            let include = Include::parse(options.text("includeObject"));
+            let objects = std::slice::from_ref(object);
+            let mut table = table::table(&target.kind.info, objects, &list, include, state.clock.now());
+            table::format_sizes(&mut table, headers);
+            json_response(code, &table)
+        }
+    })
+}
+
+/// Makes sure that this replica has applied the revision `requested`.
+async fn at_least(state: &ApiState, requested: Revision) -> Result<(), ApiError> {
+    let store = &state.objects.store;
+    if store.revision() < requested {
+        // A linearizable read makes this replica apply every acknowledged write.
+        store.get("/registry", Consistency::Linearizable).await?;
+    }
+    let newest = store.revision();
+    if newest < requested {
+        return Err(StoreError::FutureRevision { asked: requested, newest }.into());
+    }
+    Ok(())
+}
+
+/// The freshness that a `resourceVersion` asks for.
+async fn consistency(state: &ApiState, version: Option<Revision>) -> Result<Consistency, ApiError> {
+    match version {
+        None => Ok(Consistency::Linearizable),
+        Some(version) => {
+            at_least(state, version).await?;
+            Ok(Consistency::Stale)
+        }
+    }
+}
+
+/// `GET` of one object.
+///
+/// # Errors
+/// 404, or a store error.
+pub async fn get(
+    state: &ApiState,
+    target: &Target,
+    name: &str,
+    options: &Options,
+    headers: &HeaderMap,
+) -> Result<Response, ApiError> {
+    let key = target.kind.info.key(target.namespace_text(), name);
+    let consistency = consistency(state, options.resource_version()?).await?;
+    let held = stored::get(&state.objects, target.kind, &key, consistency).await?;
+    let mut held = held.ok_or_else(|| ApiError::NotFound(Subject::new(&target.kind.info, name)))?;
+    add_outages(state, target.kind, std::slice::from_mut(&mut held.object)).await;
+    answer(state, target, headers, options, StatusCode::OK, &held.object)
+}
+
+/// `GET` of a collection.
+///
+/// # Errors
+/// 400 for invalid options, 410 for a compacted revision, or a store error.
+pub async fn list(
+    state: &ApiState,
+    target: &Target,
+    options: &Options,
+    headers: &HeaderMap,
+) -> Result<Response, ApiError> {
+    let mut answer = ListAnswer::new(state, target, options, headers)?;
+    let mut pages = pages(state, target, options).await?;
+    while let Some(objects) = pages.next(state).await? {
+        answer.add(objects).await?;
+    }
+    answer.finish(&pages.position)
+}
+
+/// A list in the requested representation. Each page becomes text at once, which takes a tenth of the objects' memory.
+pub(crate) struct ListAnswer<'a> {
+    state: &'a ApiState,
+    kind: &'a Kind,
+    headers: &'a HeaderMap,
+    shape: Shape,
+    include: Include,
+    /// The items so far, separated by commas.
+    items: String,
+    memory: Reservation,
+}
+
+impl<'a> ListAnswer<'a> {
+    pub fn new(
+        state: &'a ApiState,
+        target: &'a Target,
+        options: &Options,
+        headers: &'a HeaderMap,
+    ) -> Result<Self, ApiError> {
+        Ok(Self {
+            state,
+            kind: target.kind,
+            headers,
+            shape: shape(headers)?,
+            include: Include::parse(options.text("includeObject")),
+            items: String::new(),
+            memory: state.memory.empty("lists (page them with `limit`)"),
+        })
+    }
+
+    pub async fn add(&mut self, mut objects: Vec<Value>) -> Result<(), ApiError> {
+        add_outages(self.state, self.kind, &mut objects).await;
+        let (list, field) = self.render(objects, &Value::Null);
+        for item in list[field].as_array().into_iter().flatten() {
+            let separator = if self.items.is_empty() { "" } else { "," };
+            let text = item.to_string();
+            // Reserve twice the length, because a string doubles its capacity when it grows.
+            self.memory.grow(2 * (separator.len() + text.len()))?;
+            self.items.extend([separator, &text]);
+        }
+        Ok(())
+    }
+
+    pub fn finish(self, position: &Position) -> Result<Response, ApiError> {
+        let mut metadata = json!({ "resourceVersion": position.revision.to_string() });
+        if !position.next.is_empty() {
+            metadata["continue"] = json!(position.next);
+            if let Some(remaining) = position.remaining {
+                metadata["remainingItemCount"] = json!(remaining);
+            }
+        }
+        let (empty, field) = self.render(Vec::new(), &metadata);
+        let empty = empty.to_string();
+        let opening = format!("\"{field}\":[");
+        let missing = || ApiError::Internal { message: format!("a list has no field {field}") };
+        let (before, after) = empty.split_at(empty.find(&opening).ok_or_else(missing)? + opening.len());
+        let mut body = self.items;
+        body.insert_str(0, before);
+        body.push_str(after);
+        body.shrink_to_fit();
+        Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
+    }
+
+    /// Renders the objects as a list or table. Also returns the name of the field that holds the items or rows.
+    fn render(&self, objects: Vec<Value>, metadata: &Value) -> (Value, &'static str) {
+        let info = &self.kind.info;
+        match self.shape {
+            Shape::Object => {
+                let kind = format!("{}List", info.kind);
+                let mut list = json!({ "kind": kind, "apiVersion": info.api_version(), "metadata": metadata });
+                list["items"] = objects.into_iter().map(|object| shown(self.kind, object)).collect();
+                (list, "items")
+            }
+            Shape::Metadata => (table::metadata_list(&objects, metadata), "items"),
+            Shape::Table => {
+                let mut table = table::table(info, &objects, metadata, self.include, self.state.clock.now());
+                table::format_sizes(&mut table, self.headers);
+                (table, "rows")
+            }
+        }
+    }
+}
+
+/// Builds the store request for a list's first read: its fixed revision if any, its consistency, and the key to begin
+/// after.
+async fn start(state: &ApiState, prefix: &str, options: &Options, limited: bool) -> Result<ListRequest, ApiError> {
+    let version = options.resource_version()?;
+    let how = options.version_match()?;
+    let mut request = ListRequest { prefix: prefix.to_owned(), ..ListRequest::default() };
+    let bad = |message: &str| Err(ApiError::BadRequest(message.to_owned()));
+    if let Some(token) = options.text("continue") {
+        if how.is_some() {
+            return bad("resourceVersionMatch is forbidden when continue is provided");
+        }
+        if version.is_some_and(|version| version != Revision(0)) {
+            return bad("specifying resourceVersion is not allowed when using continue");
+        }
+        let continuation = Continuation::open(token, &state.objects.vault, prefix)?;
+        at_least(state, continuation.revision).await?;
+        request.after = Some(continuation.after);
+        request.revision = Some(continuation.revision);
+        request.consistency = Consistency::Stale;
+        return Ok(request);
+    }
+    match (version, how) {
+        (None, Some(_)) => return bad("resourceVersionMatch is forbidden unless resourceVersion is provided"),
+        (Some(Revision(0)), Some(VersionMatch::Exact)) => {
+            return bad("resourceVersionMatch Exact is forbidden for resourceVersion 0");
+        }
+        (Some(exact), how)
+            if exact != Revision(0) && (how == Some(VersionMatch::Exact) || (how.is_none() && limited)) =>
+        {
+            at_least(state, exact).await?;
+            request.revision = Some(exact);
+            request.consistency = Consistency::Stale;
+        }
+        (version, _) => request.consistency = consistency(state, version).await?,
+    }
+    Ok(request)
+}
+
+/// The objects of a collection that the selectors match, up to the request's `limit`.
+pub(crate) async fn pages(state: &ApiState, target: &Target, options: &Options) -> Result<Pages, ApiError> {
+    let selection = Selection::read(options, &target.kind.info)?;
+    let limit = options.limit()?;
+    let first = start(state, &selection.prefix(target), options, limit.is_some()).await?;
+    Ok(Pages::new(state, target, selection, first, limit))
+}
+
+/// Like [`pages`], with the same selectors and `resourceVersion` options, but reads only the object with this name.
+pub(crate) async fn select_by_name(
+    state: &ApiState,
+    target: &Target,
+    name: &str,
+    options: &Options,
+) -> Result<Option<Value>, ApiError> {
+    let selection = Selection::read(options, &target.kind.info)?;
+    let key = target.kind.info.key(target.namespace_text(), name);
+    // The key is used as a prefix. One item is enough, because a key sorts before all longer keys that begin with it.
+    let request = ListRequest { limit: Some(1), ..start(state, &key, options, false).await? };
+    let page = state.objects.store.list(request).await?;
+    let Some(kv) = page.items.iter().find(|kv| kv.key == key) else { return Ok(None) };
+    let object = stored::decode(&state.objects, target.kind, kv, kv.mod_revision)?;
+    if selection.matches(&object) { Ok(Some(object)) } else { Ok(None) }
+}

@@ -1,0 +1,621 @@
+//! ① create, update, patch and server-side apply.
+//!
+//! A write is first computed from this replica's local state, which needs no quorum round trip. Only if that attempt
+//! fails or changes nothing is the write recomputed from a linearizable read.
+//!
+//! Invariants: every write is conditional on the state it was computed from; a conflict is returned only if the caller
+//! gave a `resourceVersion`, and otherwise retried a bounded number of times; no request is rejected on stale state
+//! alone; status is written only through its subresource, which writes nothing else; clients cannot set server-managed
+//! metadata.
+
+use axum::response::Response;
+use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::admission::refused;
+use fluvial_hub_core::admission::{self, Admitted, CachedNamespace, Origin, References};
+use fluvial_hub_core::clock::fresh_uid;
+use fluvial_hub_core::clock::seconds;
+use fluvial_hub_core::path::{Part, Target};
+use fluvial_hub_core::status::{ApiError, Subject};
+use fluvial_hub_core::stored::{self, StoredObject};
+use fluvial_hub_core::stored::{MAX_ATTEMPTS, too_busy};
+use fluvial_hub_core::unreadable;
+use fluvial_kinds::access::RBAC_GROUP;
+use fluvial_kinds::kinds::copyrule::RETRY_REQUESTED;
+use fluvial_kinds::kinds::{CopyRule, Storage};
+use fluvial_kinds::names::printable;
+use fluvial_kinds::resource::{Scope, Writers};
+use fluvial_raft::Consistency;
+use http::header::WARNING;
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, StatusCode};
+use rand::RngExt as _;
+use serde_json::{Map, Value, json};
+
+use super::read::answer;
+use super::scale;
+use crate::fields::as_written;
+use crate::fields::ownership::{self, Manager};
+use crate::guards::{creator, escalation, flow_steps, identities, restore_scope, shared_inputs, trust};
+use crate::request::body::{self, BodyFormat, Incoming};
+use crate::request::checks::allowed;
+use crate::request::negotiate::content_type;
+use crate::request::options::Options;
+use crate::request::patch::{self, PatchError, PatchKind};
+use crate::request::protobuf;
+use crate::state::ApiState;
+
+/// How many random characters complete a `generateName`.
+const SUFFIX: usize = 5;
+
+fn hub_writes(target: &Target) -> Result<(), ApiError> {
+    match target.kind.info.writers {
+        Writers::Users => Ok(()),
+        Writers::Hub | Writers::HubUntilDeleted => Err(ApiError::MethodNotAllowed {
+            message: format!("{} can be read but not modified: only the hub writes them", target.kind.info.plural),
+        }),
+    }
+}
+
+fn metadata(object: &mut Value) -> Result<&mut Map<String, Value>, ApiError> {
+    let metadata = object.get_mut("metadata").and_then(Value::as_object_mut);
+    metadata.ok_or_else(|| ApiError::BadRequest("metadata must be an object".into()))
+}
+
+/// Fills in `metadata.namespace` and `metadata.name` from the URL, and fails if the object contradicts the URL.
+fn match_url(target: &Target, object: &mut Value) -> Result<(), ApiError> {
+    let pairs = [("namespace", target.namespace.clone()), ("name", target.name.clone())];
+    let cluster_scoped = target.kind.info.scope == Scope::Cluster;
+    let metadata = metadata(object)?;
+    for (field, expected) in pairs {
+        let given = metadata.get(field).and_then(Value::as_str).unwrap_or_default();
+        match expected {
+            Some(expected) if given.is_empty() || given == expected => {
+                metadata.insert(field.into(), json!(expected));
+            }
+            Some(expected) => {
+                return Err(ApiError::BadRequest(format!(
+                    "the {field} of the object ({}) does not match the {field} on the URL ({expected})",
+                    printable(given)
+                )));
+            }
+            // Overlays, as in Kustomize, add a namespace to every object. As in Kubernetes, it is dropped from a
+            // cluster-scoped object.
+            None if field == "namespace" && cluster_scoped => drop(metadata.remove(field)),
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+fn validate(target: &Target, name: &str, object: &Value, old: Option<&Value>) -> Result<(), ApiError> {
+    admission::validate(target.kind, object, old).map_err(|error| refused(Subject::new(&target.kind.info, name), error))
+}
+
+/// Adds a `Warning` header for each warning.
+pub(crate) fn warn(response: &mut Response, warnings: &[String]) {
+    for warning in warnings {
+        let text = warning.replace('\\', "\\\\").replace('"', "\\\"");
+        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{text}\"")) {
+            response.headers_mut().append(WARNING, value);
+        }
+    }
+}
+
+/// Decodes a request's body as an object of the target's kind.
+fn incoming(
+    target: &Target,
+    options: &Options,
+    headers: &HeaderMap,
+    bytes: &[u8],
+    name: &str,
+) -> Result<Incoming, ApiError> {
+    let info = &target.kind.info;
+    let media_type = content_type(headers);
+    let value = if media_type == protobuf::MEDIA_TYPE && protobuf::is_read(info) {
+        let malformed =
+            || ApiError::BadRequest(format!("the body is not a valid protobuf encoding of a {}", info.kind));
+        protobuf::parse(info, bytes).ok_or_else(malformed)?
+    } else {
+        body::parse(bytes, BodyFormat::of(&media_type)?, info.secret)?
+    };
+    body::decode(target.kind, name, value, options.field_validation()?)
+}
+
+/// `POST` to a collection.
+///
+/// # Errors
+/// If the object fails decoding, validation or admission.
+pub async fn create(
+    state: &ApiState,
+    target: &Target,
+    options: &Options,
+    parts: &Parts,
+    bytes: &[u8],
+) -> Result<Response, ApiError> {
+    let wanted = || incoming(target, options, &parts.headers, bytes, "");
+    insert(state, target, options, parts, &Manager::updating(options, &parts.headers), wanted).await
+}
+
+/// Completes a new object with its defaults and with what the hub records about the caller. Fails if the object is
+/// invalid, or would let the caller do more than their own rights allow.
+async fn prepare_new(
+    state: &ApiState,
+    target: &Target,
+    parts: &Parts,
+    manager: &Manager,
+    name: &str,
+    object: &mut Value,
+) -> Result<(), ApiError> {
+    let info = &target.kind.info;
+    creator::record(info, &parts.extensions, object);
+    trust::record(info, &parts.extensions, object, None);
+    admission::apply_defaults(info, object, None);
+    validate(target, name, object, None)?;
+    escalation::check(&parts.extensions, target, object, None)?;
+    flow_steps::check(&parts.extensions, info, object, None)?;
+    restore_scope::record(&parts.extensions, target, object)?;
+    Box::pin(shared_inputs::record(&state.objects, &parts.extensions, info, object)).await?;
+    manager
+        .record(&Value::Null, &Value::Null, object)
+        .map_err(|message| ApiError::Conflict { subject: Subject::new(info, name), message })?;
+    Ok(())
+}
+
+/// Runs the checks that concern copy rules and cache runtimes, and returns their warnings.
+async fn check_rules_and_runtimes(
+    state: &ApiState,
+    target: &Target,
+    subject: &Subject,
+    object: &Value,
+    old: Option<&Value>,
+) -> Result<Vec<String>, ApiError> {
+    let info = &target.kind.info;
+    let mut warnings: Vec<String> = Vec::new();
+    let checked = admission::rules::check(&state.objects, info, object, old).await;
+    warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
+    let checked = (state.check_runtimes)(&state.objects, info, object, old).await;
+    warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
+    Ok(warnings)
+}
+
+/// Creates an object. Retries if an object that it refers to changes meanwhile.
+async fn insert(
+    state: &ApiState,
+    target: &Target,
+    options: &Options,
+    parts: &Parts,
+    manager: &Manager,
+    wanted: impl Fn() -> Result<Incoming, ApiError>,
+) -> Result<Response, ApiError> {
+    let headers = &parts.headers;
+    hub_writes(target)?;
+    if target.kind.info.scope == Scope::Namespaced && target.namespace.is_none() {
+        let message = format!("{} are created inside a namespace", target.kind.info.plural);
+        return Err(ApiError::MethodNotAllowed { message });
+    }
+    let dry_run = options.dry_run()?;
+    let mut subject = Subject::new(&target.kind.info, "");
+    for round in 0..MAX_ATTEMPTS {
+        // Each attempt starts from the request again, because the steps below change the object.
+        let Incoming { mut object, mut warnings } = wanted()?;
+        let generated = new_metadata(state, target, &mut object)?;
+        let name = stored::meta(&object, "name").to_owned();
+        let info = &target.kind.info;
+        subject = Subject::new(info, &name);
+        prepare_new(state, target, parts, manager, &name, &mut object).await?;
+        let key = info.key(target.namespace_text(), &name);
+        let mut txn = Txn { compares: vec![Compare::Absent { key: key.clone() }], ops: Vec::new(), ..Txn::default() };
+        // The cached namespace may be stale, and only a failed transaction reveals that. A retry or a dry run therefore
+        // reads the namespace from the store.
+        let uses_cache = round == 0 && !dry_run;
+        let namespace = CachedNamespace {
+            active_at: if uses_cache { state.namespaces.active_revision(target.namespace_text()) } else { None },
+            has_no_quota: state.namespaces.is_unlimited(target.namespace_text()),
+        };
+        let references = if options.flag("requireReferences")? { References::Required } else { References::Awaited };
+        let is_administrator = trust::is_administrator(&parts.extensions);
+        let origin = Origin::Request { references, namespace, is_administrator };
+        let admitted = admission::admit(&state.objects, target.kind, &mut object, None, origin).await;
+        let Admitted { compares, ops, missing } = admitted.map_err(|error| refused(subject.clone(), error))?;
+        if !is_administrator {
+            warnings.extend(state.namespaces.grant_warnings(info, &object, None));
+        }
+        let waiting = if admission::is::<Storage>(info) { "Storage" } else { "operation" };
+        warnings.extend(missing.iter().map(|missing| format!("{missing}; the {waiting} waits for it")));
+        warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, None).await?);
+        txn.compares.extend(compares);
+        let grant = Box::pin(identities::admit(state, &parts.extensions, info, (&object, None), &mut warnings)).await?;
+        let revision = if dry_run {
+            // A dry run has no transaction that would find the name taken, so it looks the name up.
+            if stored::get(&state.objects, target.kind, &key, Consistency::Linearizable).await?.is_some() {
+                return Err(ApiError::AlreadyExists(subject));
+            }
+            None
+        } else {
+            txn.ops
+                .push(Op::Put { key: key.clone(), value: stored::encode(&state.objects, target.kind, &key, &object)? });
+            txn.ops.extend(ops.into_iter().chain(grant));
+            Box::pin(trust::withdraw(&state.objects, &parts.extensions, info, (&object, None), &mut txn)).await?;
+            match state.objects.store.txn(txn).await? {
+                TxnOutcome::Committed { revision } => Some(revision),
+                TxnOutcome::Conflict { key: taken, .. } if taken == key && !generated => {
+                    return Err(ApiError::AlreadyExists(subject));
+                }
+                // A referenced object changed, or the generated name was taken: retry.
+                TxnOutcome::Conflict { .. } => continue,
+            }
+        };
+        if let Some(revision) = revision {
+            stored::stamp(target.kind, &mut object, revision);
+        }
+        if admission::is::<fluvial_kinds::kinds::User>(info) {
+            // Role bindings may already name this user, and they now apply to the new one.
+            warnings.extend(
+                Box::pin(crate::warnings::left_bindings::warnings(&state.objects, &parts.extensions, &name)).await,
+            );
+        }
+        let mut response = answer(state, target, headers, options, StatusCode::CREATED, &object)?;
+        warn(&mut response, &warnings);
+        return Ok(response);
+    }
+    Err(too_busy(subject))
+}
+
+/// Sets a new object's server-managed metadata. Returns whether the name was generated.
+fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result<bool, ApiError> {
+    match_url(target, object)?;
+    if !stored::meta(object, "resourceVersion").is_empty() {
+        return Err(ApiError::BadRequest("resourceVersion should not be set on objects to be created".into()));
+    }
+    // A status is written only through its subresource, so one that comes with a new object is dropped.
+    if target.kind.info.status
+        && let Some(fields) = object.as_object_mut()
+    {
+        fields.remove("status");
+    }
+    let has_spec = object.get("spec").is_some();
+    let info = &target.kind.info;
+    let metadata = metadata(object)?;
+    for field in [
+        "uid",
+        "deletionTimestamp",
+        "deletionGracePeriodSeconds",
+        "managedFields",
+        "selfLink",
+        "generation",
+        "resourceVersion",
+    ] {
+        metadata.remove(field);
+    }
+    metadata.insert("uid".into(), json!(fresh_uid()));
+    metadata.insert("creationTimestamp".into(), json!(whole_seconds(state)));
+    if has_spec {
+        metadata.insert("generation".into(), json!(1));
+    }
+    if metadata.get("name").and_then(Value::as_str).is_some_and(|name| !name.is_empty()) {
+        return Ok(false);
+    }
+    let prefix = metadata.get("generateName").and_then(Value::as_str).unwrap_or_default();
+    if prefix.is_empty() {
+        let subject = Subject::new(info, "");
+        return Err(ApiError::required(subject, "metadata.name", "required value: name or generateName is required"));
+    }
+    // Shorten the prefix if necessary, so that the name is still valid with its random suffix.
+    let longest = info.name_rule.longest();
+    let kept: String = prefix.chars().take(longest - SUFFIX).collect();
+    let name = format!("{kept}{}", suffix());
+    metadata.insert("name".into(), json!(name));
+    Ok(true)
+}
+
+/// A random name suffix, from an alphabet that cannot spell words.
+fn suffix() -> String {
+    const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+    let mut random = rand::rng();
+    (0..SUFFIX).map(|_| char::from(ALPHABET[random.random_range(0..ALPHABET.len())])).collect()
+}
+
+/// The current time in whole seconds, as Kubernetes' clients expect in metadata.
+pub(crate) fn whole_seconds(state: &ApiState) -> String {
+    seconds(state.clock.now())
+}
+
+/// `PUT` of one object, or of its status.
+///
+/// # Errors
+/// 409 for a stale `resourceVersion`, or if the object fails decoding, validation or admission.
+pub async fn update(
+    state: &ApiState,
+    target: &Target,
+    name: &str,
+    options: &Options,
+    parts: &Parts,
+    bytes: &[u8],
+) -> Result<Response, ApiError> {
+    let headers = &parts.headers;
+    hub_writes(target)?;
+    let manager = Manager::updating(options, &parts.headers);
+    if let Some(paths) = target.scale() {
+        let wanted = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
+        let scaled = |held: &StoredObject| {
+            body::decode(target.kind, name, scale::apply(paths, &held.object, &wanted)?, options.field_validation()?)
+        };
+        return change(state, target, name, options, parts, &manager, &scaled).await;
+    }
+    let Incoming { object, warnings } = incoming(target, options, headers, bytes, name)?;
+    change(state, target, name, options, parts, &manager, &|_| {
+        Ok(Incoming { object: object.clone(), warnings: warnings.clone() })
+    })
+    .await
+}
+
+/// `PATCH` of one object, or of its status.
+///
+/// # Errors
+/// 415 for an unsupported type of patch, 422 for one that does not fit, and as [`update`].
+pub async fn patch(
+    state: &ApiState,
+    target: &Target,
+    name: &str,
+    options: &Options,
+    parts: &Parts,
+    bytes: &[u8],
+) -> Result<Response, ApiError> {
+    let headers = &parts.headers;
+    hub_writes(target)?;
+    let media_type = content_type(headers);
+    if media_type == ownership::MEDIA_TYPE {
+        return Box::pin(apply(state, target, name, options, parts, bytes)).await;
+    }
+    // As in Kubernetes, only the built-in kinds accept strategic patches.
+    let built_in = matches!(target.kind.info.group, "" | RBAC_GROUP) || target.part == Part::Scale;
+    let kind = PatchKind::of(&media_type).filter(|kind| built_in || *kind != PatchKind::Strategic);
+    let kind = kind.ok_or_else(|| ApiError::UnsupportedMediaType {
+        message: format!(
+            "a patch must be application/merge-patch+json, application/json-patch+json or {}",
+            ownership::MEDIA_TYPE
+        ),
+    })?;
+    let validation = options.field_validation()?;
+    let patch = body::parse(bytes, BodyFormat::Json, target.kind.info.secret)?;
+    change(state, target, name, options, parts, &Manager::updating(options, &parts.headers), &|held| {
+        let mut shown = held.object.clone();
+        as_written::restore(target.kind, &mut shown);
+        body::decode(target.kind, name, patched(target, kind, &shown, &patch)?, validation)
+    })
+    .await
+}
+
+/// The object after a patch of the part that `target` names.
+fn patched(target: &Target, kind: PatchKind, object: &Value, patch: &Value) -> Result<Value, ApiError> {
+    let subject = Subject::new(&target.kind.info, stored::meta(object, "name"));
+    let failed = |error| match error {
+        error @ PatchError::Malformed(_) => ApiError::BadRequest(error.to_string()),
+        PatchError::DoesNotFit(message) => ApiError::PatchDoesNotFit { subject, message },
+    };
+    match target.scale() {
+        Some(paths) => {
+            scale::apply(paths, object, &patch::apply(kind, &scale::of(paths, object), patch).map_err(failed)?)
+        }
+        None => patch::apply(kind, object, patch).map_err(failed),
+    }
+}
+
+/// Server-side apply. If the object does not exist, it is created, which also needs the permission `create`.
+async fn apply(
+    state: &ApiState,
+    target: &Target,
+    name: &str,
+    options: &Options,
+    parts: &Parts,
+    bytes: &[u8],
+) -> Result<Response, ApiError> {
+    let info = &target.kind.info;
+    let validation = options.field_validation()?;
+    // Most clients send JSON, and the YAML parser does not support all JSON escapes.
+    let parse = |format| body::parse(bytes, format, info.secret);
+    let mut configuration = parse(BodyFormat::Json).or_else(|_| parse(BodyFormat::Yaml))?;
+    body::drop_nulls(&mut configuration);
+    let whole = target.part == Part::Whole;
+    let manager =
+        if whole { Manager::applying(options, &configuration)? } else { Manager::updating(options, &parts.headers) };
+    let merge = |held: &StoredObject| {
+        let mut object = held.object.clone();
+        manager.prune(&mut object);
+        body::decode(target.kind, name, patched(target, PatchKind::Strategic, &object, &configuration)?, validation)
+    };
+    let subject = Subject::new(info, name);
+    // A uid restricts the request to an existing object.
+    let may_create = whole && stored::meta(&configuration, "uid").is_empty();
+    for _ in 0..MAX_ATTEMPTS {
+        match change(state, target, name, options, parts, &manager, &merge).await {
+            Err(ApiError::NotFound(missing)) if may_create && missing.plural == info.plural => {}
+            changed => return changed,
+        }
+        let collection = Target { name: None, ..target.clone() };
+        allowed(&parts.extensions, Verb::Create, collection.on(), Some(subject.clone()))?;
+        let wanted = || body::decode(target.kind, name, configuration.clone(), validation);
+        match insert(state, target, options, parts, &manager, wanted).await {
+            Err(ApiError::AlreadyExists(_)) => {}
+            created => return created,
+        }
+    }
+    Err(too_busy(subject))
+}
+
+/// An update that is ready to be stored.
+struct Computed {
+    object: Value,
+    warnings: Vec<String>,
+    /// The revision of the stored object that the update was computed from.
+    revision: Revision,
+    /// `None` if there is nothing to write.
+    txn: Option<Txn>,
+}
+
+/// Updates an object to what `wanted` makes of the stored one. Retries if another write comes between.
+async fn change(
+    state: &ApiState,
+    target: &Target,
+    name: &str,
+    options: &Options,
+    parts: &Parts,
+    manager: &Manager,
+    wanted: &(dyn Fn(&StoredObject) -> Result<Incoming, ApiError> + Sync),
+) -> Result<Response, ApiError> {
+    let dry_run = options.dry_run()?;
+    let info = &target.kind.info;
+    let subject = Subject::new(info, name);
+    let key = info.key(target.namespace_text(), name);
+    let computed = async |consistency| -> Result<Computed, ApiError> {
+        let held = stored::get(&state.objects, target.kind, &key, consistency).await?;
+        let held = held.ok_or_else(|| ApiError::NotFound(subject.clone()))?;
+        let Incoming { object: mut new, mut warnings } = wanted(&held)?;
+        match_url(target, &mut new)?;
+        preconditions(&subject, &held, &new)?;
+        let owners = if target.part == Part::Whole { new["metadata"]["managedFields"].clone() } else { Value::Null };
+        let mut object = merged(target, &subject, &held.object, new)?;
+        unreadable::replace(&subject, &held.object, &mut object, state.clock.now())?;
+        manager
+            .record(&held.object, &owners, &mut object)
+            .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
+        validate(target, name, &object, Some(&held.object))?;
+        escalation::check(&parts.extensions, target, &object, Some(&held.object))?;
+        flow_steps::check(&parts.extensions, info, &object, Some(&held.object))?;
+        trust::record(info, &parts.extensions, &mut object, Some(&held.object));
+        let is_administrator = trust::is_administrator(&parts.extensions);
+        let origin = Origin::Request {
+            references: References::Awaited,
+            namespace: CachedNamespace::default(),
+            is_administrator,
+        };
+        let admitted = admission::admit(&state.objects, target.kind, &mut object, Some(&held.object), origin).await;
+        let admitted = admitted.map_err(|error| refused(subject.clone(), error))?;
+        warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, Some(&held.object)).await?);
+        warnings.extend(Box::pin(crate::guards::last_caches::check_edit(state, info, &held.object, &object)).await?);
+        if !is_administrator {
+            warnings.extend(state.namespaces.grant_warnings(info, &object, Some(&held.object)));
+        }
+        let written = (&object, Some(&held.object));
+        let grant = Box::pin(identities::admit(state, &parts.extensions, info, written, &mut warnings)).await?;
+        let txn = if dry_run || stored::same(&object, &held.object) {
+            None
+        } else if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
+            // The update removes the last finalizer, which completes the pending deletion.
+            let mut txn = Txn::delete(key.clone(), held.revision);
+            txn.ops.extend(admission::deletion_side_effect(&state.objects, info, &object, state.clock.now()).await?);
+            Some(txn)
+        } else {
+            let value = stored::encode(&state.objects, target.kind, &key, &object)?;
+            let mut txn = Txn::replace(key.clone(), held.revision, value);
+            txn.compares.extend(admitted.compares);
+            txn.ops.extend(admitted.ops.into_iter().chain(grant));
+            Box::pin(trust::withdraw(&state.objects, &parts.extensions, info, written, &mut txn)).await?;
+            Some(txn)
+        };
+        Ok(Computed { object, warnings, revision: held.revision, txn })
+    };
+    for round in 0..MAX_ATTEMPTS {
+        // The local replica may be stale, and only a transaction would reveal that. A refusal, or an update that writes
+        // nothing, is therefore computed again from a linearizable read.
+        let from_replica = if round == 0 { computed(Consistency::Stale).await.ok() } else { None };
+        let Computed { mut object, warnings, revision, txn } = match from_replica {
+            Some(computed) if computed.txn.is_some() => computed,
+            _ => computed(Consistency::Linearizable).await?,
+        };
+        let revision = match txn {
+            None => revision,
+            Some(txn) => match state.objects.store.txn(txn).await? {
+                TxnOutcome::Committed { revision } => revision,
+                TxnOutcome::Conflict { .. } => continue,
+            },
+        };
+        stored::stamp(target.kind, &mut object, revision);
+        let mut response = answer(state, target, &parts.headers, options, StatusCode::OK, &object)?;
+        warn(&mut response, &warnings);
+        return Ok(response);
+    }
+    Err(too_busy(subject))
+}
+
+/// Checks the caller's `resourceVersion` and `uid` against the stored object.
+fn preconditions(subject: &Subject, held: &StoredObject, new: &Value) -> Result<(), ApiError> {
+    let conflict = |message: &str| Err(ApiError::Conflict { subject: subject.clone(), message: message.to_owned() });
+    let version = stored::meta(new, "resourceVersion");
+    if !version.is_empty() {
+        let version: u64 = version.parse().map_err(|_| {
+            ApiError::invalid(subject.clone(), "metadata.resourceVersion", "must be a value returned by this API")
+        })?;
+        if Revision(version) != held.revision {
+            return conflict(
+                "the object has been modified; please apply your changes to the latest version and try again",
+            );
+        }
+    }
+    let uid = stored::meta(new, "uid");
+    if !uid.is_empty() && uid != stored::meta(&held.object, "uid") {
+        return conflict("the object was deleted and another was created under its name: the uid differs");
+    }
+    Ok(())
+}
+
+/// Whether a write sets a new retry request on a CopyRule or on a Storage (for its drain). Such a write increases the
+/// object's generation, although it changes only an annotation.
+fn requests_retry(target: &Target, old: &Value, new: &Value) -> bool {
+    let info = &target.kind.info;
+    let request = &new["metadata"]["annotations"][RETRY_REQUESTED];
+    let is_new = !request.is_null() && *request != old["metadata"]["annotations"][RETRY_REQUESTED];
+    is_new && (admission::is::<CopyRule>(info) || admission::is::<Storage>(info))
+}
+
+/// The object to store when `new` replaces `old` through the main resource or the status subresource.
+fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Result<Value, ApiError> {
+    // The status subresource changes only the status, and the main resource changes everything else.
+    if target.part == Part::Status {
+        let mut object = old.clone();
+        if let Some(fields) = object.as_object_mut() {
+            match new.get_mut("status").map(Value::take) {
+                Some(status) => fields.insert("status".into(), status),
+                None => fields.remove("status"),
+            };
+        }
+        return Ok(object);
+    }
+    if target.kind.info.status
+        && let Some(fields) = new.as_object_mut()
+    {
+        match old.get("status") {
+            Some(status) => fields.insert("status".into(), status.clone()),
+            None => fields.remove("status"),
+        };
+    }
+    let generation = old.pointer("/metadata/generation").and_then(Value::as_i64);
+    let spec_changed = old.get("spec") != new.get("spec") || requests_retry(target, old, &new);
+    let fields = metadata(&mut new)?;
+    // The hub manages these fields, so the stored values replace whatever the client has sent.
+    for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generateName"] {
+        match old.pointer(&format!("/metadata/{field}")) {
+            Some(value) => fields.insert(field.to_owned(), value.clone()),
+            None => fields.remove(field),
+        };
+    }
+    for field in ["managedFields", "selfLink"] {
+        fields.remove(field);
+    }
+    match generation {
+        Some(generation) => fields.insert("generation".into(), json!(generation + i64::from(spec_changed))),
+        None => fields.remove("generation"),
+    };
+    if stored::is_deleting(old) {
+        let before = stored::finalizers(old);
+        if let Some(added) = stored::finalizers(&new).into_iter().find(|finalizer| !before.contains(finalizer)) {
+            let message =
+                format!("no new finalizers can be added to an object that is being deleted: {}", printable(added));
+            return Err(ApiError::invalid(subject.clone(), "metadata.finalizers", message));
+        }
+    }
+    creator::keep(old, &mut new);
+    admission::apply_defaults(&target.kind.info, &mut new, Some(old));
+    Ok(new)
+}

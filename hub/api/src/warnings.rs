@@ -1,0 +1,5 @@
+//! ① Warnings about what a write leaves behind or stops.
+
+pub(crate) mod cluster_datasets;
+pub(crate) mod copies;
+pub(crate) mod left_bindings;

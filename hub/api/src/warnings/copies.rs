@@ -1,0 +1,108 @@
+//! ① Warns of the copies left behind when a dataset, a namespace, a Storage or a cluster is deleted.
+//!
+//! Invariants: a deletion never removes files from a Storage; a warning names no dataset but the one being deleted,
+//! because the caller may have no right to list others.
+
+use fluvial_base::quoting::sql_literal;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::display::human_bytes;
+use fluvial_kinds::kinds::{Cluster, Dataset, Namespace, Storage};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
+use serde::Deserialize;
+
+use crate::catalog::{Format, RowFilter};
+use crate::state::ApiState;
+
+/// Maximum warnings per response: clients limit the number and size of headers.
+const MAX_WARNINGS: usize = 20;
+
+/// The copies in one Storage.
+#[derive(Deserialize)]
+struct Total {
+    storage: String,
+    cluster: String,
+    uri: String,
+    copies: u64,
+    bytes: u64,
+}
+
+/// One warning for each Storage that keeps copies which belong to the named namespace, Storage or cluster. Call this
+/// before the deletion.
+pub(crate) async fn within(state: &ApiState, info: &KindInfo, name: &str) -> Vec<String> {
+    if ![Namespace::INFO.kind, Storage::INFO.kind, Cluster::INFO.kind].contains(&info.kind) {
+        return Vec::new();
+    }
+    let line = |Total { storage, cluster, uri, copies, bytes }| {
+        let copies =
+            if copies == 1 { "1 dataset copy stays".to_owned() } else { format!("{copies} dataset copies stay") };
+        format!("{copies} under {uri} ({}, Storage {storage}, cluster {cluster})", human_bytes(bytes))
+    };
+    let lines = async {
+        let totals = totals(state, info.singular, name).await?;
+        let sources = cut_over(state, info, name).await?;
+        Ok::<_, ApiError>(sources.into_iter().chain(totals.into_iter().map(line)).collect())
+    };
+    match lines.await {
+        Ok(lines) => lines,
+        // A busy catalog must not block the removal of a cluster.
+        Err(error) => vec![format!("dataset copies may stay in Storages; they could not be counted: {error}")],
+    }
+}
+
+/// A warning if the named Storage or cluster holds a mirror that a cutover has made a dataset's source.
+async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Option<String>, ApiError> {
+    #[derive(Deserialize)]
+    struct Mirror {
+        namespace: String,
+        dataset: String,
+        storage: String,
+    }
+    let effect = match info.singular {
+        "storage" => {
+            "the files stay, but their keys can no longer be changed, and reads and writes fail once the Storage's Secret is gone"
+        }
+        "cluster" => "the files stay, but those in its directories can no longer be read or written",
+        _ => return Ok(None),
+    };
+    let kind = info.singular;
+    let quoted = sql_literal(name);
+    let sql =
+        format!("select distinct namespace, dataset, storage from homes where kind = 'mirror' and {kind} = {quoted}");
+    let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
+    let mirrors: Vec<Mirror> =
+        serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    for Mirror { namespace, dataset, storage } in mirrors {
+        let found = state.objects.get::<Dataset>(&namespace, &dataset, fluvial_raft::Consistency::Stale).await?;
+        if found.is_some_and(|found| found.object.cutover().is_some_and(|cutover| cutover.storage == storage)) {
+            return Ok(Some(format!(
+                "{kind} {name} holds the source of a dataset that was cut over: {effect}; cut over to another Storage"
+            )));
+        }
+    }
+    Ok(None)
+}
+
+async fn totals(state: &ApiState, column: &str, name: &str) -> Result<Vec<Total>, ApiError> {
+    // A linearizable read makes sure that the catalog has every acknowledged write.
+    state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
+    let sql = format!(
+        "select h.storage as storage, s.cluster as cluster, s.uri as uri, count(*) as copies, sum(h.bytes) as bytes \
+         from homes h join storages s on s.name = h.storage where h.{column} = {} group by h.storage",
+        sql_literal(name)
+    );
+    let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
+    serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })
+}
+
+/// Converts the lines to response warnings.
+pub(crate) fn warnings(mut lines: Vec<String>) -> Vec<String> {
+    let omitted = lines.len().saturating_sub(MAX_WARNINGS);
+    lines.truncate(MAX_WARNINGS);
+    if omitted > 0 {
+        lines.push(format!("copies stay in {omitted} more locations"));
+    }
+    if !lines.is_empty() {
+        lines.push("`fluvial delete --remove-copies` removes copies, except one that has become a source".to_owned());
+    }
+    lines
+}

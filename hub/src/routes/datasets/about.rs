@@ -1,0 +1,153 @@
+//! A dataset's front page: its owner, its readers, its tables and its README, and the columns that have changed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::Extensions;
+use fluvial_model::about::{About, Availability, Reader, availability};
+use fluvial_model::access::{Action, ActionTarget};
+use fluvial_model::contents::{Contents, changes, loading};
+use fluvial_model::kinds::dataset::history::Version;
+use fluvial_model::kinds::{DATA_GROUP, Dataset};
+use fluvial_model::meta::DESCRIPTION;
+use jiff::Timestamp;
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use super::tree;
+use crate::access::Verb;
+use crate::api::{allowed, caller};
+use crate::routes::lookup::dataset;
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+const MAX_WAIT_SECONDS: u64 = 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct AboutQuery {
+    version: Option<String>,
+    /// The version whose columns are compared with those of `version`.
+    since: Option<String>,
+    /// How many seconds to wait while the version's tables are being read.
+    #[serde(default)]
+    wait: u64,
+}
+
+fn version<'a>(dataset: &'a Dataset, reference: Option<&str>) -> Result<Option<&'a Version>, ApiError> {
+    let Some(status) = &dataset.status else { return Ok(None) };
+    let Some(reference) = reference.filter(|text| !text.is_empty()) else { return Ok(status.current_version()) };
+    let found = status.resolve_listing(reference, Timestamp::now());
+    found.map(Some).map_err(|why| ApiError::NoSuchVersion { dataset: dataset.metadata.name.clone(), why })
+}
+
+/// `GET about`.
+pub(crate) async fn show(
+    State(state): State<RoutesState>,
+    Path((namespace, name)): Path<(String, String)>,
+    Query(query): Query<AboutQuery>,
+    extensions: Extensions,
+) -> Result<Json<Box<About>>, ApiError> {
+    let namespace = namespace.as_str();
+    let on = |name, subresource| ActionTarget::Resource {
+        group: DATA_GROUP,
+        resource: "datasets",
+        subresource,
+        namespace,
+        name,
+    };
+    let may_read =
+        ["tree", "file"].into_iter().all(|part| allowed(&extensions, Verb::Get, on(&name, part), None).is_ok());
+    let deadline = Instant::now() + Duration::from_secs(query.wait.min(MAX_WAIT_SECONDS));
+    let dataset = loop {
+        let dataset = Box::new(dataset(&state.objects, namespace, &name).await?);
+        let (availability, _) = availability(&dataset, version(&dataset, query.version.as_deref())?);
+        if availability != Availability::Pending || !may_read || Instant::now() >= deadline {
+            break dataset;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    let shown = version(&dataset, query.version.as_deref())?;
+    let mut about = Box::new(About {
+        owner: dataset.metadata.owner().map(str::to_owned),
+        description: dataset.metadata.annotations.get(DESCRIPTION).cloned(),
+        version: shown.map(|version| version.number),
+        changed_time: shown.map(Version::changed_time),
+        contents_state: Availability::Forbidden,
+        contents_message: "only those who may read the files see the tables and the README".to_owned(),
+        ..About::default()
+    });
+    // Only a caller who may list the namespace's datasets sees the readers. A guest must not learn who is in the team.
+    if allowed(&extensions, Verb::List, on("", ""), None).is_ok() {
+        about.readers = Some(readers(&extensions, namespace, on(&name, "file")));
+    }
+    if may_read {
+        Box::pin(add_contents(&state, &dataset, shown, &query, &mut about)).await?;
+    }
+    let loaded =
+        query.version.as_ref().and(about.version).map_or_else(|| name.clone(), |number| format!("{name}@{number}"));
+    about.python = loading::python_line(namespace, &loaded, about.contents.as_ref());
+    Ok(Json(about))
+}
+
+fn readers(extensions: &Extensions, namespace: &str, files: ActionTarget<'_>) -> Vec<Reader> {
+    let (_, rights) = caller(extensions);
+    let policy = rights.policy();
+    let subjects = policy.subjects(namespace, Action { verb: Verb::Get.as_str(), on: files });
+    let subjects = subjects.filter(|subject| subject.name != fluvial_model::access::MASTERS);
+    let readers: BTreeSet<_> =
+        subjects.map(|subject| Reader { kind: subject.kind.clone(), name: subject.name.clone() }).collect();
+    readers.into_iter().collect()
+}
+
+/// A version's description, or why the hubs do not have it. `None` if the version was not described.
+async fn read(state: &RoutesState, version: &Version) -> Result<Option<Result<Contents, String>>, ApiError> {
+    let Some(Ok(root)) = version.contents_root.as_ref().map(|root| root.parse()) else { return Ok(None) };
+    let get = state.blocks.getter();
+    let contents = tree::reading(state, move || Ok(Contents::read(root, get))).await?;
+    Ok(Some(contents.map_err(|error| format!("the tables of version {} are lost: {error}", version.number))))
+}
+
+async fn add_contents(
+    state: &RoutesState,
+    dataset: &Dataset,
+    shown: Option<&Version>,
+    query: &AboutQuery,
+    about: &mut About,
+) -> Result<(), ApiError> {
+    (about.contents_state, about.contents_message) = availability(dataset, shown);
+    let Some(status) = &dataset.status else { return Ok(()) };
+    if let Some(described) = if query.version.is_some() { shown } else { status.described_version() } {
+        match read(state, described).await? {
+            Some(Ok(contents)) => {
+                about.contents_version = Some(described.number);
+                about.contents = Some(contents);
+            }
+            Some(Err(why)) => {
+                about.contents_state = Availability::Unavailable;
+                about.contents_message = why;
+            }
+            None => {}
+        }
+    }
+    let Some(since) = query.since.as_deref() else { return Ok(()) };
+    let old = if status.is_newer_than(since, Timestamp::now()) { None } else { version(dataset, Some(since))? };
+    let old_contents = match old {
+        Some(old) => read(state, old).await?.unwrap_or_else(|| Err(availability(dataset, Some(old)).1)),
+        None => Ok(Contents::default()),
+    };
+    match (old_contents, &about.contents) {
+        (Ok(old), Some(new)) if about.contents_state == Availability::Described => {
+            about.column_changes = Some(changes::between(&old, new));
+            if [&old, new].iter().any(|contents| contents.skipped_files + contents.omitted_tables > 0) {
+                about.column_changes_note = "some files were not read, and their columns are not compared".to_owned();
+            }
+        }
+        (Err(why), _) if about.contents_state == Availability::Described => about.column_changes_note = why,
+        _ => about.column_changes_note.clone_from(&about.contents_message),
+    }
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! Erases a path from a dataset's history. The route writes the new manifests; the planner then has agents delete the
+//! files.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::Extensions;
+use fluvial_model::causes::chain;
+use fluvial_model::copies::versions::erasure::{self, MAX_ENTRIES, Refusal};
+use fluvial_model::kinds::dataset::history::Erasure;
+use fluvial_model::kinds::{DATA_GROUP, Dataset};
+use fluvial_model::manifest::{Built, PatchError, RelativePath, Root, patch, removal};
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_raft::Consistency;
+
+use super::tree::reading;
+use crate::api::request::options::Options;
+use crate::audit::{AuditAction, Origin};
+use crate::objects::Stored;
+use crate::routes::lookup::{path, subject};
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// `DELETE versions?path=&dryRun=`.
+pub(crate) async fn erase(
+    State(state): State<RoutesState>,
+    Path((namespace, name)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
+    caller: Extensions,
+) -> Result<Json<Erasure>, ApiError> {
+    let options = Options::parse(query.as_deref())?;
+    let path = path(options.text("path"))?;
+    let is_dry_run = options.dry_run()?;
+    if path.is_root() {
+        return Err(ApiError::BadRequest("`path` must name the file or directory to erase".to_owned()));
+    }
+    let get = async || {
+        let found = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+        found.ok_or_else(|| ApiError::NotFound(subject(&name)))
+    };
+    let roots = erasure::roots(&get().await?.object.status.unwrap_or_default());
+    let mut rewritten = BTreeMap::new();
+    for root in &roots {
+        let Some((built, blocks)) = rewrite(&state, *root, &path).await? else { continue };
+        if !is_dry_run {
+            let stored = state.blocks.put(blocks, namespace.clone()).await;
+            stored.map_err(|error| ApiError::NotNow { message: chain(&error) })?;
+        }
+        rewritten.insert(root.to_string(), built);
+    }
+
+    // The dataset is read again, because its caches and scans may have changed it meanwhile.
+    let Stored { object: mut dataset, revision } = get().await?;
+    let retry = |message: String| ApiError::Unavailable { message, retry_after_seconds: 1 };
+    let modified = || retry(format!("dataset {name} was modified concurrently: try again"));
+    let status = dataset.status.get_or_insert_default();
+    if erasure::roots(status).iter().any(|root| !roots.contains(root)) {
+        return Err(modified());
+    }
+    let erased = erasure::erase(status, &path, &rewritten).map_err(|refusal| {
+        let message = format!("{:?} is not erased from dataset \"{name}\": {refusal}", path.as_str());
+        if matches!(refusal, Refusal::Busy(_)) { retry(message) } else { ApiError::NotNow { message } }
+    })?;
+    if !is_dry_run {
+        let action = AuditAction::of_fleet("delete", "datasets/versions", &name);
+        let action = AuditAction { api_group: DATA_GROUP.to_owned(), namespace: namespace.clone(), ..action };
+        let objects = state.objects.recorded(&Origin::of(&caller), action, 200, &state.issuer.clock);
+        let txn = Txn::replace(dataset.key(), revision, objects.encode(&dataset)?);
+        if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {
+            return Err(modified());
+        }
+    }
+    Ok(Json(erased))
+}
+
+/// A manifest without `path`, and its new blocks. `None` if it does not have the path.
+async fn rewrite(
+    state: &RoutesState,
+    root: Root,
+    path: &RelativePath,
+) -> Result<Option<(Built, Vec<Bytes>)>, ApiError> {
+    let get = state.blocks.getter();
+    let path = path.clone();
+    let rewritten = reading(state, move || {
+        let edits = removal(root, &path, MAX_ENTRIES, &get)?;
+        let blocks = RefCell::new(Vec::new());
+        if edits.len() > MAX_ENTRIES {
+            let message = format!("{:?} has more than {MAX_ENTRIES} entries: erase it in parts", path.as_str());
+            return Ok(Err(ApiError::BadRequest(message)));
+        } else if edits.is_empty() {
+            return Ok(Ok(None));
+        }
+        let sink = |_, block: Vec<u8>| {
+            blocks.borrow_mut().push(Bytes::from(block));
+            Ok::<_, Infallible>(())
+        };
+        match patch(root, &edits, &get, &sink) {
+            Ok(built) => Ok(Ok(Some((built, blocks.take())))),
+            Err(PatchError::Read(error)) => Err(error),
+            Err(error) => Ok(Err(ApiError::Internal { message: chain(&error) })),
+        }
+    });
+    rewritten.await?
+}

@@ -1,0 +1,362 @@
+//! Proxies a file, or a range of it, from an agent that caches the version or else from an agent that reaches the
+//! source.
+//!
+//! The hub stores nothing and forwards one chunk at a time. If an agent or a source fails, the hub turns to the next.
+//! The last chunk of a whole file is sent only if the contents match the version's digest.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use axum::body::{Body, Bytes};
+use axum::extract::{Extension, Path, Query, State};
+use axum::http::{HeaderMap, Method, StatusCode};
+use axum::response::{AppendHeaders, IntoResponse as _, Response};
+use fluvial_hub_core::access::Caller;
+use fluvial_model::kinds::{Cluster, Dataset, DatasetStatus};
+use fluvial_model::manifest::{Digest, File, Item, RelativePath, Root, links};
+use fluvial_model::reason::Reason;
+use fluvial_model::routing::reads::http::{Answer, etag};
+use fluvial_model::routing::reads::{self, Candidate, Client, DatasetVersion};
+use fluvial_model::routing::route::Source;
+use fluvial_proto::v1;
+use fluvial_proto::v1::ask::Question;
+use fluvial_raft::Consistency;
+use fluvial_runtime::failover::{Health, first_success};
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
+use serde::Deserialize;
+use serde_json::json;
+use thiserror::Error;
+use tokio::sync::OnceCell;
+
+use super::tree;
+use crate::reads::{Permit, candidates, fallbacks, lend, resolve, secrets, sources};
+use crate::routes::agents::{AgentRequestError, ask};
+use crate::routes::lookup::{dataset, path};
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// The number of bytes that one request to an agent asks for.
+const CHUNK: u32 = 1024 * 1024;
+
+#[derive(Deserialize)]
+pub(crate) struct FileQuery {
+    path: String,
+    #[serde(alias = "version", alias = "versionId", alias = "ref", alias = "tag")]
+    root: Option<String>,
+    /// The cluster to ask first.
+    #[serde(default)]
+    cluster: String,
+}
+
+/// Why reading a file failed.
+#[derive(Debug, Error)]
+enum FileError {
+    #[error(transparent)]
+    Agent(#[from] AgentRequestError),
+    #[error(transparent)]
+    Hub(#[from] Box<ApiError>),
+    #[error("the source is shorter than recorded in the version: it ends after {read} of {size} bytes")]
+    Short { read: u64, size: u64 },
+    #[error("the agent sent more bytes than it was asked for")]
+    Long,
+    #[error(
+        "its bytes in {0} do not match this version: the source was changed (run `fluvial dataset rescan`), or a copy \
+         is damaged (run `fluvial verify --repair`)"
+    )]
+    Changed(String),
+}
+
+impl FileError {
+    /// Whether the source no longer has the file, so that trying again is useless.
+    fn is_change(&self) -> bool {
+        match self {
+            Self::Agent(AgentRequestError::Problem { problem, .. }) => {
+                matches!(problem.reason, Reason::SourceChanged | Reason::Corrupt)
+            }
+            Self::Short { .. } | Self::Changed(_) => true,
+            Self::Agent(_) | Self::Hub(_) | Self::Long => false,
+        }
+    }
+}
+
+/// An agent and the source that it is asked to read.
+struct Supplier {
+    cluster: String,
+    source: Source,
+    version: DatasetVersion,
+    /// Whether the agent may fall back to the dataset's other sources without asking the hub.
+    has_fallbacks: bool,
+    /// The template of the requests to the agent. Built on first use, because there may be thousands of suppliers.
+    request: OnceCell<v1::ReadFile>,
+    health: Health,
+}
+
+/// The state of a download of one byte range.
+struct Reading {
+    permit: Permit,
+    state: RoutesState,
+    path: String,
+    sources: Vec<Source>,
+    /// The suppliers, in order of preference.
+    suppliers: Vec<Supplier>,
+    size: u64,
+    left: Range<u64>,
+    /// Whether at least one chunk has been read.
+    continued: bool,
+    /// Set if the range is a whole file whose digest is known.
+    digest: Option<Digest>,
+    hasher: blake3::Hasher,
+    /// The indexes of the suppliers that have delivered chunks.
+    used: BTreeSet<usize>,
+}
+
+/// `GET` and `HEAD file`. The headers come from the manifest, so an agent is asked only if the response has a body.
+pub(crate) async fn read(
+    State(state): State<RoutesState>,
+    Path((namespace, name)): Path<(String, String)>,
+    Query(query): Query<FileQuery>,
+    Extension(caller): Extension<Caller>,
+    method: Method,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let dataset = dataset(&state.objects, &namespace, &name).await?;
+    let root = resolve(&state.objects, &dataset, query.root.as_deref()).await?;
+    let (path, item) = follow(&state, root, path(Some(&query.path))?).await?;
+    let Item::File(file) = item else {
+        return Err(ApiError::BadRequest(format!("\"{}\" is not a file", path.as_str())));
+    };
+    let tag = etag(&file, reads::rewrites(&dataset, root));
+    let answer = Answer::decide(&file, &tag, |name| headers.get(name)?.to_str().ok());
+    let status = match answer {
+        Answer::Whole => StatusCode::OK,
+        Answer::Part(_) => StatusCode::PARTIAL_CONTENT,
+        Answer::NotModified => StatusCode::NOT_MODIFIED,
+        Answer::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
+        Answer::Unsatisfiable => StatusCode::RANGE_NOT_SATISFIABLE,
+    };
+    let body = match answer.body(&file).filter(|range| method == Method::GET && !range.is_empty()) {
+        Some(range) => body(&state, &dataset, root, &path, file, range, (&caller, &query.cluster)).await?,
+        None => Body::empty(),
+    };
+    Ok((status, AppendHeaders(answer.headers(&file, &tag)), [("fluvial-root", root.to_string())], body).into_response())
+}
+
+/// Follows the symbolic links in a path, and returns the resolved path and its entry. Resolving takes a lookup for each
+/// component, so the path is first looked up as it is.
+async fn follow(state: &RoutesState, root: Root, path: RelativePath) -> Result<(RelativePath, Item), ApiError> {
+    match tree::look_up(state, root, &path).await {
+        Ok(Item::Symlink { .. }) | Err(ApiError::NoSuchFile { .. } | ApiError::BadRequest(_)) => {}
+        found => return Ok((path, found?)),
+    }
+    let get = state.blocks.getter();
+    let link = path.clone();
+    let path = tree::reading(state, move || links::resolve(root, &link, &get)).await?.unwrap_or(path);
+    let item = tree::look_up(state, root, &path).await?;
+    Ok((path, item))
+}
+
+/// Turns the candidates into suppliers, in the order in which a download tries them.
+fn ordered_suppliers(
+    candidates: Vec<Candidate>,
+    dataset: &Dataset,
+    root: Root,
+    caller: &Caller,
+    digest: Option<Digest>,
+    source_count: usize,
+) -> Vec<Supplier> {
+    let mut suppliers: Vec<Supplier> = Vec::new();
+    let mut clusters = BTreeSet::new();
+    for Candidate { cluster, source, is_lent, .. } in candidates {
+        // Clusters that lack the cloud identity for the source come last. Keep one of them only if there is no other
+        // supplier, so that the client is told why the read is refused.
+        if !is_lent && !suppliers.is_empty() {
+            break;
+        }
+        let mut version = DatasetVersion::new(dataset, root, &source).read_by(dataset, caller.user_info());
+        // Check the digest instead of the mtime, unless the path may name a different file on that cluster's machine.
+        version.check_mtime &= digest.is_none() || !source.reached_by(&cluster);
+        let has_fallbacks = source_count > 1 && clusters.insert(cluster.clone());
+        let (request, health) = Default::default();
+        suppliers.push(Supplier { cluster, source, version, has_fallbacks, request, health });
+    }
+    // Try each cluster once before any cluster is tried again: an agent that is down fails for all of its sources.
+    suppliers.sort_by_key(|supplier| !supplier.has_fallbacks);
+    suppliers
+}
+
+/// Streams a range from the agents that can read it.
+async fn body(
+    state: &RoutesState,
+    dataset: &Dataset,
+    root: Root,
+    path: &RelativePath,
+    file: File,
+    range: Range<u64>,
+    (caller, preferred): (&Caller, &str),
+) -> Result<Body, ApiError> {
+    // The digest covers the whole file, so a part of the file cannot be checked against it.
+    let digest = if range == (0..file.size) { file.digest } else { None };
+    let client = Client { cluster: preferred, ..Client::default() };
+    let sources = sources(&state.objects, dataset, root).await?;
+    if sources.is_empty() {
+        return Err(ApiError::VersionGone { message: reads::no_copy_left(dataset, &root.to_string()) });
+    }
+    // `others` are the sources that have not recently delivered this file with a wrong digest.
+    let others = file.digest.map_or_else(|| sources.clone(), |digest| state.wrong_files.others(digest, &sources));
+    let error = FileError::Changed(names(sources.iter().filter(|source| !others.contains(source))));
+    let mismatch = ApiError::SourceChanged { message: format!("file \"{}\": {error}", path.as_str()) };
+    if others.is_empty() {
+        return Err(mismatch);
+    }
+    let permit = Permit::of(&state.objects, dataset).await?;
+    let mut candidates = candidates(&state.objects, dataset, &permit, root, client).await?;
+    // Avoid the damaged sources only if some agent can read one of the others.
+    let has_others =
+        others.len() < sources.len() && candidates.iter().any(|candidate| others.contains(&candidate.source));
+    if has_others {
+        candidates.retain(|candidate| others.contains(&candidate.source));
+    }
+    let sources = if has_others { others } else { sources };
+    let suppliers = ordered_suppliers(candidates, dataset, root, caller, digest, sources.len());
+    let mut reading = Box::new(Reading {
+        permit,
+        state: state.clone(),
+        path: path.as_str().to_owned(),
+        sources,
+        suppliers,
+        size: file.size,
+        left: range,
+        continued: false,
+        digest,
+        hasher: blake3::Hasher::new(),
+        used: BTreeSet::new(),
+    });
+    // Read the first chunk before responding, so that a failure gets a proper error status.
+    let first = match reading.chunk().await {
+        // The other sources no longer have the file, so report the wrong digest from the damaged sources. Forget their
+        // failures, so that the next download tries them again.
+        Err(ApiError::SourceChanged { .. }) if has_others => {
+            file.digest.into_iter().for_each(|digest| state.wrong_files.forget(digest));
+            return Err(mismatch);
+        }
+        Err(ApiError::SourceChanged { .. }) if is_replaced(dataset, root, &reading.sources) => {
+            let gone = reads::no_copy_left(dataset, &root.to_string());
+            return Err(ApiError::VersionGone {
+                message: format!("file \"{}\" has changed, and {gone}", path.as_str()),
+            });
+        }
+        first => first?,
+    };
+    let rest = futures::stream::try_unfold(reading, |mut reading| async move {
+        if reading.left.is_empty() {
+            return Ok(None);
+        }
+        reading.chunk().await.map(|chunk| Some((chunk, reading)))
+    });
+    let rest = rest.inspect_err(|error| tracing::warn!(%error, "a file download was interrupted"));
+    Ok(Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)))
+}
+
+/// Whether the version can be read only from the dataset's own sources, and those have moved on to a later version.
+fn is_replaced(dataset: &Dataset, root: Root, sources: &[Source]) -> bool {
+    let is_earlier = |status: &DatasetStatus| status.version_of(&root.to_string()) != status.version_at_sources();
+    sources.iter().all(|source| source.root.is_none()) && dataset.status.as_ref().is_some_and(is_earlier)
+}
+
+fn names<'a>(sources: impl Iterator<Item = &'a Source>) -> String {
+    Vec::from_iter(sources.map(|source| source.what.as_str()).collect::<BTreeSet<_>>()).join(" and ")
+}
+
+impl Reading {
+    /// Reads the next chunk, which is never empty.
+    async fn chunk(&mut self) -> Result<Bytes, ApiError> {
+        let this = &*self;
+        let health: Vec<&Health> = this.suppliers.iter().map(|supplier| &supplier.health).collect();
+        let attempt = |at: usize| this.chunk_from(&this.suppliers[at]).map_ok(move |data| (at, data));
+        let (at, data) = first_success(&health, attempt, |_, _| {}).await.map_err(|errors| this.failure(errors))?;
+        self.used.insert(at);
+        self.continued = true;
+        self.left.start += data.len() as u64;
+        if let Some(digest) = self.digest {
+            self.hasher.update(&data);
+            if self.left.is_empty() && digest != Digest::from_bytes(*self.hasher.finalize().as_bytes()) {
+                let used = self.used.iter().map(|at| &self.suppliers[*at].source);
+                used.clone().for_each(|source| self.state.wrong_files.add(digest, source));
+                return Err(ApiError::SourceChanged { message: self.describe(&FileError::Changed(names(used))) });
+            }
+        }
+        Ok(data)
+    }
+
+    async fn chunk_from(&self, supplier: &Supplier) -> Result<Bytes, FileError> {
+        let request = supplier.request.get_or_try_init(|| self.request(supplier)).await.map_err(Box::new)?;
+        let offset = self.left.start;
+        let continued = self.continued;
+        let length = u32::try_from(self.left.end - offset).unwrap_or(CHUNK).min(CHUNK);
+        let question = Question::ReadFile(v1::ReadFile { offset, length, continued, ..request.clone() });
+        let data = ask(&self.state, &supplier.cluster, question).await?;
+        if data.is_empty() {
+            return Err(FileError::Short { read: offset, size: self.size });
+        }
+        if data.len() > length as usize {
+            return Err(FileError::Long);
+        }
+        // If the file fits into one chunk, check its digest here, so that another source is tried after a mismatch.
+        if data.len() as u64 == self.size && self.digest.is_some_and(|digest| digest != Digest::of(&data)) {
+            return Err(FileError::Changed(supplier.source.what.clone()));
+        }
+        Ok(data)
+    }
+
+    async fn request(&self, supplier: &Supplier) -> Result<v1::ReadFile, ApiError> {
+        let objects = &self.state.objects;
+        let source = &supplier.source;
+        let endpoints = self.permit.confine(&supplier.cluster, &source.endpoints)?;
+        let endpoints = lend(objects, &supplier.cluster, &endpoints).await?;
+        let mut secrets = secrets(objects, &source.endpoints).await?;
+        let mut others = Vec::new();
+        if supplier.has_fallbacks
+            && let Some(cluster) = objects.get::<Cluster>("", &supplier.cluster, Consistency::Stale).await?
+        {
+            others = fallbacks(objects, &self.permit, source, &self.sources, &cluster.object, &mut secrets).await;
+        }
+        Ok(v1::ReadFile {
+            secrets,
+            sources: json!(endpoints).to_string().into(),
+            fallbacks: json!(others).to_string().into(),
+            version: json!(supplier.version).to_string().into(),
+            path: self.path.clone(),
+            ..v1::ReadFile::default()
+        })
+    }
+
+    /// Chooses the error to return when all suppliers have failed. `errors` has one error for each supplier.
+    fn failure(&self, errors: Vec<FileError>) -> ApiError {
+        let mut unchanged: Vec<&Source> = self.sources.iter().collect();
+        let mut first = None;
+        for (at, (supplier, error)) in self.suppliers.iter().zip(errors).enumerate() {
+            match error {
+                FileError::Hub(refusal) if at == 0 => return *refusal,
+                FileError::Agent(AgentRequestError::NoAgent) => {}
+                error => {
+                    // Only a cluster that reaches the source can tell that it changed: on another machine, the same
+                    // path may name another file.
+                    if error.is_change() && supplier.source.reached_by(&supplier.cluster) {
+                        unchanged.retain(|other| **other != supplier.source);
+                    }
+                    first.get_or_insert(error);
+                }
+            }
+        }
+        let message = self.describe(&first.unwrap_or(FileError::Agent(AgentRequestError::NoAgent)));
+        if unchanged.is_empty() {
+            ApiError::SourceChanged { message }
+        } else {
+            ApiError::Unavailable { message, retry_after_seconds: 5 }
+        }
+    }
+
+    fn describe(&self, error: &FileError) -> String {
+        format!("file \"{}\": {error}", self.path)
+    }
+}

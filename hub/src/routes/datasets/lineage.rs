@@ -1,0 +1,131 @@
+//! Reports the lineage of a version: the jobs that made it, and what was made from it. The lineage uses only the
+//! datasets and jobs that the caller may get.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::Extensions;
+use fluvial_model::access::ActionTarget;
+use fluvial_model::copies::versions::lineage::{Graph, versions_in};
+use fluvial_model::copies::versions::unchanged_files;
+use fluvial_model::kinds::Dataset;
+use fluvial_model::kinds::dataset::history::Lineage;
+use fluvial_model::resource::Resource;
+use fluvial_raft::Consistency;
+use serde::Deserialize;
+
+use super::tree;
+use super::versions::VersionQuery;
+use crate::access::Verb;
+use crate::api::allowed;
+use crate::catalog::RowFilter;
+use crate::objects::{Objects, visit_all};
+use crate::routes::lookup::dataset;
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// `GET lineage`.
+pub(crate) async fn show(
+    State(state): State<RoutesState>,
+    Path((namespace, name)): Path<(String, String)>,
+    Query(query): Query<VersionQuery>,
+    caller: Extensions,
+) -> Result<Json<Lineage>, ApiError> {
+    let objects = &state.objects;
+    let mut asked = Box::new(dataset(objects, &namespace, &name).await?);
+    let version = query.for_listing().resolve(&asked)?;
+    let namespaces = connected_namespaces(&state, &namespace).await?;
+    let mut graph = Graph::default();
+    // Collect the datasets with a new version that the leader has not yet compared with the earlier versions.
+    let mut uncompared = Vec::new();
+    for namespace in &namespaces {
+        let add = |dataset: &Dataset| {
+            if dataset.status.as_ref().is_some_and(unchanged_files::is_due) {
+                uncompared.push(dataset.clone());
+            } else {
+                graph.add_dataset(dataset);
+            }
+        };
+        visit(objects, &caller, namespace, &["madeBy", "earlierUids"], add).await?;
+    }
+    let get = state.blocks.getter();
+    let compare = move || {
+        let all = uncompared.iter_mut().chain([&mut *asked]);
+        all.filter_map(|dataset| dataset.status.as_mut()).for_each(|status| unchanged_files::compare(status, &get));
+        Ok((uncompared, asked))
+    };
+    let (compared, asked) = tree::reading(&state, compare).await?;
+    compared.iter().for_each(|dataset| graph.add_dataset(dataset));
+    for namespace in &namespaces {
+        visit(objects, &caller, namespace, &["inputs"], |process| graph.add_process(process)).await?;
+    }
+    let mut lineage = graph.lineage(&asked, version.map(|version| version.number));
+    mark_deleted(objects, &caller, &namespace, &mut lineage).await?;
+    Ok(Json(lineage))
+}
+
+/// Returns a namespace and all namespaces connected to it, directly or not. Two namespaces are connected if a job in
+/// one has read a dataset of the other.
+async fn connected_namespaces(state: &RoutesState, namespace: &str) -> Result<BTreeSet<String>, ApiError> {
+    #[derive(Deserialize)]
+    struct Edge {
+        namespace: String,
+        input_namespace: String,
+    }
+    const EDGES: &str = "select distinct input_namespace, namespace from lineage where input_namespace != namespace";
+    let edges: Vec<Edge> = state.rows(EDGES, &RowFilter::All).await?;
+    let mut found = BTreeSet::from([namespace.to_owned()]);
+    while let Some(edge) =
+        edges.iter().find(|edge| found.contains(&edge.namespace) != found.contains(&edge.input_namespace))
+    {
+        found.extend([edge.namespace.clone(), edge.input_namespace.clone()]);
+    }
+    Ok(found)
+}
+
+/// Marks the versions whose datasets have been deleted. A dataset that the caller may not get is left unmarked.
+async fn mark_deleted(
+    objects: &Objects,
+    caller: &Extensions,
+    home: &str,
+    lineage: &mut Lineage,
+) -> Result<(), ApiError> {
+    let mut is_deleted = BTreeMap::new();
+    for id in versions_in(lineage).collect::<Vec<_>>() {
+        let namespace = if id.namespace.is_empty() { home } else { &id.namespace };
+        if !is_deleted.contains_key(&id.uid) && may_get::<Dataset>(caller, namespace, &id.dataset) {
+            let found = objects.get::<Dataset>(namespace, &id.dataset, Consistency::Stale).await?;
+            is_deleted.insert(id.uid.clone(), found.is_none_or(|stored| stored.object.metadata.uid != id.uid));
+        }
+        id.deleted = is_deleted.get(&id.uid) == Some(&true);
+    }
+    Ok(())
+}
+
+fn may_get<R: Resource>(caller: &Extensions, namespace: &str, name: &str) -> bool {
+    let on =
+        ActionTarget::Resource { group: R::INFO.group, resource: R::INFO.plural, subresource: "", namespace, name };
+    allowed(caller, Verb::Get, on, None).is_ok()
+}
+
+/// Visits the objects of a namespace that the caller may get. To save time, an object whose JSON contains none of the
+/// `fields` is skipped without being decoded.
+async fn visit<R: Resource>(
+    objects: &Objects,
+    caller: &Extensions,
+    namespace: &str,
+    fields: &[&str],
+    mut visit: impl FnMut(&R) + Send,
+) -> Result<(), ApiError> {
+    let prefix = R::INFO.key(namespace, "");
+    let may_get = |name: &str| may_get::<R>(caller, namespace, name);
+    let has_field =
+        |value: &[u8]| str::from_utf8(value).is_ok_and(|text| fields.iter().any(|field| text.contains(field)));
+    visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
+        let chosen = page.iter().filter(|kv| has_field(&kv.value) && kv.key.strip_prefix(&prefix).is_some_and(may_get));
+        chosen.filter_map(|kv| objects.decode::<R>(kv).ok()).for_each(|stored| visit(&stored.object));
+    })
+    .await?;
+    Ok(())
+}

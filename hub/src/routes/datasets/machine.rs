@@ -1,0 +1,34 @@
+//! Tells the reader of a dataset which clusters run on their machine, so that mounting needs no right to list clusters.
+
+use axum::Json;
+use axum::extract::{Query, State};
+use fluvial_model::kinds::{Cluster, ClusterState};
+use fluvial_raft::Consistency;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MachineQuery {
+    /// Boot ID and mount namespace, as agents report them.
+    machine: String,
+    /// Also list the clusters that are not Ready, because their mounts may still exist on the machine.
+    #[serde(default)]
+    any_state: bool,
+}
+
+/// `GET clusters`.
+pub(crate) async fn clusters(
+    State(state): State<RoutesState>,
+    Query(MachineQuery { machine, any_state }): Query<MachineQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let is_there = |cluster: &Cluster| {
+        cluster.machine() == Some(machine.as_str()) && (any_state || cluster.state() == ClusterState::Ready)
+    };
+    let all = state.objects.list::<Cluster>(Consistency::Stale).await?.into_iter().map(|stored| stored.object);
+    let names: Vec<String> = all.filter(is_there).map(|cluster| cluster.metadata.name).collect();
+    Ok(Json(json!({ "items": names })))
+}

@@ -1,0 +1,267 @@
+//! Accepts OpenLineage run events, and records each finished run in the datasets that it has written.
+//!
+//! [`open_runs`] keeps what the earlier events of a run have said.
+//!
+//! Invariants: a location is matched only to datasets that the caller sees; a run is recorded only if the caller may
+//! change each of its outputs.
+
+mod open_runs;
+
+use std::collections::BTreeSet;
+use std::io::Read as _;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::Extensions;
+use fluvial_model::access::ActionTarget;
+use fluvial_model::copies::versions::reported::{self, Event, MAX_INPUTS, Place, Run, containing_uris, version_at};
+use fluvial_model::copies::versions::requests::Refusal;
+use fluvial_model::datasets::dataset_controller::rescan;
+use fluvial_model::kinds::dataset::history::{Producer, VersionId};
+use fluvial_model::kinds::{DATA_GROUP, Dataset};
+use fluvial_model::quoting::sql_literal;
+use fluvial_raft::Consistency;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::versions;
+use crate::access::Verb;
+use crate::api::{allowed, caller};
+use crate::catalog::RowFilter;
+use crate::routes::lookup::dataset;
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// The longest event after decompression. Spark puts its whole plan into a facet.
+const MAX_EVENT_BYTES: usize = 8 << 20;
+/// How many URIs one query looks for.
+const URIS_AT_ONCE: usize = 200;
+
+/// The response to an event: what was recorded about the run. It is empty unless the event ends the run.
+#[derive(Default, Serialize)]
+pub(crate) struct Recorded {
+    inputs: Vec<String>,
+    outputs: Vec<String>,
+    /// The places that belong to no dataset which the caller sees.
+    unmatched: Vec<String>,
+    warnings: Vec<String>,
+}
+
+/// A source or a copy of a dataset, as the catalog lists it.
+#[derive(Deserialize)]
+struct Holder {
+    namespace: String,
+    dataset: String,
+    uri: String,
+    /// The version that a copy holds; `None` for a source.
+    version: Option<u64>,
+}
+
+/// A dataset that a place belongs to, and the version that the place names.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Match {
+    namespace: String,
+    name: String,
+    version: Option<String>,
+}
+
+/// `POST /api/v1/lineage`.
+pub(crate) async fn accept(
+    State(state): State<RoutesState>,
+    extensions: Extensions,
+    body: Bytes,
+) -> Result<Json<Recorded>, ApiError> {
+    let event = parse(&body)?;
+    let Some(id) = event.run_id() else { return Ok(Json(Recorded::default())) };
+    let (who, rights) = caller(&extensions);
+    let user = who.user_info().ok_or(ApiError::Unauthorized)?.user;
+    let now = state.issuer.clock.now();
+    let open = open_runs::Key::new(user, id);
+    if event.has_failed().is_none() {
+        open.add(&state.objects, &event, now).await?;
+        return Ok(Json(Recorded::default()));
+    }
+    let (mut run, revision) = open.get(&state.objects).await?;
+    let has_start = run.started.is_some();
+    event.add_to(&mut run, now).map_err(ApiError::BadRequest)?;
+    let filter = RowFilter::of(&rights, &who);
+    let mut report = Report { state: &state, extensions: &extensions, filter, now, recorded: Recorded::default() };
+    Box::pin(report.record(&run, has_start, event.producer(user, now))).await?;
+    open.remove(&state.objects, revision).await?;
+    Ok(Json(report.recorded))
+}
+
+fn parse(body: &[u8]) -> Result<Event, ApiError> {
+    let invalid =
+        |why: &dyn std::error::Error| ApiError::BadRequest(format!("the body is no OpenLineage event: {why}"));
+    let mut decompressed = Vec::new();
+    if body.starts_with(&[0x1f, 0x8b]) {
+        let mut decoder = flate2::read::GzDecoder::new(body).take(MAX_EVENT_BYTES as u64 + 1);
+        if decoder.read_to_end(&mut decompressed).map_err(|error| invalid(&error))? > MAX_EVENT_BYTES {
+            return Err(ApiError::TooLarge { limit: MAX_EVENT_BYTES });
+        }
+    }
+    serde_json::from_slice(if decompressed.is_empty() { body } else { &decompressed }).map_err(|error| invalid(&error))
+}
+
+/// The recording of one finished run.
+struct Report<'a> {
+    state: &'a RoutesState,
+    extensions: &'a Extensions,
+    filter: RowFilter,
+    now: Timestamp,
+    recorded: Recorded,
+}
+
+impl Report<'_> {
+    async fn record(&mut self, run: &Run, has_start: bool, mut producer: Producer) -> Result<(), ApiError> {
+        let started = run.started.unwrap_or(self.now);
+        let mut outputs = BTreeSet::new();
+        for (place, matches) in self.find(&run.outputs, false).await? {
+            if matches.is_empty() {
+                self.recorded.unmatched.push(place.to_string());
+            }
+            outputs.extend(self.changeable(matches)?);
+        }
+        producer.inputs = self.inputs(run, started, &mut producer.other_inputs).await?;
+        if outputs.is_empty() {
+            self.recorded.warnings.push("the run is not recorded, because none of its outputs is a dataset".to_owned());
+        }
+        // Check every version first, so that a refused event records nothing.
+        for Match { namespace, name, version } in &outputs {
+            let status = dataset(&self.state.objects, namespace, name).await?.status.unwrap_or_default();
+            let named = version.as_deref().map(|reference| status.resolve(reference)).transpose();
+            named.map_err(|why| ApiError::NoSuchVersion { dataset: name.clone(), why })?;
+        }
+        for Match { namespace, name, version } in outputs {
+            let mut own = producer.clone();
+            own.inputs.iter_mut().filter(|id| id.namespace == namespace).for_each(|id| id.namespace.clear());
+            let edit = |dataset: &mut Dataset| {
+                let status = dataset.status.get_or_insert_default();
+                let number = version
+                    .as_deref()
+                    .map(|reference| status.resolve(reference).map(|version| version.number))
+                    .transpose()?;
+                let start_version = version_at(status, started).filter(|_| has_start).map(|version| version.number);
+                let run = Producer { start_version, ..own.clone() };
+                reported::record(status, &run, number, rescan::request_soon).map_err(Refusal::Busy)?;
+                Ok(status.version)
+            };
+            let names = Path((namespace.clone(), name.clone()));
+            let _ =
+                Box::pin(versions::update(self.state, names, self.extensions, ("update", "datasets/lineage"), &edit))
+                    .await?;
+            self.recorded.outputs.push(format!("{namespace}/{name}"));
+        }
+        Ok(())
+    }
+
+    /// The matches of one output that the caller may change. Several teams may have registered the same place, so it is
+    /// an error only if the caller may change none.
+    fn changeable(&self, matches: Vec<Match>) -> Result<Vec<Match>, ApiError> {
+        let check = |Match { namespace, name, .. }: &Match| {
+            let on =
+                ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "", namespace, name };
+            allowed(self.extensions, Verb::Update, on, None)
+        };
+        let (permitted, refused): (Vec<_>, Vec<_>) = matches.into_iter().partition(|matched| check(matched).is_ok());
+        refused.iter().filter(|_| permitted.is_empty()).try_for_each(check)?;
+        Ok(permitted)
+    }
+
+    /// Returns the dataset versions that the run has read. The inputs that match no dataset are added to `others`.
+    async fn inputs(
+        &mut self,
+        run: &Run,
+        started: Timestamp,
+        others: &mut Vec<String>,
+    ) -> Result<Vec<VersionId>, ApiError> {
+        let mut wanted = BTreeSet::new();
+        for (place, mut matches) in self.find(&run.inputs, true).await? {
+            matches.retain(|matched| self.filter.shows_dataset(&matched.namespace, &matched.name));
+            if matches.is_empty() {
+                others.push(place.to_string());
+            }
+            wanted.extend(matches);
+        }
+        let mut inputs = BTreeSet::new();
+        for Match { namespace, name, version } in wanted {
+            let found = self.state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+            let id = found.and_then(|stored| {
+                let status = stored.object.status.as_ref()?;
+                let read = match &version {
+                    Some(reference) => status.resolve(reference).ok()?,
+                    // If the dataset was registered only after the run had started, assume its first version.
+                    None => version_at(status, started).or_else(|| status.version_numbered(1))?,
+                };
+                Some(VersionId { namespace: namespace.clone(), ..stored.object.version_id(read) })
+            });
+            match id {
+                Some(id) => _ = inputs.insert(id),
+                None => others.push(format!(
+                    "fluvial://{namespace}/{name}{}",
+                    version.map(|number| format!("@{number}")).unwrap_or_default()
+                )),
+            }
+        }
+        self.recorded.inputs.extend(inputs.iter().map(ToString::to_string));
+        self.recorded.unmatched.extend(others.iter().cloned());
+        let unknown = others.iter().filter(|place| place.starts_with("fluvial://")).take(MAX_INPUTS);
+        self.recorded.warnings.extend(unknown.map(|place| format!("the input {place} is nothing that you may see")));
+        let omitted = inputs.len().saturating_sub(MAX_INPUTS) + others.len().saturating_sub(MAX_INPUTS);
+        others.truncate(MAX_INPUTS);
+        if omitted > 0 {
+            self.recorded
+                .warnings
+                .push(format!("{omitted} inputs are not recorded: a run keeps {MAX_INPUTS} of each sort"));
+            others.push(format!("and {omitted} more"));
+        }
+        Ok(inputs.into_iter().take(MAX_INPUTS).collect())
+    }
+
+    /// Finds the datasets that each place belongs to: those with the innermost source that contains the place. For an
+    /// input, copies count as well as sources.
+    async fn find<'p>(
+        &self,
+        places: &'p BTreeSet<Place>,
+        is_input: bool,
+    ) -> Result<Vec<(&'p Place, Vec<Match>)>, ApiError> {
+        // Query for every URI that could contain one of the places, and then pick the innermost match for each place.
+        let around = |place: &Place| if let Place::Location(uri) = place { containing_uris(uri) } else { Vec::new() };
+        let uris =
+            Vec::from_iter(places.iter().flat_map(around).filter(|uri| !uri.contains('\0')).collect::<BTreeSet<_>>());
+        let mut holders: Vec<Holder> = Vec::new();
+        for some in uris.chunks(URIS_AT_ONCE) {
+            let literals: Vec<String> = some.iter().map(|uri| sql_literal(uri)).collect();
+            let tables = [
+                Some(("null", "sources", "1")),
+                is_input.then_some(("version", "copies", "kind in ('home', 'mirror')")),
+            ];
+            for (version, table, condition) in tables.into_iter().flatten() {
+                let sql = format!(
+                    "select namespace, dataset, rtrim(uri, '/') as uri, {version} as version from {table} \
+                     where {condition} and rtrim(uri, '/') in ({})",
+                    literals.join(", ")
+                );
+                holders.extend(self.state.rows(&sql, &self.filter).await?);
+            }
+        }
+        let matches = |place: &Place| {
+            if let Place::Dataset { namespace, name, version } = place.clone() {
+                return vec![Match { namespace, name, version }];
+            }
+            let uris = around(place);
+            let containing = holders.iter().filter(|holder| uris.contains(&holder.uri));
+            let depth = |holder: &Holder| holder.uri.matches('/').count();
+            let innermost = containing.clone().map(depth).max();
+            let of = |holder: &Holder| Match {
+                namespace: holder.namespace.clone(),
+                name: holder.dataset.clone(),
+                version: holder.version.map(|number| number.to_string()),
+            };
+            containing.filter(|holder| Some(depth(holder)) == innermost).map(of).collect()
+        };
+        Ok(places.iter().map(|place| (place, matches(place))).collect())
+    }
+}

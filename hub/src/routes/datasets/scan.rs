@@ -1,0 +1,71 @@
+//! Brings a dataset's current version up to date with its sources, before a client tags or compares it.
+//!
+//! A scan can take much longer than a request may. `POST` asks for the scan, and the client repeats `GET` until the
+//! answer has `done`. If the sources cannot be scanned, the answer is `done` with a `warning`.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::Extensions;
+use fluvial_model::datasets::dataset_controller::rescan::{self, Freshness};
+use fluvial_model::kinds::{Cluster, ClusterState, Dataset};
+use fluvial_raft::Consistency;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::versions;
+use crate::routes::lookup::dataset;
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// How long one request waits for the scan. This gives another cluster time to take over from one that is not Ready.
+const PATIENCE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// `POST scan`.
+pub(crate) async fn request(
+    State(state): State<RoutesState>,
+    Path(names): Path<(String, String)>,
+    caller: Extensions,
+) -> Result<Json<Value>, ApiError> {
+    let freshness = rescan::freshness(&dataset(&state.objects, &names.0, &names.1).await?);
+    if matches!(freshness, Freshness::Scanned | Freshness::Scanning) {
+        let edit = |dataset: &mut Dataset| {
+            let request = format!("{}{}", rescan::BY_READER, state.issuer.clock.now());
+            dataset.metadata.annotations.insert(rescan::REQUESTED.to_owned(), request);
+            Ok(dataset.status.as_ref().map_or(0, |status| status.version))
+        };
+        let _ = Box::pin(versions::update(&state, Path(names.clone()), &caller, ("patch", "datasets"), &edit)).await?;
+    }
+    wait(State(state), Path(names)).await
+}
+
+/// `GET scan`.
+pub(crate) async fn wait(
+    State(state): State<RoutesState>,
+    Path((namespace, name)): Path<(String, String)>,
+) -> Result<Json<Value>, ApiError> {
+    let deadline = Instant::now() + PATIENCE;
+    let why = loop {
+        let dataset = Box::new(dataset(&state.objects, &namespace, &name).await?);
+        match rescan::freshness(&dataset) {
+            Freshness::Fixed | Freshness::Scanned => return Ok(Json(json!({ "done": true }))),
+            Freshness::Unknown(why) => break why,
+            Freshness::Scanning if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
+            Freshness::Scanning => match absent_scanner(&state, &dataset).await? {
+                Some(why) => break why,
+                None => return Ok(Json(json!({ "done": false }))),
+            },
+        }
+    };
+    Ok(Json(json!({ "done": true, "warning": why })))
+}
+
+/// A message if the cluster that scans the dataset is not Ready.
+async fn absent_scanner(state: &RoutesState, dataset: &Dataset) -> Result<Option<String>, ApiError> {
+    let Some(name) = dataset.status.as_ref().and_then(|status| status.source_cluster.as_ref()) else { return Ok(None) };
+    let cluster = state.objects.get::<Cluster>("", name, Consistency::Stale).await?;
+    let found = cluster.map(|cluster| cluster.object.state()).filter(|found| *found != ClusterState::Ready);
+    Ok(found.map(|found| format!("its cluster {name} is {}", found.as_str())))
+}

@@ -1,0 +1,318 @@
+//! Lists the directories of a dataset's versions, and compares two versions.
+
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+
+use axum::body::{Body, Bytes};
+use axum::extract::{Path, Query, State};
+use axum::http::Extensions;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse as _, Response};
+use fluvial_model::kinds::Dataset;
+use fluvial_model::manifest::{
+    Aspect, BlockHash, Change, Difference, Entry, Item, ReadError, RelativePath, Renames, Root, diff as diff_trees,
+    empty_tree, list as list_tree, lookup, walk,
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::reads::resolve;
+use crate::routes::lookup::{comparable_version, dataset, for_listing, path};
+use crate::routes::state::{RoutesState, TREE_PERMIT_TIMEOUT};
+use crate::status::ApiError;
+
+/// Default and maximum entries per response.
+const DEFAULT_LIMIT: usize = 1000;
+const MAX_LIMIT: usize = 10_000;
+/// Diff lines buffered ahead of the client.
+const BUFFERED_LINES: usize = 256;
+
+#[derive(Deserialize)]
+pub(crate) struct TreeQuery {
+    path: Option<String>,
+    #[serde(alias = "version", alias = "versionId", alias = "ref", alias = "tag")]
+    root: Option<String>,
+    limit: Option<usize>,
+    after: Option<String>,
+    /// Describe the path itself, whatever its type.
+    #[serde(default)]
+    stat: bool,
+    /// The client will read no file, so a time may select a version whose files are no longer stored.
+    #[serde(default)]
+    listing: bool,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct DiffQuery {
+    from: String,
+    to: Option<String>,
+    /// Show a removed file and an added file that have the same digest as one renamed file.
+    #[serde(default)]
+    renames: bool,
+}
+
+async fn permit(state: &RoutesState) -> Result<OwnedSemaphorePermit, ApiError> {
+    let waiting = tokio::time::timeout(TREE_PERMIT_TIMEOUT, state.permits.clone().acquire_owned()).await;
+    let busy = || ApiError::TooManyRequests { message: "too many trees are being read: try again".to_owned() };
+    waiting.map_err(|_| busy())?.map_err(|_| busy())
+}
+
+pub(crate) fn read_error(error: ReadError) -> ApiError {
+    match error {
+        ReadError::NotADirectory { path } => {
+            ApiError::BadRequest(format!("{path:?} is not a directory of this version"))
+        }
+        ReadError::Path(_) => ApiError::BadRequest(error.to_string()),
+        // The block may arrive with the next push, or be on a hub that is offline.
+        ReadError::Missing { block } => ApiError::Unavailable {
+            message: format!(
+                "block {block} of this version is not on any hub that can be reached; if no hub is down, the block is \
+                 damaged, and `fluvial dataset rescan` restores it for the current version"
+            ),
+            retry_after_seconds: 5,
+        },
+        ReadError::Decode { .. } | ReadError::Misplaced { .. } => {
+            ApiError::Internal { message: fluvial_model::causes::chain(&error) }
+        }
+    }
+}
+
+/// Runs a tree read on the blocking pool, holding a permit.
+pub(crate) async fn reading<T: Send + 'static>(
+    state: &RoutesState,
+    work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let permit = permit(state).await?;
+    let done = fluvial_runtime::spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    let stopped = |_| ApiError::Internal { message: "reading the tree was cancelled".to_owned() };
+    done.await.map_err(stopped)?.map_err(read_error)
+}
+
+/// Looks up the entry at `path` in the version `root`.
+pub(crate) async fn look_up(state: &RoutesState, root: Root, path: &RelativePath) -> Result<Item, ApiError> {
+    let get = state.blocks.getter();
+    let owned = path.clone();
+    let found = reading(state, move || lookup(root, &owned, &get)).await?;
+    found.ok_or_else(|| ApiError::NoSuchFile { path: path.as_str().to_owned() })
+}
+
+/// `GET tree`: one page of a directory's entries. `next` in the response is the `after` of the next page.
+pub(crate) async fn list(
+    State(state): State<RoutesState>,
+    Path((namespace, name)): Path<(String, String)>,
+    Query(query): Query<TreeQuery>,
+) -> Result<Response, ApiError> {
+    let dataset = dataset(&state.objects, &namespace, &name).await?;
+    let reference = if query.listing { for_listing(&dataset, query.root.as_deref())? } else { query.root };
+    let root = resolve(&state.objects, &dataset, reference.as_deref()).await?;
+    let directory = path(query.path.as_deref())?;
+    if query.stat {
+        let mut item = look_up(&state, root, &directory).await?;
+        let top_mode = dataset.status.as_ref().and_then(|status| status.top_mode);
+        if directory.is_root()
+            && let (Item::Directory { mode, .. }, Some(top_mode)) = (&mut item, top_mode)
+        {
+            *mode = top_mode;
+        }
+        let items = [named(directory.name().unwrap_or_default(), &item)];
+        let answer = json!({ "root": root, "path": directory.as_str(), "items": items, "next": null });
+        return Ok(axum::Json(answer).into_response());
+    }
+    let limit = query.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
+    let get = state.blocks.getter();
+    let place = directory.clone();
+    let after = query.after.filter(|name| !name.is_empty());
+    // One extra entry shows whether there is another page.
+    let mut found = reading(&state, move || list_tree(root, &place, after.as_deref(), limit + 1, &get)).await?;
+    let more = found.len() > limit;
+    found.truncate(limit);
+    let next = if more { found.last().map(|last| last.name.clone()) } else { None };
+    let items: Vec<_> = found.iter().map(|listed| named(&listed.name, &listed.item)).collect();
+    Ok(axum::Json(json!({ "root": root, "path": directory.as_str(), "items": items, "next": next })).into_response())
+}
+
+fn named(name: &str, item: &Item) -> Value {
+    let mut shown = entry(&item.entry());
+    shown["name"] = json!(name);
+    if let Item::Directory { .. } = item {
+        let totals = item.totals();
+        shown["bytes"] = json!(totals.bytes);
+        shown["files"] = json!(totals.files);
+    }
+    shown
+}
+
+fn entry(entry: &Entry) -> Value {
+    match entry {
+        Entry::File(file) => json!({
+            "type": "file",
+            "size": file.size,
+            "mtime": jiff::Timestamp::from_nanosecond(file.mtime_ns.into()).ok(),
+            "mode": format!("{:04o}", file.mode),
+            "digest": file.digest,
+        }),
+        Entry::Directory { mode } => json!({ "type": "directory", "mode": format!("{mode:04o}") }),
+        Entry::Symlink { target } => json!({ "type": "symlink", "target": target }),
+    }
+}
+
+/// `GET diff`: one JSON object a line, in path order; the last line is `{"error": …}` if the diff was interrupted.
+/// The header `Fluvial-Compared` is `contents`, or `metadata` if a version has no digests.
+pub(crate) async fn diff(
+    State(state): State<RoutesState>,
+    Path((namespace, name)): Path<(String, String)>,
+    Query(query): Query<DiffQuery>,
+    extensions: Extensions,
+) -> Result<Response, ApiError> {
+    let dataset = dataset(&state.objects, &namespace, &name).await?;
+    let (empty, empty_block) = empty_tree();
+    let is_new =
+        dataset.status.as_ref().is_some_and(|status| status.is_newer_than(&query.from, jiff::Timestamp::now()));
+    let from = if is_new {
+        empty
+    } else {
+        comparable_version(&state.objects, &dataset, Some(&query.from), &extensions).await?
+    };
+    let to = comparable_version(&state.objects, &dataset, query.to.as_deref(), &extensions).await?;
+    let [from, to] = [from, to].map(|root| with_digests(&dataset, root).unwrap_or(root));
+    let stored = state.blocks.getter();
+    let get = move |hash: &BlockHash| if *hash == empty.block() { Some(empty_block.clone()) } else { stored(hash) };
+    let (compared, known) = tokio::sync::oneshot::channel();
+    let lines = stream_lines(&state, move |send| {
+        let _ = compared.send(has_digests(from, &get) && has_digests(to, &get));
+        let renames = if query.renames { Renames::between(from, to, &get) } else { Renames::default() };
+        compare(from, to, &renames, &get, send);
+    });
+    let lines = lines.await?;
+    let compared = if known.await == Ok(true) { "contents" } else { "metadata" };
+    Ok(([("fluvial-compared", compared)], lines).into_response())
+}
+
+/// The manifest of the same version in which every file has a digest, if there is one.
+fn with_digests(dataset: &Dataset, root: Root) -> Option<Root> {
+    let known = dataset.status.as_ref()?.version_of(&root.to_string())?.digests();
+    known.root.parse().ok().filter(|_| known.missing == 0)
+}
+
+/// Streams the JSON lines that `work` sends from a blocking thread. Sending returns false once the client has
+/// disconnected.
+pub(crate) async fn stream_lines(
+    state: &RoutesState,
+    work: impl FnOnce(&dyn Fn(Value) -> bool) + Send + 'static,
+) -> Result<Response, ApiError> {
+    let permit = permit(state).await?;
+    let (lines, reader) = mpsc::channel::<Value>(BUFFERED_LINES);
+    fluvial_runtime::spawn_blocking(move || {
+        let _permit = permit;
+        work(&|line| lines.blocking_send(line).is_ok());
+    });
+    let lines = ReceiverStream::new(reader).map(|line| {
+        let mut text = line.to_string();
+        text.push('\n');
+        Ok::<_, Infallible>(Bytes::from(text))
+    });
+    Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
+}
+
+/// Whether a version records the digests of its files. A version has digests either for all files or only for a few
+/// rewritten files, so checking the first 1,000 is enough.
+fn has_digests(root: Root, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> bool {
+    let files = walk(root, get).map_while(Result::ok).filter(|(_, entry)| matches!(entry, Entry::File(_)));
+    files.take(1000).all(|(_, entry)| entry.digest().is_some())
+}
+
+fn compare(
+    from: Root,
+    to: Root,
+    renames: &Renames,
+    get: &impl Fn(&BlockHash) -> Option<Bytes>,
+    mut send: impl FnMut(Value) -> bool,
+) {
+    let mut visit = |difference: Difference| {
+        let shown = difference.ignoring_unknown_digests().filter(|difference| !renames.is_old_path(&difference.path));
+        let open = shown.is_none_or(|difference| send(line(&difference, renames.old_path(&difference.path))));
+        if open { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    };
+    if let Err(error) = diff_trees(from, to, get, &mut visit) {
+        send(json!({ "error": error.to_string() }));
+    }
+}
+
+fn line(difference: &Difference, old_path: Option<&RelativePath>) -> Value {
+    let path = difference.path.as_str();
+    match &difference.change {
+        Change::Added(after) if let Some(old) = old_path => {
+            json!({ "path": path, "change": "renamed", "from": old.as_str(), "after": entry(after) })
+        }
+        Change::Added(after) => json!({ "path": path, "change": "added", "after": entry(after) }),
+        Change::Removed(before) => json!({ "path": path, "change": "removed", "before": entry(before) }),
+        Change::Changed { before, after, what } => json!({
+            "path": path,
+            "change": "changed",
+            "what": what.iter().copied().map(aspect).collect::<Vec<_>>(),
+            "before": entry(before),
+            "after": entry(after),
+        }),
+    }
+}
+
+const fn aspect(aspect: Aspect) -> &'static str {
+    match aspect {
+        Aspect::Kind => "type",
+        Aspect::Size => "size",
+        Aspect::Digest => "digest",
+        Aspect::Mtime => "mtime",
+        Aspect::Mode => "mode",
+        Aspect::Target => "target",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::collections::HashMap;
+
+    use fluvial_model::manifest::{Digest, File, RelativePath, TreeBuilder};
+
+    use super::*;
+
+    fn tree(blocks: &RefCell<HashMap<BlockHash, Bytes>>, files: &[(&str, u64)]) -> Root {
+        let mut builder = TreeBuilder::new(|hash: BlockHash, bytes: Vec<u8>| {
+            blocks.borrow_mut().insert(hash, bytes.into());
+            Ok::<_, Infallible>(())
+        });
+        for (path, size) in files {
+            let digest = Some(Digest::of(path.as_bytes()));
+            let file = File { size: *size, mtime_ns: 0, mode: 0o644, digest };
+            builder.push(&RelativePath::parse(path).unwrap(), Entry::File(file)).unwrap();
+        }
+        builder.finish().unwrap().root
+    }
+
+    #[test]
+    fn a_difference_is_one_line_per_path() {
+        let blocks = RefCell::new(HashMap::new());
+        let before = tree(&blocks, &[("a", 1), ("b", 2)]);
+        let after = tree(&blocks, &[("b", 3), ("c", 4)]);
+        let mut lines = Vec::new();
+        let get = |hash: &BlockHash| blocks.borrow().get(hash).cloned();
+        compare(before, after, &Renames::default(), &get, |line| {
+            lines.push((line["path"].clone(), line["change"].clone(), line["what"].clone()));
+            true
+        });
+        assert_eq!(
+            lines,
+            [
+                (json!("a"), json!("removed"), Value::Null),
+                (json!("b"), json!("changed"), json!(["size"])),
+                (json!("c"), json!("added"), Value::Null),
+            ]
+        );
+    }
+}

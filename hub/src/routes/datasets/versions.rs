@@ -1,0 +1,202 @@
+//! A dataset's history: its versions, their tags, and rollbacks. These are stored in the dataset's status, which users
+//! cannot write directly.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::Extensions;
+use fluvial_model::copies::versions::requests::{self, Refusal, describe};
+use fluvial_model::copies::versions::start_history;
+use fluvial_model::kinds::dataset::history::{Version, VersionInfo};
+use fluvial_model::kinds::{DATA_GROUP, Dataset, DatasetMount};
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_raft::Consistency;
+use jiff::Timestamp;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::audit::{AuditAction, Origin};
+use crate::objects::Stored;
+use crate::routes::lookup::{dataset, subject};
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// Maximum attempts to store an edit. Conflicts are common, because the planner writes the dataset whenever one of its
+/// caches reports.
+const ATTEMPTS: u32 = 10;
+const RETRY_STEP: Duration = Duration::from_millis(20);
+
+type Name = Path<(String, String)>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct VersionQuery {
+    #[serde(alias = "root")]
+    version: Option<String>,
+    /// The client will read no file, so a time may select a version whose files are no longer stored.
+    #[serde(default)]
+    listing: bool,
+}
+
+impl VersionQuery {
+    pub(crate) fn for_listing(self) -> Self {
+        Self { listing: true, ..self }
+    }
+
+    /// The version that the query names, if it names one.
+    pub(crate) fn resolve(&self, dataset: &Dataset) -> Result<Option<Version>, ApiError> {
+        let Some(reference) = &self.version else { return Ok(None) };
+        let status = dataset.status.clone().unwrap_or_default();
+        let now = Timestamp::now();
+        let found =
+            if self.listing { status.resolve_listing(reference, now) } else { status.resolve_at(reference, now) };
+        found.cloned().map(Some).map_err(|why| refused(&dataset.metadata.name, why.into()))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TagQuery {
+    tag: String,
+    version: Option<String>,
+    #[serde(default)]
+    force: bool,
+    #[serde(default, rename = "allowLoss")]
+    allow_loss: bool,
+}
+
+fn refused(name: &str, refusal: Refusal) -> ApiError {
+    match refusal {
+        Refusal::Unknown(why) => ApiError::NoSuchVersion { dataset: name.to_owned(), why },
+        Refusal::InvalidTag { .. } => ApiError::BadRequest(refusal.to_string()),
+        _ => ApiError::NotNow { message: format!("dataset \"{name}\": {refusal}") },
+    }
+}
+
+/// `GET versions`, oldest first. `keptBytes` is the space that earlier versions take in each Storage. If the request
+/// names a time, `selection` says which version that time selects, and whether that version was current then.
+pub(crate) async fn list(
+    State(state): State<RoutesState>,
+    Path((namespace, name)): Name,
+    Query(query): Query<VersionQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let mut dataset = dataset(&state.objects, &namespace, &name).await?;
+    start_history(dataset.status.get_or_insert_default(), state.issuer.clock.now());
+    let asked = query.resolve(&dataset)?;
+    let all = dataset.status.iter().flat_map(|status| &status.versions);
+    let chosen = all.filter(|version| asked.as_ref().is_none_or(|asked| asked.number == version.number));
+    let items: Vec<VersionInfo> = chosen.map(|version| describe(&dataset, version)).collect();
+    let mut kept_bytes = BTreeMap::<&str, u64>::new();
+    for copy in dataset.status.iter().flat_map(|status| &status.homes).filter(|copy| copy.kept_bytes > 0) {
+        *kept_bytes.entry(&copy.storage).or_default() += copy.kept_bytes;
+    }
+    let mut answer = json!({ "items": items, "keptBytes": kept_bytes });
+    if let Some((status, reference)) = dataset.status.as_ref().zip(query.version.as_deref())
+        && status.resolve(reference).is_err()
+        && let Some(Ok(selection)) = status.select_by_time(reference, Timestamp::now())
+        && let Ok(selection) = if query.listing { selection.for_listing() } else { Ok(selection) }
+    {
+        answer["selection"] = selection.to_string().into();
+    }
+    Ok(Json(answer))
+}
+
+/// `PUT tags`.
+pub(crate) async fn tag(
+    State(state): State<RoutesState>,
+    name: Name,
+    Query(TagQuery { tag, version, force, allow_loss }): Query<TagQuery>,
+    caller: Extensions,
+) -> Result<Json<VersionInfo>, ApiError> {
+    let edit = |dataset: &mut Dataset| {
+        let status = dataset.status.get_or_insert_default();
+        let named =
+            version.as_deref().map(|reference| status.resolve_at(reference, state.issuer.clock.now())).transpose()?;
+        let number = named.map(|version| version.number);
+        if force && !allow_loss {
+            requests::check_loss(status, &tag, number)?;
+        }
+        let number = number.map(|number| number.to_string());
+        requests::tag(status, &tag, number.as_deref(), force)
+    };
+    update(&state, name, &caller, ("update", "datasets/tags"), &edit).await
+}
+
+/// `DELETE tags`.
+pub(crate) async fn untag(
+    State(state): State<RoutesState>,
+    name: Name,
+    Query(query): Query<TagQuery>,
+    caller: Extensions,
+) -> Result<Json<VersionInfo>, ApiError> {
+    let edit = |dataset: &mut Dataset| {
+        let status = dataset.status.get_or_insert_default();
+        if !query.allow_loss {
+            requests::check_loss(status, &query.tag, None)?;
+        }
+        requests::untag(status, &query.tag)
+    };
+    update(&state, name, &caller, ("delete", "datasets/tags"), &edit).await
+}
+
+/// `PUT rollback`.
+pub(crate) async fn roll_back(
+    State(state): State<RoutesState>,
+    Path((namespace, name)): Name,
+    Query(query): Query<VersionQuery>,
+    caller: Extensions,
+) -> Result<Json<VersionInfo>, ApiError> {
+    let missing = || ApiError::BadRequest("`version` must name the version to go back to".to_owned());
+    let reference = query.version.ok_or_else(missing)?;
+    let mounts =
+        state.objects.list::<DatasetMount>(Consistency::Linearizable).await?.into_iter().map(|stored| stored.object);
+    let mounts: Vec<_> =
+        mounts.filter(|mount| mount.metadata.namespace == namespace && mount.spec.dataset == name).collect();
+    let edit = |dataset: &mut Dataset| requests::roll_back(dataset, &reference, &mounts, state.issuer.clock.now());
+    update(&state, Path((namespace, name)), &caller, ("update", "datasets/rollback"), &edit).await
+}
+
+/// `DELETE rollback`.
+pub(crate) async fn release(
+    State(state): State<RoutesState>,
+    name: Name,
+    _: Query<VersionQuery>,
+    caller: Extensions,
+) -> Result<Json<VersionInfo>, ApiError> {
+    let edit =
+        |dataset: &mut Dataset| Ok(requests::release(dataset.status.get_or_insert_default(), state.issuer.clock.now()));
+    update(&state, name, &caller, ("delete", "datasets/rollback"), &edit).await
+}
+
+/// Applies `edit` and stores the dataset with an audit record. `edit` returns the number of the version that the
+/// response describes.
+pub(crate) async fn update(
+    state: &RoutesState,
+    Path((namespace, name)): Name,
+    caller: &Extensions,
+    (verb, resource): (&str, &str),
+    edit: &(dyn Fn(&mut Dataset) -> Result<u64, Refusal> + Sync),
+) -> Result<Json<VersionInfo>, ApiError> {
+    let api_group = DATA_GROUP.to_owned();
+    let action = AuditAction::of_fleet(verb, resource, &name);
+    let action = AuditAction { api_group, namespace: namespace.clone(), ..action };
+    let objects = state.objects.recorded(&Origin::of(caller), action, 200, &state.issuer.clock);
+    for attempt in 0..ATTEMPTS {
+        let found = objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+        let Stored { object: mut dataset, revision } = found.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
+        start_history(dataset.status.get_or_insert_default(), state.issuer.clock.now());
+        let number = edit(&mut dataset).map_err(|refusal| refused(&name, refusal))?;
+        let version = dataset.status.as_ref().and_then(|status| status.version_numbered(number));
+        let version = version.ok_or_else(|| refused(&name, Refusal::NotScanned))?;
+        let txn = Txn::replace(dataset.key(), revision, objects.encode(&dataset)?);
+        if !matches!(objects.store.txn(txn).await?, TxnOutcome::Conflict { .. }) {
+            return Ok(Json(describe(&dataset, version)));
+        }
+        tokio::time::sleep(RETRY_STEP * attempt).await;
+    }
+    let message = format!("dataset {name} was modified concurrently: try again");
+    Err(ApiError::Unavailable { message, retry_after_seconds: 1 })
+}

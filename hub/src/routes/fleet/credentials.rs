@@ -1,0 +1,188 @@
+//! Issues and revokes user certificates and tokens.
+//!
+//! Invariants: issuing requires permission to impersonate the user; token secrets and private keys are never stored; a
+//! revocation invalidates all earlier credentials on every hub.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::{Path, Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use fluvial_certs::{Identity, USER_SECRET_BYTES, UserSecret};
+use fluvial_model::kinds::{User, UserToken, UserTokenSpec};
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Compare, Op, Txn, TxnOutcome};
+use fluvial_raft::Consistency;
+use http::Extensions;
+use jiff::SignedDuration;
+use secrecy::ExposeSecret as _;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::api::caller;
+use crate::api::guards::escalation::authorize_impersonation;
+use crate::api::left_running::warn_of_work;
+use crate::audit::{AuditAction, Origin};
+use crate::clock::begin;
+use crate::enrol::issuer::IssueError;
+use crate::objects::Stored;
+use crate::revocations::revoke_user;
+use crate::routes::state::RoutesState;
+use crate::status::{ApiError, Subject};
+
+/// Maximum request size: a CSR plus headroom.
+const MAX_BODY: usize = 32 * 1024;
+/// Default and maximum lifetime of credentials.
+const LIFETIME: Duration = Duration::from_secs(90 * 86_400);
+const LIFETIME_MAX: Duration = Duration::from_secs(365 * 86_400);
+
+/// The request body.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+struct CredentialRequest {
+    /// A signing request in PEM, for a certificate.
+    csr: Option<String>,
+    /// Asks for a bearer token instead of a certificate.
+    token: bool,
+    ttl_seconds: Option<u64>,
+}
+
+impl CredentialRequest {
+    fn lifetime(&self) -> Result<Duration, ApiError> {
+        let life = self.ttl_seconds.map_or(LIFETIME, Duration::from_secs);
+        if (Duration::from_secs(1)..=LIFETIME_MAX).contains(&life) {
+            return Ok(life);
+        }
+        let max = LIFETIME_MAX.as_secs();
+        Err(ApiError::BadRequest(format!("ttlSeconds is {}; it must be from 1 to {max}", life.as_secs())))
+    }
+}
+
+async fn user(state: &RoutesState, name: &str) -> Result<Stored<User>, ApiError> {
+    let found = state.objects.get::<User>("", name, Consistency::Linearizable).await?;
+    found.ok_or_else(|| ApiError::NotFound(Subject::new(&User::INFO, name)))
+}
+
+/// `POST users/NAME/credentials`: `{"csr": PEM}` or `{"token": true}`, and `"ttlSeconds"`.
+pub(crate) async fn create(
+    State(state): State<RoutesState>,
+    Path(name): Path<String>,
+    extensions: Extensions,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    if body.len() > MAX_BODY {
+        return Err(ApiError::TooLarge { limit: MAX_BODY });
+    }
+    let request: CredentialRequest = serde_json::from_slice(&body)
+        .map_err(|error| ApiError::BadRequest(format!("expected {{\"csr\": PEM}} or {{\"token\": true}}: {error}")))?;
+    let life = request.lifetime()?;
+    let user = user(&state, &name).await?;
+    let origin = Origin::of(&extensions);
+    let (caller, rights) = caller(&extensions);
+    authorize_impersonation(&rights, &caller, &name, &user.object.spec.groups)?;
+    match (&request.csr, request.token) {
+        (Some(csr), false) => certificate(&state, &user, csr, life, &origin).await,
+        (None, true) => {
+            let response = token(&state, &user, life, &origin).await?;
+            rights.catch_up(&*state.objects.store).await;
+            Ok(response)
+        }
+        _ => Err(ApiError::BadRequest("specify either csr (for a certificate) or token, but not both".into())),
+    }
+}
+
+async fn certificate(
+    state: &RoutesState,
+    user: &Stored<User>,
+    csr: &str,
+    life: Duration,
+    origin: &Origin,
+) -> Result<Response, ApiError> {
+    let identity = Identity::User { name: user.object.metadata.name.clone(), groups: user.object.spec.groups.clone() };
+    let issuer = state.issuer.with_lifetime(life);
+    let csr = issuer.read(csr).map_err(refused)?;
+    let leaf = issuer.issue(&csr, &identity, None, origin).await.map_err(refused)?;
+    let answer = json!({ "certificate": leaf, "ca": issuer.roots() });
+    Ok((StatusCode::CREATED, axum::Json(answer)).into_response())
+}
+
+fn refused(error: IssueError) -> ApiError {
+    match error {
+        IssueError::Request(source) => ApiError::BadRequest(source.to_string()),
+        IssueError::Store { source, .. } => source.into(),
+        IssueError::Issue { .. } | IssueError::Revocation { .. } => {
+            ApiError::Internal { message: fluvial_model::causes::chain(&error) }
+        }
+    }
+}
+
+async fn token(
+    state: &RoutesState,
+    user: &Stored<User>,
+    life: Duration,
+    origin: &Origin,
+) -> Result<Response, ApiError> {
+    let mut random = [0; USER_SECRET_BYTES];
+    rand::fill(&mut random);
+    let secret = UserSecret::mint(&random);
+    let now = state.issuer.clock.now();
+    let expires_at = SignedDuration::try_from(life).ok().and_then(|life| now.checked_add(life).ok());
+    let owner = &user.object.metadata;
+    let spec = UserTokenSpec {
+        user: owner.name.clone(),
+        user_uid: owner.uid.clone(),
+        secret_hash: secret.secret_hash(),
+        expires_at,
+    };
+    let mut object = UserToken::new("", secret.id(), spec);
+    begin(&mut object.metadata, now);
+    object.metadata.owner_references = vec![user.object.as_owner()];
+    let mut txn = Txn::create(object.key(), state.objects.encode(&object)?);
+    txn.compares.push(Compare::UnchangedSince { key: user.object.key(), revision: user.revision });
+    let mut entry = origin.entry(&AuditAction::of_fleet("create", "usertokens", secret.id()), 201, now);
+    entry.add(&format!("user/{}", owner.name));
+    txn.audit.push(entry);
+    match state.objects.store.txn(txn).await? {
+        TxnOutcome::Committed { .. } => {
+            let token = secret.text();
+            let ca = state.issuer.roots();
+            let answer =
+                json!({ "token": token.expose_secret(), "ca": ca, "id": secret.id(), "expiresAt": expires_at });
+            Ok((StatusCode::CREATED, axum::Json(answer)).into_response())
+        }
+        TxnOutcome::Conflict { .. } => Err(ApiError::Conflict {
+            subject: Subject::new(&User::INFO, &owner.name),
+            message: "the user changed while the token was being created: try again".into(),
+        }),
+    }
+}
+
+/// `DELETE users/NAME/credentials`: revokes everything issued so far. No User object is required, since the initial
+/// admin certificate has none.
+pub(crate) async fn revoke(
+    State(state): State<RoutesState>,
+    Path(name): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let identity = Identity::User { name: name.clone(), groups: Vec::new() };
+    identity.check().map_err(|error| ApiError::BadRequest(error.to_string()))?;
+    let mut ops = vec![revoke_user(&*state.objects.store, &name, state.issuer.clock.now()).await?];
+    let tokens = state.objects.list::<UserToken>(Consistency::Linearizable).await?;
+    let own = tokens.into_iter().filter(|token| token.object.spec.user == name);
+    ops.extend(own.map(|token| Op::Delete { key: token.object.key() }));
+    let taken = ops.len() - 1;
+    let origin = Origin::of(request.extensions());
+    let (_, rights) = caller(request.extensions());
+    let entry =
+        origin.entry(&AuditAction::of_fleet("revoke", "certificates", &identity.path()), 200, state.issuer.clock.now());
+    // Transactions are limited in size, so delete many tokens in batches.
+    for part in ops.chunks(fluvial_raft::store::COMMON_TXN_OPS) {
+        state.objects.store.txn(Txn { ops: part.to_vec(), audit: vec![entry.clone()], ..Txn::default() }).await?;
+    }
+    rights.catch_up(&*state.objects.store).await;
+    let mut response = (StatusCode::OK, axum::Json(json!({ "user": name, "tokens": taken }))).into_response();
+    let extensions = request.into_parts().0.extensions;
+    warn_of_work(&state.objects, &extensions, &name, &mut response).await;
+    Ok(response)
+}

@@ -1,0 +1,55 @@
+//! Reports the current state of a cluster's machines, as measured by its agent and nodes.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use fluvial_model::health::Machine;
+use fluvial_model::kinds::Cluster;
+use fluvial_model::protocol::features;
+use fluvial_model::reason::Reason;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::routing::relays;
+use fluvial_proto::v1::DescribeMachine;
+use fluvial_proto::v1::ask::Question;
+use fluvial_raft::{Consistency, ListRequest};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use crate::routes::agents::{AgentRequestError, ask};
+use crate::routes::state::RoutesState;
+use crate::sessions::second_agent_refused_at;
+use crate::status::{ApiError, Subject};
+
+/// `GET health`. If the response has no `machine`, `problem` says why. `missingFeatures` lists the features that this
+/// hub supports and the agent lacks. `agentRefusedAt` is set while a second agent of the cluster is being refused.
+/// `routes` lists the cluster's routes that are slow or missing.
+pub(crate) async fn show(State(state): State<RoutesState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
+    let found = state.objects.get::<Cluster>("", &name, Consistency::Stale).await?;
+    let status = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Cluster::INFO, &name)))?.object.status;
+    let status = status.unwrap_or_default();
+    let mut missing = features::supported();
+    missing.retain(|feature| !status.features.contains(feature));
+    let first = ListRequest {
+        prefix: Cluster::INFO.prefix(),
+        limit: Some(1),
+        consistency: Consistency::Stale,
+        ..ListRequest::default()
+    };
+    let is_alone = !state.objects.store.list(first).await?.more;
+    let machine = match ask(&state, &name, Question::DescribeMachine(DescribeMachine {})).await {
+        Ok(data) => serde_json::from_slice::<Machine>(&data).map_err(|error| error.to_string()),
+        Err(AgentRequestError::NoAgent) => Err("its agent is not connected".to_owned()),
+        Err(AgentRequestError::Problem { problem, .. }) if problem.reason == Reason::Unsupported => {
+            Err("its agent is too old to be checked".to_owned())
+        }
+        Err(error) => Err(error.to_string()),
+    };
+    let machine = machine.map(|machine| machine.received_at(Timestamp::now()));
+    let refused_at = second_agent_refused_at(&state.objects, &name, state.issuer.clock.now()).await;
+    Ok(Json(json!({
+        "machine": machine.as_ref().ok(),
+        "problem": machine.as_ref().err(),
+        "routes": if machine.is_ok() { relays::findings(&status, is_alone) } else { Vec::new() },
+        "missingFeatures": missing,
+        "agentRefusedAt": refused_at.map(crate::clock::seconds),
+    })))
+}

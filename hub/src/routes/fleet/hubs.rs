@@ -1,0 +1,134 @@
+//! Lists and removes hubs.
+
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use fluvial_model::health::Machine;
+use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_proto::v1;
+use fluvial_raft::Consistency;
+use futures::future::join_all;
+use jiff::Timestamp;
+use serde_json::json;
+use tonic::Code;
+
+use crate::api::Starting;
+use crate::api::request::options::Options;
+use crate::audit::{AuditAction, Origin};
+use crate::hub_registry::{AdmittedHub, admitted_hubs, hub_key};
+use crate::peers::Hub;
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// How long a removal may take to begin, unless the request says otherwise.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// `GET hubs?details=true`. `changing` means that a change of voters is in progress. With details, each hub is asked
+/// for its state, version and machine; `lag` is how many revisions it is behind the most advanced one.
+pub(crate) async fn list(State(state): State<RoutesState>, RawQuery(query): RawQuery) -> Response {
+    let leader = state.objects.store.confirmed_leadership().await.leader;
+    let describe = |hub: &Hub| {
+        json!({
+            "id": hub.id,
+            "name": format!("hub-{}", hub.id),
+            "address": hub.address,
+            "role": if hub.voter { "voter" } else { "learner" },
+            "leader": leader == Some(hub.id),
+        })
+    };
+    let hubs = state.peers.hubs();
+    let mut items: Vec<_> = hubs.iter().map(describe).collect();
+    if query.is_some_and(|query| query.split('&').any(|pair| pair == "details=true")) {
+        let states = join_all(hubs.iter().map(|hub| ask(&state, hub))).await;
+        let newest = states.iter().flatten().map(|(hub, _)| hub.revision).max().unwrap_or_default();
+        for (item, answer) in items.iter_mut().zip(states) {
+            let (state, version, lag) = match answer {
+                Ok((hub, machine)) => {
+                    item["machine"] = json!(machine);
+                    (if hub.is_ready { "Ready" } else { "NotReady" }, Some(hub.version), Some(newest - hub.revision))
+                }
+                // An older hub has no access rule for this call, and therefore refuses it.
+                Err(status) if status.code() == Code::PermissionDenied => ("Unknown", Some("older".to_owned()), None),
+                Err(status) if status.message() == Starting::MESSAGE => ("NotReady", None, None),
+                Err(_) => ("Unreachable", None, None),
+            };
+            item["state"] = json!(state);
+            item["version"] = json!(version);
+            item["lag"] = json!(lag);
+        }
+    }
+    axum::Json(json!({
+        "apiVersion": "fluvial.io/v1alpha1",
+        "kind": "HubList",
+        "changing": state.peers.is_changing(),
+        "self": state.peers.own(),
+        "publicAddresses": state.peers.public_addresses(),
+        "pin": state.issuer.keys.trust().issuing.spki_pin().to_string(),
+        "items": items,
+    }))
+    .into_response()
+}
+
+async fn ask(state: &RoutesState, hub: &Hub) -> Result<(v1::HubState, Option<Machine>), tonic::Status> {
+    let is_own = hub.id == state.peers.own();
+    let answer = if is_own { state.metrics.own.describe().await } else { state.peers.describe(hub).await? };
+    let machine = serde_json::from_slice::<Machine>(&answer.machine).ok();
+    Ok((answer, machine.map(|machine| machine.received_at(Timestamp::now()))))
+}
+
+/// `DELETE hubs/ID?timeoutSeconds=`: the leader removes the hub from the fleet and revokes its certificates. The
+/// removal is cancelled unless it begins before the `deadline` in the response.
+pub(crate) async fn leave(
+    State(state): State<RoutesState>,
+    origin: Option<Extension<Origin>>,
+    Path(id): Path<u64>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, ApiError> {
+    let timeout = Options::parse(query.as_deref())?.timeout()?.unwrap_or(REMOVAL_TIMEOUT);
+    let deadline = state.issuer.clock.now().checked_add(timeout).map_err(|_| {
+        ApiError::BadRequest(format!(
+            "timeoutSeconds {} is too long: it must end before the year 9999",
+            timeout.as_secs()
+        ))
+    })?;
+    let key = hub_key(id);
+    let hubs = admitted_hubs(&state.objects, Consistency::Linearizable).await?;
+    let stays = |other: u64| other != id && hubs.iter().any(|hub| hub.id == other && !hub.leaving);
+    let votes = |other: u64| state.peers.hubs().iter().any(|hub| hub.id == other && hub.voter);
+    if !hubs.iter().any(|hub| stays(hub.id) && votes(hub.id)) {
+        // Refuse even if other hubs have joined: they may never start, and a removal that waited for them would
+        // surprise the operator.
+        let joined: Vec<String> =
+            hubs.iter().filter(|hub| stays(hub.id)).map(|hub| format!("hub {}", hub.id)).collect();
+        let others = match joined.as_slice() {
+            [] => String::new(),
+            joined => format!("; joined, but not voting until started: {}", joined.join(", ")),
+        };
+        return Err(ApiError::BadRequest(format!(
+            "hub {id} is the last one that votes, and removing it would make the fleet unusable{others}"
+        )));
+    }
+    let missing = || ApiError::NoSuchPath { path: format!("hub {id}") };
+    let stored = state.objects.store.get(&key, Consistency::Linearizable).await?.ok_or_else(missing)?;
+    let unreadable = |error: serde_json::Error| ApiError::Internal { message: error.to_string() };
+    let mut hub: AdmittedHub = serde_json::from_slice(&stored.value).map_err(unreadable)?;
+    hub.leaving = true;
+    hub.removal_deadline = Some(deadline);
+    let value = serde_json::to_vec(&hub).map_err(unreadable)?;
+    let Extension(origin) = origin.unwrap_or_default();
+    let act = AuditAction::of_fleet("delete", "hubs", &id.to_string());
+    let objects = state.objects.recorded(&origin, act, 202, &state.issuer.clock);
+    match objects.store.txn(Txn::replace(key, stored.mod_revision, value)).await? {
+        TxnOutcome::Committed { .. } => {
+            Ok((StatusCode::ACCEPTED, axum::Json(json!({ "id": id, "leaving": true, "deadline": deadline })))
+                .into_response())
+        }
+        TxnOutcome::Conflict { .. } => Err(ApiError::Unavailable {
+            message: format!("hub {id} was modified concurrently: try again"),
+            retry_after_seconds: 1,
+        }),
+    }
+}

@@ -1,0 +1,75 @@
+//! Creates join tokens, each with the command that uses it.
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use fluvial_model::access::ActionTarget;
+use fluvial_model::kinds::FLUVIAL_GROUP;
+use http::Extensions;
+use secrecy::ExposeSecret as _;
+use serde_json::json;
+
+use crate::access::Verb;
+use crate::api::allowed;
+use crate::api::request::body;
+use crate::audit::{AuditAction, Origin};
+use crate::enrol::tokens::TokenError;
+use crate::enrol::{TokenRequest, mint};
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// Maximum request size.
+const MAX_BODY: usize = 64 * 1024;
+
+/// `POST tokens`: `{"cluster": NAME}`, `{"hub": true}` or `{"policy": {…}}`, and `"ttlSeconds"`.
+pub(crate) async fn create(
+    State(state): State<RoutesState>,
+    extensions: Extensions,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = body::read(body).await?;
+    if body.len() > MAX_BODY {
+        return Err(ApiError::TooLarge { limit: MAX_BODY });
+    }
+    let request: TokenRequest = serde_json::from_slice(&body).map_err(|error| {
+        ApiError::BadRequest(format!("expected {{\"cluster\": NAME}} or {{\"hub\": true}}: {error}"))
+    })?;
+    if request.hub {
+        // A hub receives the fleet's keys, so hub tokens need a separate permission.
+        let on = ActionTarget::Resource {
+            group: FLUVIAL_GROUP,
+            resource: "tokens",
+            subresource: "hub",
+            namespace: "",
+            name: "",
+        };
+        allowed(&extensions, Verb::Create, on, None)?;
+    }
+    let origin = Origin::of(&extensions);
+    let act = AuditAction::of_fleet("create", "jointokens", "");
+    let objects = state.objects.recorded(&origin, act, 201, &state.issuer.clock);
+    let pin = state.issuer.keys.trust().issuing.spki_pin();
+    let minted = mint(&objects, &state.issuer.clock, pin, &request).await.map_err(refused)?;
+    let token = minted.text.expose_secret();
+    let url = format!("https://{}", state.advertise);
+    let command = if request.hub {
+        format!("fluvial hub join --hub {url} --token {token} --data-dir fluvial-hub --listen HOST:PORT")
+    } else if request.policy.is_some() {
+        format!("fluvial member join --hub {url} --token {token} --data-dir fluvial-member")
+    } else {
+        format!("fluvial member join --hub {url} --token {token} --data-dir fluvial-{}", request.cluster)
+    };
+    let answer = json!({ "token": token, "command": command, "expiresAt": minted.expires_at });
+    Ok((StatusCode::CREATED, axum::Json(answer)).into_response())
+}
+
+fn refused(error: TokenError) -> ApiError {
+    match error {
+        TokenError::Store(source) => source.into(),
+        TokenError::Collision => ApiError::Unavailable { message: error.to_string(), retry_after_seconds: 1 },
+        TokenError::Purpose | TokenError::Cluster { .. } | TokenError::Lifetime { .. } | TokenError::Policy(_) => {
+            ApiError::BadRequest(error.to_string())
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Carries out a command on folders and URIs. [`fluvial_model::locations`] decides what they mean.
+//!
+//! Agents first try each location with the command's own options ([`command`], [`probe`]). The plan is then made from
+//! what is [`known`], and checked. A dry run ends with a [`preview`]; otherwise the plan is stored ([`apply`]), and
+//! the sync or the [`rule`] is created. [`list`] and [`compare`] only read.
+//!
+//! Invariants: a dry run, and a command that the plan refuses, store nothing; the caller can do nothing here that they
+//! could not do through the [`api`].
+
+mod api;
+mod apply;
+mod command;
+mod compare;
+mod inspect;
+mod keep_alive;
+mod known;
+mod list;
+mod preview;
+mod probe;
+mod rule;
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::{Extensions, Method, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use axum::{Extension, Json, Router};
+use fluvial_model::access::ActionTarget;
+use fluvial_model::backoff::Backoff;
+use fluvial_model::kinds::{DATA_GROUP, DataMigrate};
+use fluvial_model::locations::{self, Known, LocationAnswer, LocationRequest, Plan};
+use fluvial_model::resource::Resource as _;
+use fluvial_model::uri::Uri;
+use tokio::time::Instant;
+
+use self::api::{Api, collection, internal, refused};
+use self::command::Command;
+use super::state::RoutesState;
+use crate::access::Verb;
+use crate::status::ApiError;
+
+/// How long a command waits for an operation that is in its way to end.
+const PATIENCE: Duration = Duration::from_secs(20);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+
+/// `POST locations`. `rest` serves the REST API.
+pub(crate) async fn create(
+    State(state): State<RoutesState>,
+    Path(namespace): Path<String>,
+    Extension(rest): Extension<Router>,
+    extensions: Extensions,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    // The decoder's message could quote a key, so only its position is shown.
+    let request: LocationRequest = serde_json::from_slice(&body).map_err(|error| {
+        ApiError::BadRequest(format!(
+            "the request has an unknown field or an invalid value at column {}",
+            error.column()
+        ))
+    })?;
+    let api = Api::new(rest, extensions);
+    let work = async move { Box::pin(answer(&state, &api, &namespace, request)).await.map(Json).into_response() };
+    Ok(keep_alive::respond(Box::pin(work)).await)
+}
+
+async fn answer(
+    state: &RoutesState,
+    api: &Api,
+    namespace: &str,
+    request: LocationRequest,
+) -> Result<LocationAnswer, ApiError> {
+    if request.sources.is_empty() && request.rule.is_none() {
+        return Err(ApiError::BadRequest("the request names no source".to_owned()));
+    }
+    if request.list.is_some() || request.compare {
+        // The answer names files, so it needs the permission to list those of a dataset.
+        let tree = ActionTarget::Resource {
+            group: DATA_GROUP,
+            resource: "datasets",
+            subresource: "tree",
+            namespace,
+            name: "",
+        };
+        crate::api::allowed(&api.extensions, Verb::Get, tree, None)?;
+    }
+    let command = Box::pin(Command::new(state, api, namespace, request)).await?;
+    if command.only_reads() {
+        return Box::pin(read(state, &command)).await;
+    }
+    let uris: Vec<Uri> = command.locations().iter().map(|location| location.end.uri.clone()).collect();
+    let deadline = Instant::now() + PATIENCE;
+    let mut backoff = BACKOFF;
+    loop {
+        // The commands of a namespace run one at a time, so that each sees the objects and the sync that the previous
+        // command has stored. A dry run stores nothing, so it does not wait.
+        let turn = if command.request.dry_run { None } else { Some(state.locations.take(namespace).await) };
+        let known = Box::pin(known::load(state, api, namespace, &command.request, &uris)).await?;
+        let may_wait = Instant::now() < deadline;
+        match locations::plan(&command.inputs(&known)) {
+            Err(refusal) if refusal.is_temporary && may_wait => {}
+            Err(refusal) => return Err(refused(refusal.message)),
+            Ok(plan) => match Box::pin(carry_out(state, api, &command, &known, &plan)).await {
+                Ok(answer) => return Ok(answer),
+                Err(Failure::Overtaken(_)) if may_wait => {}
+                Err(Failure::Overtaken(error) | Failure::Other(error)) => return Err(error),
+            },
+        }
+        drop(turn);
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
+}
+
+/// Lists one location, or compares two.
+async fn read(state: &RoutesState, command: &Command) -> Result<LocationAnswer, ApiError> {
+    let Command { request, caller, .. } = command;
+    let found = command.locations();
+    for location in &found {
+        locations::require_usable(request, location).map_err(|refusal| refused(refusal.message))?;
+    }
+    let mut answer = LocationAnswer { warnings: command.warnings.clone(), ..LocationAnswer::default() };
+    match found[..] {
+        [only] if !request.compare => {
+            Box::pin(list::page(state, &only.cluster, caller, &only.end, request, &mut answer)).await?
+        }
+        [source, target] if request.compare => {
+            let cluster = if target.end.uri.is_folder() { &target.cluster } else { &source.cluster };
+            Box::pin(compare::run(state, cluster, caller, [&source.end, &target.end], request, &mut answer)).await?;
+        }
+        _ => return Err(ApiError::BadRequest("a listing takes one folder or URI, and a comparison two".to_owned())),
+    }
+    Ok(answer)
+}
+
+/// Why a plan was not carried out.
+enum Failure {
+    /// A concurrent command, at another hub or in another namespace, has taken a name or changed an object. Planning
+    /// again will take that change into account.
+    Overtaken(ApiError),
+    Other(ApiError),
+}
+
+impl Failure {
+    /// Classifies the error of writing a plan's datasets, Storages and Secrets.
+    fn of_objects(error: ApiError) -> Self {
+        if error.code() == StatusCode::CONFLICT { Self::Overtaken(error) } else { Self::Other(error) }
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        Self::Other(error)
+    }
+}
+
+async fn carry_out(
+    state: &RoutesState,
+    api: &Api,
+    command: &Command,
+    known: &Known,
+    plan: &Plan,
+) -> Result<LocationAnswer, Failure> {
+    let Command { request, caller, .. } = command;
+    let namespace = &caller.namespace;
+    let inputs = command.inputs(known);
+    let mut answer = LocationAnswer {
+        datasets: plan.resolved.datasets.iter().map(|dataset| dataset.metadata.name.clone()).collect(),
+        storages: locations::storage_references(plan),
+        notes: plan.notes(),
+        minor_notes: plan.minor_notes(),
+        warnings: [&command.warnings[..], &plan.warnings].concat(),
+        ..LocationAnswer::default()
+    };
+    let operation = command.operation.clone().map(|operation| locations::operation(&inputs, plan, operation));
+    let twin = operation.as_ref().and_then(|operation| locations::running_twin(&inputs, plan, operation));
+    let operations = collection(&DataMigrate::INFO, namespace);
+    let object = twin.or(operation.as_ref()).map(DataMigrate::to_value).transpose().map_err(internal)?;
+    if object.is_some() && twin.is_none() {
+        api.call(Method::POST, &format!("{operations}?dryRun=All"), object.as_ref()).await?;
+        // Discard the dry run's warnings. They only say that the sync's dataset and Storages do not exist yet.
+        api.take_warnings();
+    }
+    Box::pin(apply::check(api, namespace, known, plan)).await.map_err(Failure::of_objects)?;
+    if request.rule.is_some() {
+        Box::pin(rule::plan(state, api, namespace, request, &plan.resolved, &mut answer)).await?;
+        if answer.rule_plan.as_ref().is_none_or(|plan| plan.keep_seconds > 0) {
+            Box::pin(rule::try_restore_points(state, command, &plan.resolved)).await?;
+        }
+    }
+    if request.dry_run {
+        if let Some(operation) = operation {
+            Box::pin(preview::sync(state, operation, &plan.resolved, &mut answer)).await?;
+        }
+    } else {
+        Box::pin(apply::store(state, api, known, plan)).await.map_err(Failure::of_objects)?;
+        answer.existed = twin.is_some();
+        answer.sync = match object {
+            Some(object) if twin.is_none() => {
+                Some(api.call(Method::POST, &format!("{operations}?requireReferences=true"), Some(&object)).await?)
+            }
+            twin => twin,
+        };
+        if request.rule.is_some() {
+            Box::pin(rule::apply(api, namespace, request, &plan.resolved, &mut answer)).await?;
+        }
+    }
+    answer.warnings.extend(api.take_warnings());
+    Ok(answer)
+}

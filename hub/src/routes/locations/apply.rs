@@ -1,0 +1,190 @@
+//! Stores the datasets, Storages and Secrets of a plan, and hands over its copies.
+//!
+//! These are several writes. Each leaves valid objects, so a command that fails in between can be repeated.
+
+use std::time::Duration;
+
+use axum::http::{Method, StatusCode};
+use fluvial_model::kinds::{Dataset, Secret, Storage};
+use fluvial_model::locations::{self, Handover, Known, OPTIONS_OF, Plan, PlannedSecret};
+use fluvial_model::resource::{KindInfo, Resource};
+use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_raft::Consistency;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::api::{Api, collection, internal};
+use crate::access::Verb;
+use crate::audit::{AuditAction, Origin};
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// How long a handover waits for the planner, and for other writers of its datasets.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+const HANDOVER_PAUSE: Duration = Duration::from_millis(20);
+
+/// The write of one dataset or Storage.
+struct Write<'a> {
+    info: KindInfo,
+    object: Value,
+    is_new: bool,
+    secret: Option<&'a PlannedSecret>,
+}
+
+impl<'a> Write<'a> {
+    /// `None` if neither the object nor its Secret changes.
+    fn of<R: Resource>(planned: &R, known: Option<&R>, plan: &'a Plan) -> Result<Option<Self>, ApiError> {
+        let meta = planned.meta();
+        let owner = format!("{}.{}", R::INFO.singular, meta.name);
+        let secret = plan.resolved.secrets.iter().find(|secret| secret.owner == owner);
+        if secret.is_none() && known.is_some_and(|known| known.meta().generation == meta.generation) {
+            return Ok(None);
+        }
+        let mut object = planned.to_value().map_err(internal)?;
+        if let Some(known) = known {
+            object = merge_patch(&known.to_value().map_err(internal)?, &object);
+        }
+        let annotations = object["metadata"]["annotations"].take();
+        let mut metadata = json!({ "namespace": meta.namespace, "name": meta.name, "labels": meta.labels });
+        if annotations.is_object() {
+            metadata["annotations"] = annotations;
+        }
+        let object = json!({
+            "apiVersion": R::INFO.api_version(), "kind": R::INFO.kind, "metadata": metadata, "spec": object["spec"],
+        });
+        Ok(Some(Self { info: R::INFO, object, is_new: known.is_none(), secret }))
+    }
+
+    async fn send(&self, api: &Api, query: &str) -> Result<Value, ApiError> {
+        let [namespace, name] =
+            ["namespace", "name"].map(|field| self.object["metadata"][field].as_str().unwrap_or_default());
+        let all = collection(&self.info, namespace);
+        if self.is_new {
+            api.call(Method::POST, &format!("{all}{query}"), Some(&self.object)).await
+        } else {
+            api.call(Method::PATCH, &format!("{all}/{name}{query}"), Some(&self.object)).await
+        }
+    }
+
+    async fn store(&self, api: &Api) -> Result<(), ApiError> {
+        let Some(secret) = self.secret else { return self.send(api, "").await.map(drop) };
+        let all = collection(&Secret::INFO, &secret.namespace);
+        let path = format!("{all}/{}", secret.name);
+        let stored = match api.call(Method::GET, &path, None).await {
+            Err(error) if error.code() == StatusCode::NOT_FOUND || secret.values.0.is_empty() => None,
+            stored => Some(stored?),
+        };
+        let is_own = stored.as_ref().map(|stored| stored["metadata"]["labels"][OPTIONS_OF] == secret.owner);
+        if secret.values.0.is_empty() {
+            self.send(api, "").await?;
+            if is_own == Some(true) {
+                api.call(Method::DELETE, &path, None).await?;
+            }
+            return Ok(());
+        }
+        if is_own == Some(false) {
+            return Err(ApiError::BadRequest(format!(
+                "secret \"{}\" in namespace \"{}\" conflicts with these options: delete or rename it",
+                secret.name, secret.namespace
+            )));
+        }
+
+        // Normally the Secret is written before its object, so that no agent gets an object without its keys. But if
+        // the object is new and the Secret already exists, a concurrent command may have chosen the same name. In that
+        // case create the object first, so that only the command that succeeds in creating it replaces the Secret.
+        let is_contested = self.is_new && stored.is_some();
+        let created = if is_contested { Some(self.send(api, "").await?) } else { None };
+        let mut wanted = json!({
+            "apiVersion": "v1", "kind": "Secret", "type": "Opaque", "stringData": secret.values,
+            "metadata": { "name": secret.name, "labels": { OPTIONS_OF: secret.owner } },
+        });
+        if let Some(stored) = stored {
+            wanted["metadata"]["resourceVersion"] = stored["metadata"]["resourceVersion"].clone();
+            api.call(Method::PUT, &path, Some(&wanted)).await?;
+        } else {
+            api.call(Method::POST, &all, Some(&wanted)).await?;
+        }
+        let owner = match created {
+            Some(created) => created,
+            None => self.send(api, "").await?,
+        };
+        let reference = json!({
+            "apiVersion": owner["apiVersion"], "kind": owner["kind"],
+            "name": owner["metadata"]["name"], "uid": owner["metadata"]["uid"],
+        });
+        api.call(Method::PATCH, &path, Some(&json!({ "metadata": { "ownerReferences": [reference] } }))).await.map(drop)
+    }
+}
+
+/// The merge patch that turns `old` into `new`: all of `new`, with a null for each field that it lacks.
+fn merge_patch(old: &Value, new: &Value) -> Value {
+    let (Value::Object(old), Value::Object(fields)) = (old, new) else { return new.clone() };
+    let mut patch = fields.clone();
+    patch.extend(old.iter().map(|(key, value)| (key.clone(), merge_patch(value, &new[key]))));
+    Value::Object(patch)
+}
+
+fn writes<'a>(known: &Known, plan: &'a Plan) -> Result<Vec<Write<'a>>, ApiError> {
+    let mut writes = Vec::new();
+    for (storage, _) in &plan.resolved.storages {
+        writes.extend(Write::of(storage, known.storages.get(&storage.metadata.name), plan)?);
+    }
+    for dataset in &plan.resolved.datasets {
+        writes.extend(Write::of(dataset, known.datasets.get(&dataset.metadata.name), plan)?);
+    }
+    Ok(writes)
+}
+
+/// Checks that the caller may carry out all of a plan, and that its objects would be admitted.
+pub(super) async fn check(api: &Api, namespace: &str, known: &Known, plan: &Plan) -> Result<(), ApiError> {
+    for write in writes(known, plan)? {
+        write.send(api, "?dryRun=All").await?;
+    }
+    for (handover, dataset) in plan.handovers.iter().zip(plan.resolved.datasets.iter().cycle()) {
+        api.authorize(Verb::Delete, &Dataset::INFO, namespace, &handover.from)?;
+        api.authorize(Verb::Update, &Dataset::INFO, namespace, &dataset.metadata.name)?;
+    }
+    Ok(())
+}
+
+pub(super) async fn store(state: &RoutesState, api: &Api, known: &Known, plan: &Plan) -> Result<(), ApiError> {
+    for write in writes(known, plan)? {
+        write.store(api).await?;
+    }
+    let Some(dataset) = plan.resolved.datasets.first() else { return Ok(()) };
+    let deadline = Instant::now() + HANDOVER_TIMEOUT;
+    for handover in &plan.handovers {
+        while !Box::pin(try_handover(state, api, dataset, handover)).await? {
+            if Instant::now() >= deadline {
+                let message = format!("dataset {} is busy with the copy {}: try again", handover.from, handover.copy);
+                return Err(ApiError::NotNow { message });
+            }
+            tokio::time::sleep(HANDOVER_PAUSE).await;
+        }
+    }
+    Ok(())
+}
+
+async fn try_handover(state: &RoutesState, api: &Api, to: &Dataset, handover: &Handover) -> Result<bool, ApiError> {
+    let action = AuditAction::of_fleet("transfer", "datasets/copies", &handover.from);
+    let objects = state.objects.recorded(&Origin::of(&api.extensions), action, 200, &state.issuer.clock);
+    let meta = &to.metadata;
+    // Wait until the planner has seen the Storage, because it would drop the record of a copy in an unknown Storage.
+    let is_seen = |storage: &Storage| storage.status.as_ref().is_some_and(|status| status.observed_generation > 0);
+    let storage = objects.get::<Storage>("", &handover.storage, Consistency::Linearizable).await?;
+    let Some(storage) = storage.filter(|stored| is_seen(&stored.object)) else { return Ok(false) };
+    let from = objects.get::<Dataset>(&meta.namespace, &handover.from, Consistency::Stale).await?;
+    let to = objects.get::<Dataset>(&meta.namespace, &meta.name, Consistency::Stale).await?;
+    let Some((from, mut to)) = from.zip(to) else { return Ok(false) };
+    let mut from = (handover.from != meta.name).then_some(from);
+    if !locations::hand_over(handover, from.as_mut().map(|from| &mut from.object), &mut to.object, &storage.object) {
+        return Ok(false);
+    }
+    let mut txn = Txn::replace(to.object.key(), to.revision, objects.encode(&to.object)?);
+    if let Some(from) = from {
+        let second = Txn::replace(from.object.key(), from.revision, objects.encode(&from.object)?);
+        txn.compares.extend(second.compares);
+        txn.ops.extend(second.ops);
+    }
+    Ok(matches!(objects.txn(txn).await?, TxnOutcome::Committed { .. }))
+}

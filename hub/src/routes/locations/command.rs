@@ -1,0 +1,260 @@
+//! Reads a request, and has agents try its locations.
+
+use axum::http::{Method, StatusCode};
+use fluvial_model::kinds::dataset::reference::split_reference;
+use fluvial_model::kinds::{Cluster, ClusterState, DataMigrate, Dataset, MigrateMode, Storage};
+use fluvial_model::locations::access::{self, End, Side};
+use fluvial_model::locations::probed::{Checks, Probed};
+use fluvial_model::locations::{self, Argument, Inputs, Known, Location, LocationRequest, UNTRIED};
+use fluvial_model::meta::{ObjectMeta, TRUSTED};
+use fluvial_model::resource::Resource as _;
+use fluvial_model::tenancy::lending;
+use fluvial_model::uri::Uri;
+
+use super::api::{Api, collection, internal};
+use super::{known, probe};
+use crate::access::Verb;
+use crate::api::is_administrator;
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// The most folders and URIs in a request. Each costs a query, and a question to an agent.
+const MAX_LOCATIONS: usize = 256;
+/// How many clusters of a shared fleet try a location before it counts as unusable.
+const MAX_PROBES: usize = 4;
+
+/// A request whose locations have been tried.
+pub(super) struct Command {
+    pub request: LocationRequest,
+    /// The namespace and the annotations of the caller's objects.
+    pub caller: ObjectMeta,
+    pub operation: Option<DataMigrate>,
+    pub sources: Vec<Argument>,
+    pub targets: Vec<Argument>,
+    /// About the request's patterns.
+    pub warnings: Vec<String>,
+    is_own_fleet: bool,
+    may_register_storages: bool,
+}
+
+/// How much an agent finds out about a location on a server. A folder is always probed, since that costs nothing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    Settings,
+    Probe,
+}
+
+fn operation(request: &LocationRequest) -> Result<Option<DataMigrate>, ApiError> {
+    let Some(given) = &request.sync else { return Ok(None) };
+    let refuse = |why: &str| ApiError::BadRequest(format!("`sync` {why}"));
+    let decoded = DataMigrate::from_value(given).map_err(|error| refuse(&format!("must be a DataMigrate: {error}")))?;
+    let mut operation = DataMigrate { metadata: decoded.metadata, ..DataMigrate::new("", "", decoded.spec) };
+    let [source] = &request.sources[..] else { return Err(refuse("needs exactly one source")) };
+    match operation.spec.mode {
+        MigrateMode::Sync | MigrateMode::Verify => {}
+        _ if given["spec"]["mode"].is_null() => operation.spec.mode = MigrateMode::Sync,
+        _ => return Err(refuse("must have the mode sync or verify")),
+    }
+    if let (false, Some(version)) = (source.contains("://"), split_reference(source).1) {
+        version.clone_into(&mut operation.spec.version);
+    }
+    Ok(Some(operation))
+}
+
+impl Command {
+    pub(super) async fn new(
+        state: &RoutesState,
+        api: &Api,
+        namespace: &str,
+        mut request: LocationRequest,
+    ) -> Result<Self, ApiError> {
+        let operation = operation(&request)?;
+        let warnings = locations::settle_filter(&mut request).map_err(ApiError::BadRequest)?;
+        request.dry_run |= operation.as_ref().is_some_and(|operation| operation.spec.common.dry_run);
+        let mut caller = ObjectMeta { namespace: namespace.to_owned(), ..ObjectMeta::default() };
+        let is_administrator = is_administrator(&api.extensions);
+        caller.annotations.insert(TRUSTED.to_owned(), is_administrator.to_string());
+        let mut names = [Vec::new(), Vec::new()];
+        let mut located = Vec::new();
+        for ((side, texts), names) in
+            [(Side::Source, &request.sources), (Side::Target, &request.targets)].into_iter().zip(&mut names)
+        {
+            for text in texts {
+                if !text.contains("://") {
+                    names.push(Argument::Name(text.clone()));
+                    continue;
+                }
+                let location = (side, Uri::parse(text).map_err(|error| ApiError::BadRequest(error.to_string()))?);
+                if !located.contains(&location) {
+                    located.push(location);
+                }
+                if located.len() > MAX_LOCATIONS {
+                    return Err(ApiError::BadRequest(format!(
+                        "a command takes at most {MAX_LOCATIONS} folders and URIs"
+                    )));
+                }
+            }
+        }
+        let uris: Vec<Uri> = located.iter().map(|(_, uri)| uri.clone()).collect();
+        let known = Box::pin(known::load(state, api, namespace, &request, &uris)).await?;
+        let is_own = |cluster: &Cluster| cluster.has_local_identity() && cluster.machine() == Some(&request.machine);
+        let is_own_fleet = is_administrator && known.clusters.values().any(is_own);
+        let ends = access::ends(&request, &located, is_own_fleet).map_err(ApiError::BadRequest)?;
+        let may_register_storages = api.authorize(Verb::Create, &Storage::INFO, "", "").is_ok();
+        let [sources, targets] = names;
+        let mut command =
+            Self { request, caller, operation, sources, targets, warnings, is_own_fleet, may_register_storages };
+        if locations::may_be_repeat(&command.inputs(&known), &ends) {
+            let named = [command.sources.clone(), command.targets.clone()];
+            Box::pin(command.locate_all(state, api, &known, ends.clone(), Depth::Settings)).await?;
+            if locations::is_repeat(&command.inputs(&known)) {
+                if let Some(operation) = &mut command.operation {
+                    operation.metadata.annotations.insert(UNTRIED.to_owned(), "true".to_owned());
+                }
+                return Ok(command);
+            }
+            [command.sources, command.targets] = named;
+        }
+        Box::pin(command.locate_all(state, api, &known, ends, Depth::Probe)).await?;
+        Ok(command)
+    }
+
+    /// Finds a cluster for each of `ends`, and adds it to the command's sources or targets. The source must come first
+    /// in `ends`, because a target may name a file instead of a directory if the source is a single file.
+    async fn locate_all(
+        &mut self,
+        state: &RoutesState,
+        api: &Api,
+        known: &Known,
+        ends: Vec<End>,
+        depth: Depth,
+    ) -> Result<(), ApiError> {
+        for mut end in ends {
+            if self.only_reads() {
+                end.side = Side::Source;
+            }
+            locations::complete_end(&mut end, self.sources.first().and_then(Argument::location), known);
+            let mut location = Box::new(Box::pin(self.locate(state, api, known, end.clone(), depth)).await?);
+            if let [Argument::Location(source)] = &mut self.sources[..]
+                && let Some(uri) = locations::rename_file(&self.request, source, &location, known)
+            {
+                *location = Box::pin(self.locate(state, api, known, End { uri, ..end }, depth)).await?;
+            }
+            let arguments = if location.end.side == Side::Source { &mut self.sources } else { &mut self.targets };
+            arguments.push(Argument::Location(location));
+        }
+        Ok(())
+    }
+
+    pub(super) fn inputs<'a>(&'a self, known: &'a Known) -> Inputs<'a> {
+        Inputs {
+            request: &self.request,
+            sources: &self.sources,
+            targets: &self.targets,
+            sync: self.operation.as_ref().map(|operation| &operation.spec),
+            caller: &self.caller,
+            is_own_fleet: self.is_own_fleet,
+            may_register_storages: self.may_register_storages,
+            known,
+        }
+    }
+
+    pub(super) fn locations(&self) -> Vec<&Location> {
+        self.sources.iter().chain(&self.targets).filter_map(Argument::location).collect()
+    }
+
+    /// Whether the command only reads its locations, as a listing or a comparison does.
+    pub(super) fn only_reads(&self) -> bool {
+        self.request.list.is_some() || self.request.compare
+    }
+
+    /// The clusters that may open a location: those on the caller's machine, and then for a URI any that is Ready.
+    fn clusters(&self, known: &Known, uri: &Uri) -> Vec<String> {
+        let is_here = |cluster: &&Cluster| cluster.machine() == Some(&self.request.machine);
+        let (mut here, mut others): (Vec<_>, Vec<_>) = known.clusters.values().partition(is_here);
+        here.sort_by_key(|cluster| (!cluster.has_local_identity(), cluster.state() != ClusterState::Ready));
+        others.retain(|cluster| !uri.is_folder() && cluster.state() == ClusterState::Ready);
+        here.iter().chain(&others).take(MAX_PROBES).map(|cluster| cluster.metadata.name.clone()).collect()
+    }
+
+    /// Finds a cluster whose agent can use a location. If none can, the result has the problem that the first cluster
+    /// reported.
+    async fn locate(
+        &self,
+        state: &RoutesState,
+        api: &Api,
+        known: &Known,
+        end: End,
+        depth: Depth,
+    ) -> Result<Location, ApiError> {
+        let checks = Checks {
+            writes: end.side == Side::Target && !self.request.dry_run,
+            deletes: self.operation.as_ref().is_none_or(|operation| !operation.spec.no_delete),
+        };
+        let mut first = None;
+        for cluster in self.clusters(known, &end.uri) {
+            let mut location = Location { end: end.clone(), cluster, probed: Probed::default() };
+            if !self.only_reads() && !locations::needs_probe(&self.inputs(known), &location) {
+                return Ok(location);
+            }
+            location.probed = match self.admit(api, &location).await {
+                Ok(()) if depth == Depth::Settings && !end.uri.is_folder() => {
+                    Box::pin(probe::settings(state, &location.cluster, &self.caller, &end)).await?
+                }
+                Ok(()) => Box::pin(probe::probe(state, &location.cluster, &self.caller, &end, checks)).await?,
+                Err(error) if error.code() == StatusCode::FORBIDDEN => {
+                    Probed { problem: Some(forbidden(&end, &error)), ..Probed::default() }
+                }
+                Err(error) => return Err(error),
+            };
+            location.end.settle(location.probed.settings.clone());
+            if location.probed.problem.is_none() || self.is_own_fleet {
+                return Ok(location);
+            }
+            first.get_or_insert(location);
+        }
+        first.ok_or_else(|| {
+            ApiError::BadRequest(if end.uri.is_folder() {
+                format!(
+                    "no agent that you may use runs on this machine, so none can open {}. For a folder on another \
+                     machine, use `fluvial dataset create` or `fluvial storage create` with --cluster",
+                    end.uri.path()
+                )
+            } else {
+                format!("no cluster is Ready to open {}: see `fluvial cluster list`", end.uri)
+            })
+        })
+    }
+
+    /// Checks that the caller could register a location, since an agent is to open it in the caller's name.
+    async fn admit(&self, api: &Api, location: &Location) -> Result<(), ApiError> {
+        let name = locations::first_name(&location.end.uri);
+        let (path, object) = match location.end.side {
+            Side::Source => (
+                collection(&Dataset::INFO, &self.caller.namespace),
+                locations::new_dataset(&self.request, &self.caller, &name, location).to_value(),
+            ),
+            Side::Target => {
+                (collection(&Storage::INFO, ""), locations::new_storage(&name, &location.end.uri, location).to_value())
+            }
+        };
+        let object = object.map_err(internal)?;
+        let admitted = api.call(Method::POST, &format!("{path}?dryRun=All"), Some(&object)).await;
+        api.take_warnings();
+        match admitted {
+            // The API checks for a taken name last, so this error means that all other checks have passed.
+            Err(ApiError::Refused { reason, .. }) if reason == "AlreadyExists" => Ok(()),
+            admitted => admitted.map(drop),
+        }
+    }
+}
+
+fn forbidden(end: &End, error: &ApiError) -> String {
+    if !lending::asks(&end.uri, &end.options) {
+        return error.to_string();
+    }
+    format!(
+        "{error}; to use your own keys, which the namespace's editors can then see, add --secret-option \
+         access_key_id=env:AWS_ACCESS_KEY_ID --secret-option secret_access_key=env:AWS_SECRET_ACCESS_KEY"
+    )
+}

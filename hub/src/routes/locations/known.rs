@@ -1,0 +1,191 @@
+//! Reads what the hub has stored about a command's locations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fluvial_model::kinds::dataset::reference::split_reference;
+use fluvial_model::kinds::{
+    Cluster, CopyRule, DataMigrate, Dataset, DatasetMount, EncryptOption, Operation as _, Placement, Secret, Storage,
+};
+use fluvial_model::locations::{Known, LocationRequest, SecretValues, first_name};
+use fluvial_model::meta::ObjectMeta;
+use fluvial_model::quoting::sql_literal;
+use fluvial_model::resource::Resource;
+use fluvial_model::uri::Uri;
+use fluvial_raft::Consistency;
+use serde::Deserialize;
+
+use super::api::{Api, internal};
+use crate::access::Verb;
+use crate::catalog::{Format, RowFilter};
+use crate::defaults::DEFAULT_NAMESPACE;
+use crate::objects::{Objects, visit_all};
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+#[derive(Deserialize)]
+struct Row {
+    #[serde(default)]
+    namespace: String,
+    name: String,
+    #[serde(default)]
+    copies: u64,
+    target: Option<String>,
+}
+
+async fn rows(state: &RoutesState, sql: &str) -> Result<Vec<Row>, ApiError> {
+    serde_json::from_slice(&state.catalog.query(sql, Format::Json, &RowFilter::All).await?.bytes).map_err(internal)
+}
+
+/// The objects below a prefix of the store that are wanted.
+async fn select<R: Resource>(
+    objects: &Objects,
+    prefix: &str,
+    is_wanted: impl Fn(&R) -> bool + Send + Sync,
+) -> Result<Vec<R>, ApiError> {
+    let mut found = Vec::new();
+    visit_all(&*objects.store, prefix, Consistency::Linearizable, |page| {
+        found.extend(page.iter().filter_map(|kv| Some(objects.decode::<R>(kv).ok()?.object)).filter(&is_wanted));
+    })
+    .await?;
+    Ok(found)
+}
+
+fn by_name<R: Resource>(objects: Vec<R>) -> BTreeMap<String, R> {
+    objects.into_iter().map(|object| (object.meta().name.clone(), object)).collect()
+}
+
+/// The datasets whose sources or copies may lie above or below a location, or that have a name which it might get.
+/// Schemes and servers have several spellings, so the query only finds candidates.
+fn datasets_near(namespace: &str, uri: &Uri) -> String {
+    let own = sql_literal(&format!("{}{}/", uri.authority(), uri.path().trim_end_matches('/')));
+    let other = "rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/'";
+    let namespace = sql_literal(namespace);
+    let is_near = format!("namespace = {namespace} and (instr({own}, {other}) = 1 or instr({other}, {own}) = 1)");
+    format!(
+        "select name from datasets where namespace = {namespace} and instr(name, {}) = 1 \
+         union select dataset from sources where {is_near} union select dataset from homes where {is_near}",
+        sql_literal(&first_name(uri))
+    )
+}
+
+/// The migrations that are running or will run again. All those of `namespace` are returned. Migrations of other
+/// namespaces only serve to show that a Storage is in use, so one for each set of targets is enough. They are found
+/// with a catalog query, to avoid reading every finished operation.
+async fn active_operations(state: &RoutesState, namespace: &str) -> Result<Vec<DataMigrate>, ApiError> {
+    let is_active = |operation: &DataMigrate| {
+        let repeats = operation.repetition().is_some() && !operation.is_cancelled();
+        (repeats || !operation.phase().is_final()) && !operation.spec.common.dry_run
+    };
+    // After a linearizable read, the catalog has every acknowledged write.
+    state.objects.store.get("/registry", Consistency::Linearizable).await?;
+    let sql = "select namespace, name, target from operations where kind = 'DataMigrate' \
+               and (recurring = 1 or phase not in ('Complete', 'Failed', 'Cancelled')) order by namespace, name";
+    let mut operations = Vec::new();
+    let mut seen_targets = BTreeSet::new();
+    for row in rows(state, sql).await? {
+        let is_own = row.namespace == namespace;
+        if !is_own && seen_targets.contains(&row.target) {
+            continue;
+        }
+        let stored = state.objects.get::<DataMigrate>(&row.namespace, &row.name, Consistency::Stale).await?;
+        let Some(operation) = stored.map(|stored| stored.object).filter(is_active) else { continue };
+        seen_targets.insert(row.target);
+        operations.push(operation);
+    }
+    Ok(operations)
+}
+
+pub(super) async fn load(
+    state: &RoutesState,
+    api: &Api,
+    namespace: &str,
+    request: &LocationRequest,
+    uris: &[Uri],
+) -> Result<Known, ApiError> {
+    let objects = &state.objects;
+    // Operations come first: one that ends meanwhile has then recorded its copy in the dataset that is read later.
+    let operations = active_operations(state, namespace).await?;
+    let grants = fluvial_hub_core::grants::load(objects).await?;
+    let sees_all = |info| api.authorize(Verb::List, info, "", "").is_ok();
+    let sees_clusters = sees_all(&Cluster::INFO);
+    let sees_storages = sees_all(&Storage::INFO);
+    let has_cluster = |cluster: &Cluster| sees_clusters || grants.allows_cluster(namespace, &cluster.metadata.name);
+    let has_storage = |storage: &Storage| sees_storages || grants.allows_storage(namespace, &storage.metadata.name);
+    let mut known = Known {
+        clusters: by_name(select(objects, &Cluster::INFO.prefix(), has_cluster).await?),
+        storages: by_name(select(objects, &Storage::INFO.prefix(), has_storage).await?),
+        rules: select(objects, &CopyRule::INFO.prefix(), |_| true).await?,
+        operations,
+        ..Known::default()
+    };
+    let is_near = |storage: &&Storage| {
+        Uri::parse(&storage.spec.uri).is_ok_and(|root| uris.iter().any(|uri| root.contains(uri) || uri.contains(&root)))
+    };
+    let named = request.sources.iter().filter(|source| !source.contains("://"));
+    let mut names: BTreeSet<String> = named.map(|source| split_reference(source).0.to_owned()).collect();
+    let mut near = Vec::new();
+    for storage in known.storages.values().filter(is_near) {
+        let meta = &storage.metadata;
+        let writers = known.operations.iter().filter(|operation| operation.targets().any(|name| name == meta.name));
+        let written = writers.filter_map(DataMigrate::dataset).filter(|(own, _)| *own == namespace);
+        names.extend(written.map(|(_, name)| name.to_owned()));
+        near.push(storage);
+    }
+    for storage in &near {
+        let values = secrets(objects, api, &storage.metadata, &storage.spec.encrypt_options).await?;
+        known.secrets.insert(storage.metadata.uid.clone(), values);
+    }
+    if !near.is_empty() {
+        let near = near.iter().map(|storage| sql_literal(&storage.metadata.name)).collect::<Vec<_>>().join(", ");
+        let sql = format!("select storage as name, count(*) as copies from homes where storage in ({near}) group by 1");
+        known.copies = rows(state, &sql).await?.into_iter().map(|row| (row.name, row.copies)).collect();
+    }
+    for uri in uris {
+        names.extend(rows(state, &datasets_near(namespace, uri)).await?.into_iter().map(|row| row.name));
+    }
+    for name in &names {
+        let Some(stored) = objects.get::<Dataset>(namespace, name, Consistency::Stale).await? else { continue };
+        let dataset = stored.object;
+        if let [mount] = &dataset.spec.mounts[..] {
+            let values = secrets(objects, api, &dataset.metadata, &mount.encrypt_options).await?;
+            known.secrets.insert(dataset.metadata.uid.clone(), values);
+        }
+        known.datasets.insert(name.clone(), dataset);
+    }
+    let is_placed = |placement: &Placement| {
+        known.datasets.values().any(|dataset| placement.spec.datasets.includes(&dataset.metadata))
+    };
+    let is_mounted = |mount: &DatasetMount| names.contains(&mount.spec.dataset);
+    let placements = select(objects, &Placement::INFO.namespace_prefix(namespace), is_placed).await?;
+    let mounts = select(objects, &DatasetMount::INFO.namespace_prefix(namespace), is_mounted).await?;
+    let placed = known
+        .datasets
+        .values()
+        .filter(|dataset| placements.iter().any(|by| by.spec.datasets.includes(&dataset.metadata)));
+    known.in_use.extend(placed.map(|dataset| dataset.metadata.name.clone()));
+    known.in_use.extend(mounts.into_iter().map(|mount| mount.spec.dataset));
+    Ok(known)
+}
+
+/// The values of an object's secret options. Secrets that the caller may not read are left out, because the caller
+/// could otherwise test guesses of their values by seeing whether a location matches the object.
+async fn secrets(
+    objects: &Objects,
+    api: &Api,
+    owner: &ObjectMeta,
+    options: &[EncryptOption],
+) -> Result<SecretValues, ApiError> {
+    let mut values = SecretValues::default();
+    for option in options {
+        let secret = &option.value_from.secret_key_ref;
+        let named = if secret.namespace.is_empty() { DEFAULT_NAMESPACE } else { secret.namespace.as_str() };
+        let namespace = if owner.namespace.is_empty() { named } else { owner.namespace.as_str() };
+        if secret.cluster.is_empty()
+            && api.authorize(Verb::Get, &Secret::INFO, namespace, &secret.name).is_ok()
+            && let Some(value) = objects.secret_value(namespace, &secret.name, &secret.key).await?
+        {
+            values.0.insert(option.name.clone(), value);
+        }
+    }
+    Ok(values)
+}

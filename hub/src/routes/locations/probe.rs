@@ -1,0 +1,118 @@
+//! Has an agent try a command's source or target before anything is stored. The caller must first check with the API
+//! that it would admit a Dataset or Storage for that location.
+
+use std::collections::{BTreeMap, HashMap};
+
+use fluvial_model::kinds::{Cluster, IdentityGrant};
+use fluvial_model::locations::access::{End, Side};
+use fluvial_model::locations::probed::{self, Checks, Probed};
+use fluvial_model::meta::ObjectMeta;
+use fluvial_model::protocol::desired::{CacheWork, Endpoint, Work};
+use fluvial_model::protocol::inspection::Inspection;
+use fluvial_model::tenancy::lending::{self, Access, Loans};
+use fluvial_model::tenancy::residency::Boundary;
+use fluvial_raft::Consistency;
+
+use super::inspect::{InspectError, inspect};
+use crate::reads::clusters;
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// An end as an agent is given it.
+pub(super) struct Prepared {
+    pub endpoint: Box<Endpoint>,
+    pub secrets: HashMap<String, String>,
+}
+
+fn prepare(asker: &ObjectMeta, end: &End) -> Prepared {
+    let endpoint = Box::new(probed::endpoint(asker, &end.uri, &end.options, end.secrets.0.keys()));
+    let mut secrets = HashMap::new();
+    for reference in endpoint.secrets.values() {
+        secrets.extend(end.secrets.0.get(&reference.key).map(|value| (Endpoint::secret_id(reference), value.clone())));
+    }
+    Prepared { endpoint, secrets }
+}
+
+/// Prepares a location as if it were a source of the dataset `asker`: it is confined to the folders that the dataset is
+/// granted, and gets a cloud identity only if the dataset would.
+pub(super) async fn as_source(
+    state: &RoutesState,
+    cluster: &str,
+    asker: &ObjectMeta,
+    end: &End,
+) -> Result<Prepared, ApiError> {
+    let mut prepared = prepare(asker, end);
+    let grants = fluvial_hub_core::grants::load(&state.objects).await?;
+    let clusters = clusters(&state.objects, false).await?;
+    let clusters: BTreeMap<_, _> =
+        clusters.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
+    let boundary = Boundary::of(&grants, &clusters, asker);
+    boundary.confine(cluster, &mut prepared.endpoint);
+    let sources = vec![(*prepared.endpoint).clone()];
+    if prepared.endpoint.identity.is_some() {
+        let stored = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
+        let stored = stored.iter().map(|stored| &stored.object);
+        let mut loans = lending::loans(stored, [].into_iter(), [].into_iter(), clusters.values());
+        loans.grants.extend(probed::automatic_grant(asker, &sources, clusters.values()));
+        lending::lend(&loans, cluster, &mut prepared.endpoint);
+    }
+    match boundary.refusal(cluster, &Work::Cache(CacheWork { sources, ..CacheWork::default() })) {
+        Some(message) => Err(ApiError::Forbidden { subject: None, message }),
+        None => Ok(prepared),
+    }
+}
+
+/// Prepares a location as if it were a Storage of `cluster`: it is not confined to granted folders, and may use the
+/// cloud identity of that cluster's agent.
+async fn as_storage(state: &RoutesState, cluster: &str, asker: &ObjectMeta, end: &End) -> Result<Prepared, ApiError> {
+    let mut prepared = prepare(asker, end);
+    let grant =
+        probed::grant(asker, std::slice::from_ref(&*prepared.endpoint), Access::Write, vec![cluster.to_owned()]);
+    let clusters = clusters(&state.objects, false).await?;
+    let local = clusters.into_iter().filter(Cluster::has_local_identity).map(|local| local.metadata.name).collect();
+    lending::lend(&Loans { grants: vec![grant], local, ..Loans::default() }, cluster, &mut prepared.endpoint);
+    Ok(prepared)
+}
+
+async fn prepare_for(state: &RoutesState, cluster: &str, asker: &ObjectMeta, end: &End) -> Result<Prepared, ApiError> {
+    match end.side {
+        Side::Source => Box::pin(as_source(state, cluster, asker, end)).await,
+        Side::Target => as_storage(state, cluster, asker, end).await,
+    }
+}
+
+pub(super) async fn probe(
+    state: &RoutesState,
+    cluster: &str,
+    asker: &ObjectMeta,
+    end: &End,
+    Checks { writes, deletes }: Checks,
+) -> Result<Probed, ApiError> {
+    let Prepared { endpoint, secrets } = prepare_for(state, cluster, asker, end).await?;
+    let inspection = match end.side {
+        Side::Source => Inspection::ProbeSource(endpoint),
+        Side::Target => Inspection::ProbeTarget { target: endpoint, writes, deletes },
+    };
+    match inspect(state, cluster, inspection, secrets).await {
+        Err(InspectError::TooOld { .. }) => Ok(Probed { may_use_parent: true, ..Probed::default() }),
+        probed => Ok(probed?),
+    }
+}
+
+/// Asks only which server the agent's configuration selects for a location. If the agent cannot tell, the result
+/// contains a problem.
+pub(super) async fn settings(
+    state: &RoutesState,
+    cluster: &str,
+    asker: &ObjectMeta,
+    end: &End,
+) -> Result<Probed, ApiError> {
+    let Prepared { endpoint, secrets } = prepare_for(state, cluster, asker, end).await?;
+    let inspection = Inspection::Settings { end: endpoint, is_target: end.side == Side::Target };
+    match inspect(state, cluster, inspection, secrets).await {
+        Err(error @ InspectError::TooOld { .. }) => {
+            Ok(Probed { problem: Some(error.to_string()), ..Probed::default() })
+        }
+        probed => Ok(probed?),
+    }
+}

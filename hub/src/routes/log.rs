@@ -1,0 +1,116 @@
+//! Proxies a DataProcess's log from the agent that runs it, optionally following it.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::extract::{Path, Query, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse as _, Response};
+use fluvial_model::kinds::{DataProcess, Operation as _};
+use fluvial_model::resource::Resource as _;
+use fluvial_proto::v1::ReadLog;
+use fluvial_proto::v1::ask::Question;
+use fluvial_raft::Consistency;
+use serde::Deserialize;
+
+use super::agents::{AgentRequestError, ask};
+use super::state::RoutesState;
+use crate::status::{ApiError, Subject};
+
+/// Bytes per request: the agents' maximum. For pods, each request rereads the log from its start.
+const CHUNK: u32 = 1024 * 1024;
+/// Poll interval when following.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Deserialize)]
+pub(crate) struct LogQuery {
+    /// Keep streaming until the process ends.
+    #[serde(default)]
+    follow: bool,
+}
+
+/// The state of a download of one log.
+struct Reading {
+    state: RoutesState,
+    process: (String, String),
+    cluster: String,
+    operation: String,
+    offset: u64,
+    follow: bool,
+}
+
+/// `GET log`.
+pub(crate) async fn read(
+    State(state): State<RoutesState>,
+    Path(process): Path<(String, String)>,
+    Query(LogQuery { follow }): Query<LogQuery>,
+) -> Result<Response, ApiError> {
+    let found = find(&state, &process, Consistency::Linearizable).await?;
+    let found = found.ok_or_else(|| ApiError::NotFound(Subject::new(&DataProcess::INFO, &process.1)))?;
+    if found.repetition().is_some() {
+        let message = format!("DataProcess \"{}\" is recurring: name one of its runs", process.1);
+        return Err(ApiError::BadRequest(message));
+    }
+    let cluster = found.operation_status().map(|status| status.executor.clone()).unwrap_or_default();
+    if cluster.is_empty() {
+        let message = format!("DataProcess \"{}\" has not begun", process.1);
+        return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
+    }
+    let mut reading = Reading { state, process, cluster, operation: found.metadata.uid, offset: 0, follow };
+    // Read the first chunk before responding, so that a failure gets a proper error status.
+    let first = reading.next().await.map_err(|error| ApiError::Unavailable {
+        message: format!("the log of \"{}\": {error}", reading.process.1),
+        retry_after_seconds: 5,
+    })?;
+    let headers = [(CONTENT_TYPE, "text/plain; charset=utf-8")];
+    let Some(first) = first else { return Ok((headers, Body::empty()).into_response()) };
+    let rest = futures::stream::unfold(Some(reading), |reading| async move {
+        let mut reading = reading?;
+        match reading.next().await {
+            Ok(chunk) => Some((Ok::<_, Infallible>(chunk?), Some(reading))),
+            Err(error) => Some((Ok(format!("\nfluvial: the log was interrupted here: {error}\n").into()), None)),
+        }
+    });
+    let all = futures::StreamExt::chain(futures::stream::iter([Ok(first)]), rest);
+    Ok((headers, Body::from_stream(all)).into_response())
+}
+
+async fn find(
+    state: &RoutesState,
+    (namespace, name): &(String, String),
+    consistency: Consistency,
+) -> Result<Option<DataProcess>, ApiError> {
+    let found = state.objects.get::<DataProcess>(namespace, name, consistency).await?;
+    Ok(found.map(|stored| stored.object))
+}
+
+impl Reading {
+    /// The next chunk; `None` at the end.
+    async fn next(&mut self) -> Result<Option<Bytes>, AgentRequestError> {
+        loop {
+            // Check whether the process has ended before reading, so that its last output is not missed.
+            let goes_on = self.follow && !self.has_ended().await;
+            let question = ReadLog { operation: self.operation.clone(), offset: self.offset, length: CHUNK };
+            let answer = ask(&self.state, &self.cluster, Question::ReadLog(question)).await?;
+            // The reply is a start offset (long logs lose their oldest part), then the text.
+            let (begins, text) = answer
+                .split_first_chunk::<8>()
+                .map_or((self.offset, &[][..]), |(begins, text)| (u64::from_be_bytes(*begins).max(self.offset), text));
+            if !text.is_empty() {
+                self.offset = begins + text.len() as u64;
+                return Ok(Some(Bytes::copy_from_slice(text)));
+            }
+            if !goes_on {
+                return Ok(None);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether the operation has ended, is gone, or cannot be read.
+    async fn has_ended(&self) -> bool {
+        let found = find(&self.state, &self.process, Consistency::Stale).await.ok().flatten();
+        found.is_none_or(|found| found.metadata.uid != self.operation || found.phase().is_final())
+    }
+}

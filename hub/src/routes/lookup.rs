@@ -1,0 +1,84 @@
+//! ① Resolves the dataset, version and path that a request names.
+//!
+//! Invariant: knowing a root grants nothing. All datasets share one block store, so a root is resolved only through a
+//! dataset that has that version.
+
+use axum::http::Extensions;
+use fluvial_model::access::ActionTarget;
+use fluvial_model::kinds::dataset::reference;
+use fluvial_model::kinds::{DATA_GROUP, Dataset};
+use fluvial_model::manifest::{RelativePath, Root};
+use fluvial_model::resource::Resource;
+use fluvial_raft::Consistency;
+
+use crate::access::Verb;
+use crate::api::allowed;
+use crate::objects::{Objects, visit_all};
+use crate::reads::resolve;
+use crate::status::{ApiError, Subject};
+
+pub(crate) fn subject(name: &str) -> Subject {
+    Subject::new(&Dataset::INFO, name)
+}
+
+pub(crate) async fn dataset(objects: &Objects, namespace: &str, name: &str) -> Result<Dataset, ApiError> {
+    let found = objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
+    found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(subject(name)))
+}
+
+/// If a reference is a time, replaces it by the number of the version that was current then. A read could choose only
+/// among the versions whose files are still stored, but a listing needs only the manifest.
+pub(crate) fn for_listing(dataset: &Dataset, reference: Option<&str>) -> Result<Option<String>, ApiError> {
+    let now = jiff::Timestamp::now();
+    match dataset.status.as_ref().zip(reference) {
+        Some((status, reference)) if reference::time(reference, now).is_some() => {
+            let version = status.resolve_listing(reference, now);
+            let version =
+                version.map_err(|why| ApiError::NoSuchVersion { dataset: dataset.metadata.name.clone(), why })?;
+            Ok(Some(version.number.to_string()))
+        }
+        _ => Ok(reference.map(str::to_owned)),
+    }
+}
+
+/// Resolves one side of a diff. `asked` may name a version of the dataset, or the root of a version of another dataset
+/// in the same namespace that the caller may also compare.
+pub(crate) async fn comparable_version(
+    objects: &Objects,
+    dataset: &Dataset,
+    asked: Option<&str>,
+    caller: &Extensions,
+) -> Result<Root, ApiError> {
+    let own = resolve(objects, dataset, for_listing(dataset, asked)?.as_deref()).await;
+    let root = asked.unwrap_or_default();
+    let (Err(ApiError::NoSuchVersion { .. }), Ok(other)) = (&own, root.parse()) else { return own };
+    let namespace = dataset.metadata.namespace.as_str();
+    let may_compare = |name: &str| {
+        let on = |subresource| ActionTarget::Resource {
+            group: DATA_GROUP,
+            resource: "datasets",
+            subresource,
+            namespace,
+            name,
+        };
+        ["diff", "tree"].into_iter().any(|subresource| allowed(caller, Verb::Get, on(subresource), None).is_ok())
+    };
+    let prefix = Dataset::INFO.key(namespace, "");
+    let mut found = false;
+    visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
+        let permitted = page.iter().filter(|kv| kv.key.strip_prefix(&prefix).is_some_and(may_compare));
+        let mut statuses = permitted.filter_map(|kv| objects.decode::<Dataset>(kv).ok()?.object.status);
+        found = found || statuses.any(|status| status.has_root(root));
+    })
+    .await?;
+    if found { Ok(other) } else { own }
+}
+
+/// Parses a path in a dataset. Leading and trailing slashes are ignored, and an empty path is the dataset's top
+/// directory.
+pub(crate) fn path(text: Option<&str>) -> Result<RelativePath, ApiError> {
+    match text.unwrap_or_default().trim_matches('/') {
+        "" => Ok(RelativePath::root()),
+        text => RelativePath::parse(text).map_err(|error| ApiError::BadRequest(format!("path: {error}"))),
+    }
+}

@@ -1,0 +1,248 @@
+//! The permission required by each non-object endpoint.
+//!
+//! Invariant: an endpoint not listed here is denied to everybody.
+
+use axum::extract::Request;
+use axum::http::Method;
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use fluvial_model::access::ActionTarget;
+use fluvial_model::kinds::{DATA_GROUP, FLUVIAL_GROUP};
+use fluvial_model::names::printable;
+
+use crate::access::Verb;
+use crate::api::{QUERY_RESOURCE, allowed};
+use crate::path::segments;
+use crate::status::ApiError;
+
+/// Authorization middleware.
+pub(crate) async fn check(request: Request, next: Next) -> Response {
+    match may(&request) {
+        Ok(()) => next.run(request).await,
+        Err(error) => error.into_response(),
+    }
+}
+
+fn may(request: &Request) -> Result<(), ApiError> {
+    let segments = segments(request.uri().path())?;
+    let texts: Vec<&str> = segments.iter().map(String::as_str).collect();
+    let (verb, on) = required_permission(request.method(), &texts).ok_or_else(|| {
+        let message = format!("the server does not allow {} on {}", request.method(), printable(request.uri().path()));
+        ApiError::MethodNotAllowed { message }
+    })?;
+    let outcome = allowed(request.extensions(), verb, on, None);
+    match on {
+        // The permission for `tree` also allows `diff`: a caller who may list two versions can compare them anyway.
+        ActionTarget::Resource { group, resource, subresource: "diff", namespace, name } => {
+            let tree = ActionTarget::Resource { group, resource, subresource: "tree", namespace, name };
+            allowed(request.extensions(), verb, tree, None).or(outcome)
+        }
+        _ => outcome,
+    }
+}
+
+/// The permission that a request requires, or `None` if there is no such endpoint.
+fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
+    fleet_permission(method, segments)
+        .or_else(|| namespaced_permission(method, segments))
+        .or_else(|| dataset_permission(method, segments))
+}
+
+/// The permission for the dataset endpoints that have no RBAC subresource of their own, and reuse another permission.
+fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
+    let on = |namespace, name, subresource| ActionTarget::Resource {
+        group: DATA_GROUP,
+        resource: "datasets",
+        subresource,
+        namespace,
+        name,
+    };
+    match *segments {
+        ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "scan"] => {
+            Some((if method.is_safe() { Verb::Get } else { Verb::Patch }, on(namespace, name, "")))
+        }
+        // Erasing a path deletes files from copies, so it needs the permission to delete copies.
+        ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "versions"] if !method.is_safe() => {
+            Some((Verb::Delete, on(namespace, name, "copies")))
+        }
+        _ if !method.is_safe() => None,
+        // This permission is enough, because the route omits the parts of its answer that need more.
+        ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "about"] => {
+            Some((Verb::Get, on(namespace, name, "")))
+        }
+        ["apis", FLUVIAL_GROUP, _, "lostsources"] => Some((Verb::List, on("", "", ""))),
+        ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, "lostsources"] => Some((Verb::List, on(namespace, "", ""))),
+        ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "loss"] => {
+            Some((Verb::Get, on(namespace, name, "diff")))
+        }
+        _ => None,
+    }
+}
+
+/// The permissions for the endpoints outside namespaces.
+fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
+    let of_fleet = |resource, name| ActionTarget::Resource {
+        group: FLUVIAL_GROUP,
+        resource,
+        subresource: "",
+        namespace: "",
+        name,
+    };
+    let part = |subresource| ActionTarget::Resource {
+        group: FLUVIAL_GROUP,
+        resource: "hubs",
+        subresource,
+        namespace: "",
+        name: "",
+    };
+    match (method, segments) {
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "tokens"]) => Some((Verb::Create, of_fleet("tokens", ""))),
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs"]) => Some((Verb::List, of_fleet("hubs", ""))),
+        // A snapshot contains everything, so this permission amounts to full access.
+        (
+            &Method::POST,
+            ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot"] | ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot", "saved"],
+        ) => Some((Verb::Create, part("snapshot"))),
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs", "recovery"]) => {
+            Some((Verb::Get, part("recovery")))
+        }
+        (&Method::DELETE, ["apis", FLUVIAL_GROUP, _, "hubs", "recovery"]) => Some((Verb::Delete, part("recovery"))),
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs", "keys"]) => Some((Verb::Get, part("keys"))),
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "hubs", "keys", _]) => Some((Verb::Update, part("keys"))),
+        (&Method::DELETE, ["apis", FLUVIAL_GROUP, _, "hubs", id]) => Some((Verb::Delete, of_fleet("hubs", id))),
+        (&Method::POST | &Method::DELETE, ["apis", FLUVIAL_GROUP, _, "users", name, subresource @ "credentials"]) => {
+            let verb = if *method == Method::POST { Verb::Create } else { Verb::Delete };
+            let on =
+                ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "users", subresource, namespace: "", name };
+            Some((verb, on))
+        }
+        // The answer names folders of all namespaces, so only a caller who may delete the grant may read it.
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "accessgrants", name, "impact"]) => {
+            Some((Verb::Delete, of_fleet("accessgrants", name)))
+        }
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "search"]) => Some((Verb::Query, QUERY_RESOURCE)),
+        // The route finds datasets as a query does, and checks the right to change each output.
+        (&Method::POST, ["api", "v1", "lineage"]) => Some((Verb::Query, QUERY_RESOURCE)),
+        (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, ActionTarget::Path("/metrics"))),
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "clusters", name, "health"]) => {
+            Some((Verb::Get, of_fleet("clusters", name)))
+        }
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "adopt" | "check"]) => {
+            Some((Verb::Update, of_fleet("storages", name)))
+        }
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "export"]) => {
+            Some((Verb::Create, export_to(name)))
+        }
+        _ => None,
+    }
+}
+
+/// The permissions for the endpoints of objects in a namespace.
+fn namespaced_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
+    let ["apis", group, _, "namespaces", namespace, ..] = *segments else { return None };
+    let in_namespace = &segments[5..];
+    let on =
+        |group, resource, subresource, name| ActionTarget::Resource { group, resource, subresource, namespace, name };
+    let get_or_update = if method.is_safe() { Verb::Get } else { Verb::Update };
+    match (method, group, in_namespace) {
+        (&Method::GET | &Method::HEAD, DATA_GROUP, &["datasets", name, subresource @ ("tree" | "diff" | "file")]) => {
+            Some((Verb::Get, on(DATA_GROUP, "datasets", subresource, name)))
+        }
+        (&Method::GET | &Method::HEAD, DATA_GROUP, &["dataprocesses", name, "log"]) => {
+            Some((Verb::Get, on(DATA_GROUP, "dataprocesses", "log", name)))
+        }
+        (&Method::DELETE | &Method::POST, DATA_GROUP, &["datasets", name, "copies"]) => {
+            Some((Verb::Delete, on(DATA_GROUP, "datasets", "copies", name)))
+        }
+        (_, DATA_GROUP, &["datasets", name, "versions" | "lineage" | "tags" | "rollback"]) => {
+            Some((get_or_update, on(DATA_GROUP, "datasets", "", name)))
+        }
+        (_, DATA_GROUP, &["datasets", name, "source", _]) => {
+            Some((get_or_update, on(DATA_GROUP, "datasets", "source", name)))
+        }
+        // A report names files, so it needs the permission to list them. An operation's report may be about any dataset
+        // in its namespace, so it needs that permission for all of them.
+        (&Method::GET | &Method::HEAD, DATA_GROUP | FLUVIAL_GROUP, &[resource, name, "report"]) => {
+            let dataset = if resource == "datasets" { name } else { "" };
+            Some((Verb::Get, on(DATA_GROUP, "datasets", "tree", dataset)))
+        }
+        // Both routes prepare the reading of files, so they need the same permission as a download.
+        (&Method::GET | &Method::HEAD, DATA_GROUP, &["datasets", name, "clusters"])
+        | (&Method::POST, DATA_GROUP, &["datasets", name, "access"]) => {
+            Some((Verb::Get, on(DATA_GROUP, "datasets", "file", name)))
+        }
+        // The answer names the namespace's datasets. Each object that the route writes is authorized separately.
+        (&Method::POST, FLUVIAL_GROUP, &["locations"]) => Some((Verb::List, on(DATA_GROUP, "datasets", "", ""))),
+        (&Method::POST, FLUVIAL_GROUP, &["copyrules", _, "plan"]) => {
+            Some((Verb::Create, on(FLUVIAL_GROUP, "copyrules", "", "")))
+        }
+        _ => None,
+    }
+}
+
+/// The resource that a caller must be allowed to create in order to export the catalog to the Storage `name`.
+pub(crate) fn export_to(name: &str) -> ActionTarget<'_> {
+    ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "storages", subresource: "export", namespace: "", name }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_endpoint_maps_to_a_permission_and_unknown_ones_are_denied() {
+        let right = |method: Method, path: &'static str| {
+            let segments: Vec<&str> = path.split('/').collect();
+            required_permission(&method, &segments)
+                .map(|(verb, on)| fluvial_model::access::Action { verb: verb.as_str(), on }.to_string())
+        };
+        for (method, path, expected) in [
+            (Method::POST, "apis/fluvial.io/v1alpha1/tokens", r#"create resource "tokens" in API group "fluvial.io""#),
+            (Method::GET, "apis/fluvial.io/v1alpha1/hubs", r#"list resource "hubs" in API group "fluvial.io""#),
+            (
+                Method::POST,
+                "apis/fluvial.io/v1alpha1/hubs/snapshot",
+                r#"create resource "hubs/snapshot" in API group "fluvial.io""#,
+            ),
+            (
+                Method::DELETE,
+                "apis/fluvial.io/v1alpha1/hubs/recovery",
+                r#"delete resource "hubs/recovery" in API group "fluvial.io""#,
+            ),
+            (
+                Method::POST,
+                "apis/fluvial.io/v1alpha1/hubs/keys/secrets",
+                r#"update resource "hubs/keys" in API group "fluvial.io""#,
+            ),
+            (Method::DELETE, "apis/fluvial.io/v1alpha1/hubs/2", r#"delete resource "hubs" in API group "fluvial.io""#),
+            (
+                Method::POST,
+                "apis/fluvial.io/v1alpha1/users/ann/credentials",
+                r#"create resource "users/credentials" in API group "fluvial.io""#,
+            ),
+            (
+                Method::DELETE,
+                "apis/fluvial.io/v1alpha1/users/ann/credentials",
+                r#"delete resource "users/credentials" in API group "fluvial.io""#,
+            ),
+        ] {
+            assert_eq!(right(method, path), Some(format!("{expected} at the cluster scope")), "{path}");
+        }
+        for part in ["tree", "diff", "file"] {
+            let path = format!("apis/data.fluid.io/v1alpha1/namespaces/a/datasets/d/{part}");
+            let on = format!(r#"get resource "datasets/{part}" in API group "data.fluid.io" in the namespace "a""#);
+            assert_eq!(right(Method::GET, path.leak()), Some(on));
+        }
+        assert_eq!(
+            right(Method::GET, "apis/data.fluid.io/v1alpha1/namespaces/a/dataprocesses/p/log").as_deref(),
+            Some(r#"get resource "dataprocesses/log" in API group "data.fluid.io" in the namespace "a""#)
+        );
+        for (method, path) in [
+            (Method::DELETE, "apis/data.fluid.io/v1alpha1/namespaces/a/datasets/d/file"),
+            (Method::GET, "apis/data.fluid.io/v1alpha1/namespaces/a/datasets/d/other"),
+            (Method::POST, "apis/fluvial.io/v1alpha1/hubs"),
+        ] {
+            assert_eq!(right(method, path), None, "{path}");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! ① The state that the handlers share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
+
+use super::wrong_files::WrongFiles;
+use crate::audit::AuditBuffer;
+use crate::blocks::Blocks;
+use crate::catalog::{Format, QueryEngine, RowFilter};
+use crate::enrol::Issuer;
+use crate::metrics::RequestMetrics;
+use crate::objects::Objects;
+use crate::own_state::OwnState;
+use crate::peers::Peers;
+use crate::sessions::{Registry, SessionContext};
+use crate::snapshot::save::Saver;
+use crate::status::ApiError;
+
+/// The maximum number of concurrent tree reads. Each holds one of the blocking pool's 512 threads, and disks gain
+/// nothing from more.
+const MAX_TREES: usize = 16;
+/// How long a tree read waits for a permit.
+pub(crate) const TREE_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// State shared by these handlers.
+#[derive(Clone)]
+pub struct RoutesState {
+    pub objects: Objects,
+    pub issuer: Issuer,
+    pub blocks: Blocks,
+    pub registry: Arc<Registry>,
+    pub peers: Arc<Peers>,
+    /// Where this hub is reached, `host:port`.
+    pub advertise: String,
+    pub saver: Arc<Saver>,
+    pub(crate) metrics: Arc<MetricSources>,
+    pub(crate) permits: Arc<Semaphore>,
+    pub(crate) catalog: Arc<QueryEngine>,
+    pub(crate) audit: AuditBuffer,
+    /// Allows only one export of the catalog at a time.
+    pub(crate) exports: Arc<Semaphore>,
+    /// One lock for each namespace, which a command on locations holds while it is planned and stored.
+    pub(crate) locations: Arc<super::turns::NamespaceTurns>,
+    pub(crate) wrong_files: Arc<WrongFiles>,
+}
+
+impl RoutesState {
+    pub fn new(
+        issuer: Issuer,
+        blocks: Blocks,
+        sessions: &SessionContext,
+        advertise: String,
+        saver: Arc<Saver>,
+        metrics: Arc<MetricSources>,
+        (catalog, audit): (Arc<QueryEngine>, AuditBuffer),
+    ) -> Self {
+        let objects = issuer.objects.clone();
+        Self {
+            objects,
+            issuer,
+            blocks,
+            registry: sessions.registry.clone(),
+            peers: sessions.peers.clone(),
+            advertise,
+            saver,
+            metrics,
+            catalog,
+            audit,
+            permits: Arc::new(Semaphore::new(MAX_TREES)),
+            exports: Arc::new(Semaphore::new(1)),
+            locations: Arc::default(),
+            wrong_files: Arc::default(),
+        }
+    }
+
+    /// The rows of a query that a handler needs.
+    pub(crate) async fn rows<R: DeserializeOwned>(&self, sql: &str, filter: &RowFilter) -> Result<Vec<R>, ApiError> {
+        let answer = self.catalog.query(sql, Format::Json, filter).await?;
+        serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })
+    }
+}
+
+/// What a scrape reads besides the state that all routes share.
+pub struct MetricSources {
+    pub started: Timestamp,
+    pub own: OwnState,
+    pub requests: RequestMetrics,
+    pub memory: fluvial_model::memory::MemoryBudget,
+    /// An engine separate from the API's, so that scrapes and users' queries do not wait for each other.
+    pub catalog: QueryEngine,
+}

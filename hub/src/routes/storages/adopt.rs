@@ -1,0 +1,242 @@
+//! Adopts the copies in a Storage. The Storage's agent finds and checks the copies, page by page, and the hub records
+//! each copy in its dataset, which it creates if necessary.
+//!
+//! Invariants: the caller needs the right to create or update each dataset; a new dataset passes admission like any
+//! other; a refused copy does not stop the adoption of the other copies.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::Extensions;
+use fluvial_model::access::ActionTarget;
+use fluvial_model::causes::chain;
+use fluvial_model::copies::description::{FoundCopy, InventoryPage};
+use fluvial_model::copies::overlaps::{self, Occupant};
+use fluvial_model::datasets::adoption::{self, Adoption, Inputs};
+use fluvial_model::kinds::{self, BackupRepository, Cluster, Dataset, Namespace, Storage};
+use fluvial_model::meta::CREATOR;
+use fluvial_model::operations::backup;
+use fluvial_model::protocol::features;
+use fluvial_model::resource::{KindInfo, Resource as _};
+use fluvial_model::routing::route;
+use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_model::uri::Uri;
+use fluvial_proto::v1::TakeInventory;
+use fluvial_proto::v1::ask::Question;
+use fluvial_raft::Consistency;
+use serde_json::{Value, json};
+
+use crate::access::{Caller, Verb};
+use crate::admission::{self, CachedNamespace, Origin, References};
+use crate::api::request::options::Options;
+use crate::api::{allowed, withdraw_trust};
+use crate::audit::{self, AuditAction};
+use crate::clock::{begin, fresh_uid};
+use crate::defaults;
+use crate::objects::{Objects, visit_all};
+use crate::reads::{clusters, lend, secrets};
+use crate::routes::agents::{AgentRequestError, ask};
+use crate::routes::state::RoutesState;
+use crate::status::{ApiError, Subject};
+
+/// Maximum attempts to adopt one copy while other writers keep changing its dataset.
+const ATTEMPTS: usize = 8;
+
+/// `POST adopt?dryRun=&continue=`. The response has the next page of copies, and a `continue` token unless the page is
+/// the last.
+pub(crate) async fn adopt(
+    State(state): State<RoutesState>,
+    Path(name): Path<String>,
+    RawQuery(query): RawQuery,
+    extensions: Extensions,
+) -> Result<Json<Value>, ApiError> {
+    let options = Options::parse(query.as_deref())?;
+    let found = state.objects.get::<Storage>("", &name, Consistency::Linearizable).await?;
+    let storage = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &name)))?.object;
+    // A `continue` token has the form `INVENTORY.PAGE`. Without a token, a new inventory begins.
+    let (id, number) = match options.text("continue").filter(|token| !token.is_empty()) {
+        None => (fresh_uid(), 0),
+        Some(token) => token
+            .split_once('.')
+            .and_then(|(id, page)| Some((id.to_owned(), page.parse::<u32>().ok()?)))
+            .ok_or_else(|| ApiError::BadRequest("`continue` must be the value in the last answer".to_owned()))?,
+    };
+    let dry_run = options.dry_run()?;
+    let clusters = clusters(&state.objects, false)
+        .await?
+        .into_iter()
+        .map(|cluster| (cluster.metadata.name.clone(), cluster))
+        .collect();
+    let page = Box::pin(inventory_page(&state, &storage, &clusters, (&id, number), dry_run)).await?;
+    let storages = state.objects.list::<Storage>(Consistency::Stale).await?;
+    let storages = storages.into_iter().map(|stored| (stored.object.metadata.name.clone(), stored.object)).collect();
+    let act = AuditAction::of_fleet("adopt", "storages", &name);
+    let mut adopter = Adopter {
+        occupants: occupants(&state.objects, &storage, &storages, &page.copies).await?,
+        objects: state.objects.recorded(&audit::Origin::of(&extensions), act, 200, &state.issuer.clock),
+        state: &state,
+        extensions: &extensions,
+        storage: &storage,
+        storages,
+        clusters,
+        dry_run,
+    };
+    let mut copies = Vec::new();
+    for found in &page.copies {
+        let adopted = Box::pin(adopter.adopt(found)).await;
+        // A copy that cannot be adopted is reported with its error, and does not stop the others.
+        copies.push(adopted.unwrap_or_else(|error| Adoption::skipped(found, chain(&error))));
+    }
+    let next = (!page.is_last).then(|| format!("{id}.{}", number.saturating_add(1)));
+    Ok(Json(json!({ "copies": copies, "continue": next })))
+}
+
+/// Asks the Storage's agent for one page of the inventory `id`, which lists the copies that the Storage holds.
+pub(crate) async fn inventory_page(
+    state: &RoutesState,
+    storage: &Storage,
+    clusters: &BTreeMap<String, Cluster>,
+    (id, page): (&str, u32),
+    dry_run: bool,
+) -> Result<InventoryPage, ApiError> {
+    let cluster = &storage.spec.cluster;
+    let meta = &storage.metadata;
+    let not_now = |message: String| ApiError::NotNow { message };
+    let needed = [features::DESCRIPTIONS.to_owned()];
+    if let Some(message) = clusters.get(cluster).and_then(|cluster| features::cluster_too_old(cluster, &needed)) {
+        return Err(not_now(message));
+    }
+    let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, uri)]).await?;
+    let question = TakeInventory {
+        endpoint: json!(endpoints[0]).to_string().into_bytes().into(),
+        secrets: secrets(&state.objects, &endpoints).await?,
+        // The id includes the Storage's uid and `dry_run`, so that a `continue` token cannot resume an inventory of
+        // another Storage or in another mode.
+        id: format!("{} {dry_run} {id}", meta.uid),
+        page,
+        dry_run,
+    };
+    match ask(state, cluster, Question::TakeInventory(question)).await {
+        Ok(data) => serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() }),
+        Err(AgentRequestError::NoAgent) => Err(not_now(format!("the agent of cluster \"{cluster}\" is not connected"))),
+        Err(error) => Err(not_now(format!("storage \"{}\": {error}", meta.name))),
+    }
+}
+
+/// The places that an adopted copy could overlap: all backup repositories, and the sources and copies whose paths lie
+/// above or below one of `copies`.
+async fn occupants(
+    objects: &Objects,
+    storage: &Storage,
+    storages: &BTreeMap<String, Storage>,
+    copies: &[FoundCopy],
+) -> Result<Vec<Occupant>, ApiError> {
+    let uris =
+        copies.iter().filter(|found| found.contents.is_ok()).filter_map(|found| adoption::uri_of(storage, found));
+    let places: Vec<_> = uris.filter_map(|uri| route::storage_endpoint(storage, uri).place("")).collect();
+    if places.is_empty() {
+        return Ok(Vec::new());
+    }
+    let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
+    let mut found: Vec<Occupant> = repositories.iter().filter_map(|stored| backup::occupant(&stored.object)).collect();
+    let is_near = |occupant: &Occupant| {
+        occupant.endpoint.place("").is_some_and(|own| places.iter().any(|place| place.is_nested_with(&own)))
+    };
+    visit_all(&*objects.store, &Dataset::INFO.prefix(), Consistency::Linearizable, |page| {
+        let datasets = page.iter().filter_map(|kv| objects.decode::<Dataset>(kv).ok());
+        found.extend(datasets.flat_map(|stored| overlaps::of_dataset(&stored.object, storages)).filter(is_near));
+    })
+    .await?;
+    Ok(found)
+}
+
+/// The state for adopting the copies of one inventory page.
+struct Adopter<'a> {
+    state: &'a RoutesState,
+    /// Records its writes in the audit log under the caller's name.
+    objects: Objects,
+    extensions: &'a Extensions,
+    storage: &'a Storage,
+    storages: BTreeMap<String, Storage>,
+    clusters: BTreeMap<String, Cluster>,
+    occupants: Vec<Occupant>,
+    dry_run: bool,
+}
+
+impl Adopter<'_> {
+    fn authorize(&self, verb: Verb, info: &KindInfo, namespace: &str, name: &str) -> Result<(), ApiError> {
+        let on = ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
+        allowed(self.extensions, verb, on, None)
+    }
+
+    async fn adopt(&mut self, found: &FoundCopy) -> Result<Adoption, ApiError> {
+        let (namespace, name) = adoption::name_of(found).unwrap_or_default();
+        for _ in 0..ATTEMPTS {
+            let existing = self.objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
+            match &existing {
+                Some(_) => self.authorize(Verb::Update, &Dataset::INFO, namespace, name)?,
+                None if found.contents.is_ok() => self.authorize(Verb::Create, &Dataset::INFO, namespace, "")?,
+                None => {}
+            }
+            let inputs = Inputs {
+                storage: self.storage,
+                existing: existing.as_ref().map(|stored| &stored.object),
+                occupants: &self.occupants,
+                clusters: &self.clusters,
+                now: self.state.issuer.clock.now(),
+            };
+            let (adoption, dataset) = adoption::adopt(&inputs, found);
+            let Some(mut dataset) = dataset else { return Ok(adoption) };
+            let txn = match &existing {
+                Some(stored) => Txn::replace(dataset.key(), stored.revision, self.objects.encode(&dataset)?),
+                None => self.admit(&mut dataset).await?,
+            };
+            if self.dry_run || matches!(self.objects.txn(txn).await?, TxnOutcome::Committed { .. }) {
+                let copy = dataset.status.as_ref().and_then(|status| status.homes.last()).map(kinds::DatasetCopy::id);
+                let places = overlaps::of_dataset(&dataset, &self.storages).into_iter();
+                self.occupants.extend(places.filter(|occupant| Some(&occupant.copy) == copy.as_ref()));
+                return Ok(adoption);
+            }
+        }
+        Ok(Adoption::skipped(found, "its dataset kept changing: run the command again".to_owned()))
+    }
+
+    /// Completes a new dataset, and returns the transaction that creates it. Its namespace is created if it is missing.
+    async fn admit(&self, dataset: &mut Dataset) -> Result<Txn, ApiError> {
+        let info = &Dataset::INFO;
+        let clock = &self.state.issuer.clock;
+        begin(&mut dataset.metadata, clock.now());
+        let creator = self.extensions.get::<Caller>().and_then(Caller::user_info).map(|who| who.user.to_owned());
+        dataset.metadata.annotations.extend(creator.map(|user| (CREATOR.to_owned(), user)));
+        let refused = |error| admission::refused(Subject::new(info, &dataset.metadata.name), error);
+        let kind = kinds::find(info.group, info.plural);
+        let kind = kind.ok_or_else(|| ApiError::Internal { message: "datasets are not a known kind".to_owned() })?;
+        let mut object = dataset.to_value().map_err(|error| ApiError::Internal { message: error.to_string() })?;
+        admission::validate(kind, &object, None).map_err(refused)?;
+        let name = &dataset.metadata.namespace;
+        if self.objects.get::<Namespace>("", name, Consistency::Linearizable).await?.is_none() {
+            self.authorize(Verb::Create, &Namespace::INFO, "", "")?;
+            if self.dry_run {
+                return Ok(Txn::default());
+            }
+            let namespace = defaults::namespace(name, clock.as_ref());
+            self.objects.txn(Txn::create(namespace.key(), self.objects.encode(&namespace)?)).await?;
+        }
+        // Even if the caller is an administrator, the dataset is not marked as trusted: a user may have chosen its
+        // sources.
+        let is_administrator = crate::api::is_administrator(self.extensions);
+        let origin = Origin::Request {
+            references: References::Awaited,
+            namespace: CachedNamespace::default(),
+            is_administrator,
+        };
+        let admitted = admission::admit(&self.objects, kind, &mut object, None, origin).await.map_err(refused)?;
+        let mut txn = Txn::create(dataset.key(), self.objects.encode(&*dataset)?);
+        txn.compares.extend(admitted.compares);
+        txn.ops.extend(admitted.ops);
+        Box::pin(withdraw_trust(&self.objects, self.extensions, info, (&object, None), &mut txn)).await?;
+        Ok(txn)
+    }
+}

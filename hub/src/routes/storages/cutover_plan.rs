@@ -1,0 +1,121 @@
+//! Plans cutovers from lost or damaged sources: which datasets need one, and what going back to a version loses.
+
+use std::ops::ControlFlow;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use fluvial_model::cutover_plan::{Loss, LostSources};
+use fluvial_model::datasets::lost_sources::{Place, Search};
+use fluvial_model::kinds::{Dataset, Storage};
+use fluvial_model::manifest::{Change, Difference, Entry, diff};
+use fluvial_model::resource::Resource as _;
+use fluvial_raft::{Consistency, ListRequest};
+use serde::Deserialize;
+
+use crate::reads::{clusters, resolve};
+use crate::routes::datasets::tree::reading;
+use crate::routes::datasets::versions::VersionQuery;
+use crate::routes::lookup::dataset;
+use crate::routes::state::RoutesState;
+use crate::status::ApiError;
+
+/// How many datasets one request examines.
+const PAGE: usize = 2000;
+/// How many lost files are listed by name.
+const NAMED: usize = 20;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PlaceQuery {
+    cluster: Option<String>,
+    cloud: Option<String>,
+    /// The only Storage whose copies may become sources.
+    to: Option<String>,
+    after: Option<String>,
+}
+
+/// `GET lostsources`, in one namespace or in all.
+pub(crate) async fn lost_sources(
+    State(state): State<RoutesState>,
+    namespace: Option<Path<String>>,
+    Query(query): Query<PlaceQuery>,
+) -> Result<Json<LostSources>, ApiError> {
+    let place = match (&query.cluster, &query.cloud) {
+        (Some(cluster), None) => Place::Cluster(cluster),
+        (None, Some(cloud)) => Place::Cloud(cloud),
+        _ => return Err(ApiError::BadRequest("either `cluster` or `cloud` must say what was lost".to_owned())),
+    };
+    let objects = &state.objects;
+    let prefix = namespace.map_or_else(|| Dataset::INFO.prefix(), |Path(name)| Dataset::INFO.namespace_prefix(&name));
+    let request = ListRequest {
+        prefix: prefix.clone(),
+        after: query.after.as_ref().map(|after| format!("{prefix}{after}")),
+
+        consistency: Consistency::Linearizable,
+        ..ListRequest::page(PAGE)
+    };
+    let page = objects.store.list(request).await?;
+    let storages: Vec<_> =
+        objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|stored| stored.object).collect();
+    let clusters =
+        clusters(objects, true).await?.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
+    let search = Search::new(place, &clusters, &storages);
+    let mut items = Vec::new();
+    for kv in &page.items {
+        items.extend(search.plan(&objects.decode::<Dataset>(kv)?.object, query.to.as_deref()));
+    }
+    let next = page.items.last().filter(|_| page.more).and_then(|kv| kv.key.strip_prefix(&prefix));
+    Ok(Json(LostSources { items, next: next.map(str::to_owned) }))
+}
+
+/// `GET loss`: the files that were added or changed since a version.
+pub(crate) async fn loss(
+    State(state): State<RoutesState>,
+    Path((namespace, name)): Path<(String, String)>,
+    Query(query): Query<VersionQuery>,
+) -> Result<Json<Loss>, ApiError> {
+    let dataset = dataset(&state.objects, &namespace, &name).await?;
+    let missing = || ApiError::BadRequest("`version` must name the version to go back to".to_owned());
+    let version = query.resolve(&dataset)?.ok_or_else(missing)?;
+    let number = version.number;
+    let mut loss = Loss { version: number, ..Loss::default() };
+    if dataset.status.as_ref().is_some_and(|status| status.version == number) {
+        loss.lines.push(format!("version {number} of {:.0} is the current one, so no file goes back", version.time));
+        return Ok(Json(loss));
+    }
+    let from = resolve(&state.objects, &dataset, Some(&number.to_string())).await?;
+    let to = resolve(&state.objects, &dataset, None).await?;
+    let get = state.blocks.getter();
+    let compared = reading(&state, move || {
+        let mut visit = |difference: Difference| {
+            difference.ignoring_unknown_digests().into_iter().for_each(|difference| count(&mut loss, &difference));
+            ControlFlow::Continue(())
+        };
+        let _ = diff(from, to, &get, &mut visit)?;
+        Ok(loss)
+    });
+    let mut loss = compared.await?;
+    let files = if loss.files == 1 { "1 file".to_owned() } else { format!("{} files", loss.files) };
+    let time = version.time;
+    loss.lines
+        .insert(0, format!("going back to version {number} of {time:.0} loses {files} that the source has had since"));
+    if loss.files > NAMED as u64 {
+        loss.lines.push(format!("  … `fluvial dataset diff {name}@{number} -n {namespace}` lists all"));
+    }
+    Ok(Json(loss))
+}
+
+fn count(loss: &mut Loss, difference: &Difference) {
+    let (entry, what) = match &difference.change {
+        Change::Added(after) => (after, "added"),
+        Change::Changed { after, .. } => (after, "changed"),
+        Change::Removed(_) => return,
+    };
+    if matches!(entry, Entry::Directory { .. }) {
+        return;
+    }
+    loss.files += 1;
+    if loss.lines.len() < NAMED {
+        loss.lines.push(format!("  {} ({what} since)", difference.path.as_str()));
+    }
+}

@@ -1,0 +1,257 @@
+//! Exports the catalog as Parquet to `_catalog/NAME` in a Storage, whose agent writes the files.
+//!
+//! Invariants: an export holds only rows that its caller may query; no file is ever replaced; `_STARTED` claims the
+//! directory before any table is written, and `_SUCCESS` follows the last table; an export stops when its caller
+//! disconnects or loses a right.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::extract::{Path, State};
+use axum::http::Extensions;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse as _, Response};
+use fluvial_hub_sql::parquet::{Part, TableWriter};
+use fluvial_model::catalog::{TABLES, Table};
+use fluvial_model::copies::cutover::CATALOG_DIRECTORY;
+use fluvial_model::copies::overlaps::{self, Target};
+use fluvial_model::kinds::{BackupRepository, Cluster, Dataset, Storage};
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::names::printable;
+use fluvial_model::operations::backup;
+use fluvial_model::protocol::desired::Endpoint;
+use fluvial_model::quoting::sql_literal;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::routing::route;
+use fluvial_model::uri::Uri;
+use fluvial_raft::Consistency;
+use futures::{FutureExt as _, StreamExt as _};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::mpsc;
+
+use crate::access::{Bearer, Caller, Verb};
+use crate::api::{QUERY_RESOURCE, allowed};
+use crate::catalog::{Format, Limits, QueryEngine, RowFilter};
+use crate::rights::AuthorizationCache;
+use crate::routes::state::RoutesState;
+use crate::routes::{rights, upload};
+use crate::status::{ApiError, Subject};
+
+const PART_BYTES: usize = 16 * 1024 * 1024;
+/// The time limit for exporting one table: enough for a few billion files.
+const TABLE_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+/// How often a space is written to the response, to show the client that the hub is still working.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+const MAX_NAME_BYTES: usize = 128;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct Request {
+    name: Option<String>,
+    all_versions: bool,
+}
+
+/// The response, and the content of `_SUCCESS`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Summary {
+    uri: String,
+    started_at: Timestamp,
+    all_versions: bool,
+    tables: BTreeMap<&'static str, Totals>,
+}
+
+#[derive(Default, Serialize)]
+struct Totals {
+    rows: u64,
+    bytes: usize,
+    parts: usize,
+}
+
+struct Export {
+    state: RoutesState,
+    /// The extensions of the request, which identify the caller.
+    extensions: Extensions,
+    engine: QueryEngine,
+    filter: RowFilter,
+    storage: Storage,
+    endpoint: Endpoint,
+    directory: String,
+}
+
+fn internal(error: impl ToString) -> ApiError {
+    ApiError::Internal { message: error.to_string() }
+}
+
+fn check_name(name: &str) -> Result<(), ApiError> {
+    let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || "-_.".contains(character));
+    if is_plain && name.starts_with(char::is_alphanumeric) && name.len() <= MAX_NAME_BYTES {
+        return Ok(());
+    }
+    Err(ApiError::BadRequest(format!(
+        "name \"{}\": use up to {MAX_NAME_BYTES} letters, digits, '-', '_' and '.', beginning with a letter or digit",
+        printable(name)
+    )))
+}
+
+/// `POST export` with `{"name", "allVersions"}`. The response is the summary, or a Status if the export fails after it
+/// has started.
+pub(crate) async fn create(
+    State(state): State<RoutesState>,
+    Path(storage): Path<String>,
+    extensions: Extensions,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let filter = authorize(&state, &extensions, &storage)?;
+    let found = state.objects.get::<Storage>("", &storage, Consistency::Linearizable).await?;
+    let storage = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &storage)))?.object;
+    let Request { name, all_versions } = serde_json::from_slice(&body)
+        .map_err(|error| ApiError::BadRequest(format!("the body is not a valid export: {error}")))?;
+    let started_at = state.issuer.clock.now();
+    let name = name.unwrap_or_else(|| started_at.strftime("%Y%m%dT%H%M%S%.3fZ").to_string());
+    check_name(&name)?;
+    let permit = state.exports.clone().try_acquire_owned();
+    let permit =
+        permit.map_err(|_| ApiError::TooManyRequests { message: "this hub is running another export".into() })?;
+
+    let directory = format!("{CATALOG_DIRECTORY}/{name}");
+    let uri = format!("{}/{directory}", storage.spec.uri.trim_end_matches('/'));
+    let endpoint = route::storage_endpoint(&storage, Uri::parse(&storage.spec.uri).map_err(internal)?);
+    check_place(&state, &storage, Uri::parse(&uri).map_err(internal)?).await?;
+    let engine = state.catalog.with_limits(Limits { time: TABLE_TIMEOUT, connections: 1, ..Limits::default() });
+    let export = Box::new(Export { state, extensions, engine, filter, storage, endpoint, directory });
+    export.put("_STARTED", format!("{started_at}\n").into()).await.map_err(|error| match error {
+        ApiError::Refused { code, reason, .. } if reason == "AlreadyExists" => {
+            ApiError::Refused { code, reason, message: format!("{uri} already exists: choose another name") }
+        }
+        other => other,
+    })?;
+
+    // The response drives the work, so dropping it ends the export.
+    let work = async move {
+        let _permit = permit;
+        let summary = Summary { uri: uri.clone(), started_at, all_versions, tables: BTreeMap::new() };
+        export.run(summary).await.unwrap_or_else(|error| {
+            let mut status = error.status();
+            status["message"] = json!(format!("{uri} is incomplete: {error}"));
+            status.to_string().into()
+        })
+    };
+    let chunks = futures::stream::unfold(Some(work.boxed()), |work| async move {
+        let mut work = work?;
+        Some(match tokio::time::timeout(KEEP_ALIVE, &mut work).await {
+            Ok(answer) => (answer, None),
+            Err(_) => (Bytes::from_static(b" "), Some(work)),
+        })
+    });
+    Ok(([(CONTENT_TYPE, "application/json")], Body::from_stream(chunks.map(Ok::<_, Infallible>))).into_response())
+}
+
+/// Refuses an export directory inside a source, a copy or a repository, because their readers could then read the
+/// catalog.
+async fn check_place(state: &RoutesState, storage: &Storage, uri: Uri) -> Result<(), ApiError> {
+    #[derive(Deserialize)]
+    struct Row {
+        namespace: String,
+        dataset: String,
+    }
+    fn by_name<R: fluvial_model::resource::Resource>(all: Vec<crate::objects::Stored<R>>) -> BTreeMap<String, R> {
+        all.into_iter().map(|stored| (stored.object.meta().name.clone(), stored.object)).collect()
+    }
+    // Schemes and servers have several spellings, so the query only finds candidates. The overlap check below decides.
+    let rest = sql_literal(&format!("{}{}/", uri.authority(), uri.path()));
+    let is_above = format!("instr({rest}, rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/') = 1");
+    let sql = format!(
+        "select namespace, dataset from sources where {is_above} union select namespace, dataset from homes where {is_above}"
+    );
+    let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
+    let objects = &state.objects;
+    let storages = by_name(objects.list::<Storage>(Consistency::Linearizable).await?);
+    let clusters = by_name(objects.list::<Cluster>(Consistency::Stale).await?);
+    let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
+    let mut occupants: Vec<_> = repositories.iter().filter_map(|stored| backup::occupant(&stored.object)).collect();
+    for Row { namespace, dataset } in serde_json::from_slice::<Vec<Row>>(&answer.bytes).map_err(internal)? {
+        let found = objects.get::<Dataset>(&namespace, &dataset, Consistency::Stale).await?;
+        occupants.extend(found.iter().flat_map(|found| overlaps::of_dataset(&found.object, &storages)));
+    }
+    let endpoint = &route::storage_endpoint(storage, uri);
+    let target =
+        Target { endpoint, cluster: &storage.spec.cluster, dataset: ("-", ""), advice: "choose another Storage" };
+    let refused =
+        |message| ApiError::Conflict { subject: Subject::new(&Storage::INFO, &storage.metadata.name), message };
+    overlaps::preconditions(target, &occupants, &clusters).map(drop).map_err(refused)
+}
+
+/// Checks that the caller may export to `storage` now, and returns the rows that they may see.
+fn authorize(state: &RoutesState, extensions: &Extensions, storage: &str) -> Result<RowFilter, ApiError> {
+    let cache: AuthorizationCache = extensions.get().cloned().unwrap_or_default();
+    if let Some(bearer) = extensions.get::<Bearer>() {
+        bearer.check(&cache, state.issuer.clock.now())?;
+    }
+    allowed(extensions, Verb::Query, QUERY_RESOURCE, None)?;
+    allowed(extensions, Verb::Create, rights::export_to(storage), None)?;
+    Ok(RowFilter::of(&cache, extensions.get().unwrap_or(&Caller::default())))
+}
+
+impl Export {
+    /// Writes every table and then the summary. Returns the summary as JSON.
+    async fn run(&self, mut summary: Summary) -> Result<Bytes, ApiError> {
+        for table in TABLES {
+            let condition = match table.name {
+                "files" | "directories" if summary.all_versions => " WHERE version > 0",
+                // Skip this table, which has rows only in a query that names two versions.
+                "file_changes" => continue,
+                _ => "",
+            };
+            summary.tables.insert(table.name, self.write_table(table, condition).await?);
+        }
+        let summary = Bytes::from(serde_json::to_vec_pretty(&summary).map_err(internal)?);
+        self.put("_SUCCESS", summary.clone()).await?;
+        Ok(summary)
+    }
+
+    /// Exports one table. The next Parquet file is encoded while the previous file is uploaded.
+    async fn write_table(&self, table: &'static Table, condition: &str) -> Result<Totals, ApiError> {
+        let columns: Vec<&str> = table.columns.iter().map(|column| column.name).collect();
+        let sql = format!("SELECT {} FROM {}{condition}", columns.join(", "), table.name);
+        let mut writer = TableWriter::new(table, PART_BYTES).map_err(internal)?;
+        let (sender, mut parts) = mpsc::channel(1);
+        let read = self.engine.read(&sql, &self.filter, Arc::default(), move |statement| {
+            let mut rows = statement.raw_query();
+            while let Some(row) = rows.next()? {
+                if writer.push(row).transpose().is_some_and(|part| sender.blocking_send(part).is_err()) {
+                    return Ok(());
+                }
+            }
+            // Only a failed upload closes the channel, and it reports its own error.
+            let _ = sender.blocking_send(writer.finish());
+            Ok(())
+        });
+        let upload = async move {
+            let mut totals = Totals::default();
+            while let Some(part) = parts.recv().await {
+                let Part { bytes, rows } = part.map_err(internal)?;
+                let path = format!("{}/part-{:05}.parquet", table.name, totals.parts);
+                totals =
+                    Totals { rows: totals.rows + rows, bytes: totals.bytes + bytes.len(), parts: totals.parts + 1 };
+                self.put(&path, bytes.into()).await?;
+            }
+            Ok(totals)
+        };
+        let ((), totals) = tokio::try_join!(read.map(|read| read.map_err(ApiError::from)), upload)?;
+        Ok(totals)
+    }
+
+    async fn put(&self, name: &str, data: Bytes) -> Result<(), ApiError> {
+        if authorize(&self.state, &self.extensions, &self.storage.metadata.name)? != self.filter {
+            return Err(ApiError::NotNow { message: "your rights changed during the export: run it again".into() });
+        }
+        let path = RelativePath::parse(&format!("{}/{name}", self.directory)).map_err(internal)?;
+        upload::put(&self.state, &self.storage.spec.cluster, &self.endpoint, &path, data, true).boxed().await
+    }
+}

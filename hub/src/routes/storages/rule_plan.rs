@@ -1,0 +1,195 @@
+//! Previews what a CopyRule would do and what it would cost. Nothing is stored.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::Extensions;
+use fluvial_model::access::ActionTarget;
+use fluvial_model::datasets::protection::{self, Inputs};
+use fluvial_model::kinds::copyrule::{PlannedCopy, RulePlan};
+use fluvial_model::kinds::{CopyRule, DATA_GROUP, Dataset, Link, Storage};
+use fluvial_model::meta::TRUSTED;
+use fluvial_model::resource::{Kind, Resource};
+use fluvial_model::rule_change::RuleChange;
+use fluvial_raft::Consistency;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::access::Verb;
+use crate::admission;
+use crate::api::{allowed, is_administrator};
+use crate::objects::visit_all;
+use crate::reads::clusters;
+use crate::routes::state::RoutesState;
+use crate::status::{ApiError, Subject};
+
+/// The maximum number of datasets that a preview plans. Further datasets are only counted.
+const MAX_ITEMS: usize = 1000;
+
+fn by_name<R: Resource>(objects: impl IntoIterator<Item = R>) -> BTreeMap<String, R> {
+    objects.into_iter().map(|object| (object.meta().name.clone(), object)).collect()
+}
+
+#[derive(Deserialize)]
+pub(crate) struct PlanQuery {
+    /// The body's spec is a [`RuleChange`] to the stored rule.
+    #[serde(default)]
+    merge: bool,
+}
+
+/// `POST plan`, with the rule as the body.
+pub(crate) async fn create(
+    State(state): State<RoutesState>,
+    Path((namespace, name)): Path<(String, String)>,
+    Query(query): Query<PlanQuery>,
+    extensions: Extensions,
+    body: axum::body::Bytes,
+) -> Result<Json<RulePlan>, ApiError> {
+    // The preview names the namespace's datasets, so the caller must be allowed to list them.
+    let datasets = ActionTarget::Resource {
+        group: DATA_GROUP,
+        resource: "datasets",
+        subresource: "",
+        namespace: &namespace,
+        name: "",
+    };
+    allowed(&extensions, Verb::List, datasets, None)?;
+    let unreadable =
+        |error: &dyn std::error::Error| ApiError::BadRequest(format!("the body must be a CopyRule: {error}"));
+    let body: Value = serde_json::from_slice(&body).map_err(|error| unreadable(&error))?;
+    let old =
+        state.objects.get::<CopyRule>(&namespace, &name, Consistency::Linearizable).await?.map(|stored| stored.object);
+    let stored = ActionTarget::Resource {
+        group: CopyRule::INFO.group,
+        resource: CopyRule::INFO.plural,
+        subresource: "",
+        namespace: &namespace,
+        name: &name,
+    };
+    // The warnings would reveal the stored rule, so it is ignored for a caller who may not read it.
+    let may_read = allowed(&extensions, Verb::Get, stored, None);
+    let old = old.filter(|_| may_read.is_ok());
+    let spec = if query.merge {
+        may_read?;
+        let change = RuleChange::deserialize(&body["spec"]).map_err(|error| unreadable(&error))?;
+        change.apply_to(old.as_ref().map(|old| &old.spec)).map_err(|why| ApiError::BadRequest(why.to_owned()))?
+    } else {
+        CopyRule::from_value(&body).map_err(|error| unreadable(&error))?.spec
+    };
+    let mut rule = CopyRule::new(&namespace, &name, spec);
+    rule.metadata.creation_timestamp = old.as_ref().and_then(|old| old.metadata.creation_timestamp);
+    // Mark the rule as the API would when storing it, because an administrator's rule is exempt from grants.
+    rule.metadata.annotations.insert(TRUSTED.to_owned(), is_administrator(&extensions).to_string());
+    let object = rule.to_value().map_err(|error| unreadable(&error))?;
+    let refused = |error| admission::refused(Subject::new(&CopyRule::INFO, &name), error);
+    admission::validate(&Kind::of::<CopyRule>(), &object, None).map_err(refused)?;
+    let old = old.map(|old| json!({ "spec": old.spec }));
+    let warnings =
+        admission::rules::check(&state.objects, &CopyRule::INFO, &object, old.as_ref()).await.map_err(refused)?;
+    Ok(Json(RulePlan { warnings, ..Box::pin(plan(&state, &rule, Vec::new(), Vec::new())).await? }))
+}
+
+/// The rules that protect these datasets now. They may name the paths of the copies.
+fn rule_names(datasets: &[Dataset]) -> BTreeSet<String> {
+    let states = datasets
+        .iter()
+        .flat_map(|dataset| &dataset.status)
+        .flat_map(|status| &status.protection)
+        .flat_map(|protection| &protection.rules);
+    states.map(|state| state.rule.clone()).filter(|name| !name.is_empty()).collect()
+}
+
+/// Plans a valid rule. The given datasets and Storages need not be stored, and replace stored ones of the same names.
+pub(crate) async fn plan(
+    state: &RoutesState,
+    rule: &CopyRule,
+    mut selected: Vec<Dataset>,
+    given_storages: Vec<Storage>,
+) -> Result<RulePlan, ApiError> {
+    let objects = &state.objects;
+    let namespace = &rule.metadata.namespace;
+    let choice = &rule.spec.datasets;
+    let mut plan = RulePlan { datasets: selected.len() as u64, spec: rule.spec.clone(), ..RulePlan::default() };
+    let given: Vec<String> = selected.iter().map(|dataset| dataset.metadata.name.clone()).collect();
+    // Find the stored datasets that the rule selects. A few names are read one by one; otherwise the namespace is
+    // listed.
+    if choice.selector.is_some() || choice.names.len() > MAX_ITEMS {
+        visit_all(&*objects.store, &Dataset::INFO.namespace_prefix(namespace), Consistency::Linearizable, |page| {
+            let all = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
+            for dataset in
+                all.filter(|dataset| choice.includes(&dataset.metadata) && !given.contains(&dataset.metadata.name))
+            {
+                plan.datasets += 1;
+                if selected.len() < MAX_ITEMS {
+                    selected.push(dataset);
+                }
+            }
+        })
+        .await?;
+    } else {
+        let names: BTreeSet<&String> = choice.names.iter().filter(|name| !given.contains(name)).collect();
+        for name in names {
+            selected.extend(
+                objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?.map(|stored| stored.object),
+            );
+        }
+        plan.datasets = selected.len() as u64;
+    }
+    // The rules that already protect these datasets may determine the paths of the copies.
+    let mut others = Vec::new();
+    for name in rule_names(&selected) {
+        others.extend(objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?.map(|stored| stored.object));
+    }
+    let grants = &fluvial_hub_core::grants::load(objects).await?;
+    let storages = by_name(
+        objects
+            .list::<Storage>(Consistency::Stale)
+            .await?
+            .into_iter()
+            .map(|stored| stored.object)
+            .chain(given_storages),
+    );
+    let links = by_name(objects.list::<Link>(Consistency::Stale).await?.into_iter().map(|stored| stored.object));
+    let clusters = by_name(clusters(objects, true).await?);
+    let now = state.issuer.clock.now();
+
+    // Each planned copy takes room in its Storage, which the following datasets then cannot use.
+    let used = storages.iter().map(|(name, storage)| (name.clone(), storage.allocated_bytes()));
+    let used = RefCell::new(used.collect::<BTreeMap<String, u64>>());
+    let used_bytes = |storage: &str| used.borrow().get(storage).copied().unwrap_or_default();
+    for dataset in &selected {
+        let storages = &storages;
+        let clusters = &clusters;
+        let steady_since = Some(now);
+        let rules: Vec<&CopyRule> =
+            others.iter().filter(|rule| rule.spec.datasets.includes(&dataset.metadata)).collect();
+        let inputs = Inputs {
+            dataset,
+            rules: &rules,
+            grants,
+            storages,
+            clusters,
+            operations: &[],
+            used_bytes: &used_bytes,
+            protected: 0,
+            steady_since,
+            deletion_time: now,
+            now,
+        };
+        let item = protection::preview(&inputs, rule, &links);
+        for copy in item.copies.iter().filter(|copy| !copy.exists) {
+            *used.borrow_mut().entry(copy.storage.clone()).or_default() += copy.bytes;
+        }
+        plan.unmet += u64::from(item.problem.is_some());
+        plan.items.push(item);
+    }
+    let copies = || plan.items.iter().flat_map(|item| &item.copies);
+    // A total cost is unknown as soon as the cost of one copy is.
+    let total = |of: fn(&PlannedCopy) -> Option<f64>| copies().try_fold(0.0, |sum, copy| Some(sum + of(copy)?));
+    let totals = (copies().map(|copy| copy.bytes).sum(), total(|copy| copy.cost), total(|copy| copy.cost_per_month));
+    (plan.bytes, plan.cost, plan.cost_per_month) = totals;
+    plan.keep_seconds = rule.spec.keep_seconds();
+    Ok(plan)
+}

@@ -1,0 +1,166 @@
+//! Checks a Storage: an agent writes and deletes a small file there or, in a full check, tries every kind of request.
+//! The result from the Storage's own agent becomes the Storage's condition `Ready`.
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use fluvial_model::kinds::{Cluster, Storage};
+use fluvial_model::protocol::features;
+use fluvial_model::readiness::{Health, Readiness};
+use fluvial_model::reason::Reason;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::routing::route;
+use fluvial_model::storage_check::CheckReport;
+use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_model::tenancy::lending::{self, Access};
+use fluvial_model::uri::Uri;
+use fluvial_proto::v1::CheckStorage;
+use fluvial_proto::v1::ask::Question;
+use fluvial_raft::Consistency;
+use jiff::Timestamp;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::reads::{clusters, lend, need_identity, secrets};
+use crate::routes::agents::{AgentRequestError, ask};
+use crate::routes::state::RoutesState;
+use crate::status::{ApiError, Subject};
+
+/// The reason of the condition `Ready` if no agent could check the Storage.
+const NOT_CHECKED: &str = "NotChecked";
+/// The reason of the condition `Ready` if a check could not delete its test file.
+pub(crate) const CANNOT_DELETE: &str = "CannotDelete";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct CheckQuery {
+    /// Try every kind of request, not only a write and a delete.
+    full: bool,
+    /// The cluster that runs the check, instead of the Storage's own cluster.
+    cluster: Option<String>,
+}
+
+/// `POST check`. `writable` is null if the agent could not run the check. If the Storage asks for an agent's cloud
+/// identity, `lentOn` names the clusters that lend it.
+pub(crate) async fn check(
+    State(state): State<RoutesState>,
+    Path(name): Path<String>,
+    Query(CheckQuery { full, cluster }): Query<CheckQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let found = state.objects.get::<Storage>("", &name, Consistency::Linearizable).await?;
+    let storage = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &name)))?.object;
+    let answer = Box::pin(ask_agent(&state, &storage, cluster.as_ref(), full)).await?;
+    if answer["cluster"] == storage.spec.cluster && answer["writable"].is_boolean() {
+        record(&state, &storage, &readiness(&answer)).await;
+    }
+    Ok(Json(answer))
+}
+
+/// Asks the Storage's own agent to check the Storage, and records the result. Returns whether the agent ran the check.
+pub(crate) async fn check_own(state: &RoutesState, storage: &Storage) -> bool {
+    let cluster = &storage.spec.cluster;
+    let found = match state.objects.get::<Cluster>("", cluster, Consistency::Stale).await {
+        Ok(None) => Readiness::new(Health::Reconciling, "ClusterNotFound", format!("no cluster {cluster}")),
+        Ok(Some(_)) => match Box::pin(ask_agent(state, storage, None, false)).await {
+            Ok(answer) => readiness(&answer),
+            Err(error) => Readiness::new(Health::Reconciling, NOT_CHECKED, error.to_string()),
+        },
+        Err(_) => return false,
+    };
+    record(state, storage, &found).await;
+    found.health != Health::Reconciling
+}
+
+fn readiness(answer: &Value) -> Readiness {
+    let message = answer["message"].as_str().unwrap_or_default();
+    match answer["writable"].as_bool() {
+        Some(true) => Readiness::new(Health::Ready, "Writable", "its agent has written and deleted a file"),
+        Some(false) if answer["cannotDelete"] == true => Readiness::new(Health::Stalled, CANNOT_DELETE, message),
+        Some(false) => Readiness::new(Health::Stalled, "NotWritable", message),
+        None => Readiness::new(Health::Reconciling, NOT_CHECKED, message),
+    }
+}
+
+/// Stores the result in the condition `Ready`, unless the Storage's spec has changed since it was read. A failure to
+/// store is ignored, because a later check stores its own result.
+async fn record(state: &RoutesState, checked: &Storage, found: &Readiness) {
+    const ATTEMPTS: usize = 4;
+    let objects = &state.objects;
+    let metadata = &checked.metadata;
+    for _ in 0..ATTEMPTS {
+        let Ok(Some(held)) = objects.get::<Storage>("", &metadata.name, Consistency::Linearizable).await else {
+            return;
+        };
+        let mut next = held.object.clone();
+        found.record(&mut next.status.get_or_insert_default().conditions, metadata.generation, Timestamp::now());
+        if (&next.metadata.uid, next.metadata.generation) != (&metadata.uid, metadata.generation) || next == held.object
+        {
+            return;
+        }
+        let Ok(value) = objects.encode(&next) else { return };
+        if !matches!(objects.txn(Txn::replace(next.key(), held.revision, value)).await, Ok(TxnOutcome::Conflict { .. }))
+        {
+            return;
+        }
+    }
+}
+
+async fn ask_agent(
+    state: &RoutesState,
+    storage: &Storage,
+    cluster: Option<&String>,
+    full: bool,
+) -> Result<Value, ApiError> {
+    let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    let own = &storage.spec.cluster;
+    let cluster = cluster.unwrap_or(&storage.spec.cluster);
+    if uri.is_local() && cluster != own {
+        return Err(ApiError::BadRequest(format!("only cluster \"{own}\" reaches {uri}")));
+    }
+    let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, uri)]).await?;
+    let mut lent_on = if need_identity(&endpoints) { clusters(&state.objects, true).await? } else { Vec::new() };
+    lent_on.retain(|cluster| {
+        cluster.status.is_some() && lending::refusal_in(cluster, &endpoints, Access::Write).is_none()
+    });
+    let checker = lent_on.iter().find(|lender| lender.metadata.name == *cluster);
+    if let Some(message) =
+        checker.and_then(|cluster| features::cluster_too_old(cluster, &features::needed_to_read(&endpoints)))
+    {
+        return Err(ApiError::NotNow { message });
+    }
+    let secrets = secrets(&state.objects, &endpoints).await?;
+    let question = CheckStorage {
+        endpoint: json!(endpoints[0]).to_string().into_bytes().into(),
+        secrets,
+        full,
+        ..CheckStorage::default()
+    };
+    let mut report = CheckReport::default();
+    let mut cannot_delete = false;
+    let (writable, message) = match ask(state, cluster, Question::CheckStorage(question)).await {
+        Ok(data) => {
+            // An older agent only writes and deletes a file, and sends an empty reply instead of a report.
+            if !data.is_empty() {
+                report =
+                    serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+            }
+            cannot_delete = !report.left_behind.is_empty();
+            let problem = report.problem();
+            (Some(problem.is_none()), problem.unwrap_or_default())
+        }
+        // Older agents do not support the request.
+        Err(AgentRequestError::Problem { problem, .. }) if problem.reason == Reason::Unsupported => {
+            (None, problem.message)
+        }
+        Err(AgentRequestError::Problem { problem, .. }) => {
+            cannot_delete = problem.reason == Reason::NotCleanedUp;
+            (Some(false), format!("{}: {}", problem.reason, problem.message))
+        }
+        Err(AgentRequestError::NoAgent) => (None, format!("the agent of cluster \"{cluster}\" is not connected")),
+        Err(error) => (None, error.to_string()),
+    };
+    let lent_on: Vec<_> = lent_on.iter().map(|cluster| &cluster.metadata.name).collect();
+    Ok(json!({
+        "cluster": cluster, "writable": writable, "message": message,
+        "calls": report.calls, "leftBehind": report.left_behind, "cannotDelete": cannot_delete, "lentOn": lent_on,
+    }))
+}

@@ -1,0 +1,54 @@
+//! Remembers which sources have delivered a file with the wrong digest.
+//!
+//! A download detects a wrong digest only at its end, when it can no longer change its source or send an error. The
+//! client's next attempt then uses another source, or is told the cause.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use fluvial_model::manifest::Digest;
+use fluvial_model::poison::Locked as _;
+use fluvial_model::routing::route::Source;
+
+const MAX_REMEMBERED: usize = 1024;
+/// Once all sources have failed for a file, downloads are refused for this long. Later ones try again, because the file
+/// may have been repaired.
+const REFUSAL_TIME: Duration = Duration::from_secs(5);
+/// For how long a source is avoided for a file.
+const AVOIDANCE_TIME: Duration = Duration::from_mins(10);
+
+#[derive(Default)]
+pub(crate) struct WrongFiles(Mutex<VecDeque<(Digest, Source, Instant)>>);
+
+impl WrongFiles {
+    fn all(&self) -> MutexGuard<'_, VecDeque<(Digest, Source, Instant)>> {
+        self.0.locked()
+    }
+
+    pub fn add(&self, digest: Digest, source: &Source) {
+        let mut all = self.all();
+        all.truncate(MAX_REMEMBERED);
+        all.push_front((digest, source.clone(), Instant::now()));
+    }
+
+    /// Lets the next download try all sources again.
+    pub fn forget(&self, digest: Digest) {
+        self.all().retain(|(known, ..)| *known != digest);
+    }
+
+    /// Returns the sources that have not failed for this digest. If all have failed, their failures are forgotten. The
+    /// result is then empty if the last failure was just now, and otherwise has all sources.
+    pub fn others(&self, digest: Digest, sources: &[Source]) -> Vec<Source> {
+        let mut all = self.all();
+        all.retain(|(_, _, time)| time.elapsed() < AVOIDANCE_TIME);
+        let has_failed = |source: &&Source| all.iter().any(|(known, wrong, _)| *known == digest && wrong == *source);
+        let others: Vec<Source> = sources.iter().filter(|source| !has_failed(source)).cloned().collect();
+        if !others.is_empty() {
+            return others;
+        }
+        let is_recent = all.iter().any(|(known, _, time)| *known == digest && time.elapsed() < REFUSAL_TIME);
+        all.retain(|(known, ..)| *known != digest);
+        if is_recent { Vec::new() } else { sources.to_vec() }
+    }
+}

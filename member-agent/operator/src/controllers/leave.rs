@@ -1,0 +1,115 @@
+//! ⑤ Removes everything the operator created when the cluster leaves its hub.
+//!
+//! User-created Datasets stay, with their status cleared. PVCs in use disappear when their pods exit.
+
+use fluvial_model::engines::RUNTIMES;
+use fluvial_model::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, Dataset};
+use fluvial_model::resource::{KindInfo, Resource as _};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
+use kube::{Client, ResourceExt as _};
+use serde_json::json;
+
+use crate::context::delete;
+use crate::controllers::owners::set_owner;
+use crate::controllers::version_claims::VERSION_CLAIM;
+use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
+use crate::error::Error;
+use crate::informer::resource;
+use crate::service::Service;
+use crate::{claims, webhook};
+
+/// What is left after a cleanup pass.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RemainingObjects {
+    /// PVs and PVCs still in use by pods.
+    pub in_use: usize,
+}
+
+/// Runs one cleanup pass. Call it after the operator has stopped, until nothing remains.
+pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<RemainingObjects, Error>> {
+    async move {
+        claims::receiver::sweep(client, Vec::new).await?;
+        if service == Service::Fluids {
+            // Remove only the loads that the hub created. Fluid owns the status of the other objects.
+            forget_kind(client, &DataLoad::INFO, false).await?;
+            return Ok(RemainingObjects::default());
+        }
+        webhook::forget(client).await?;
+        // Delete all Jobs explicitly. Those of processes that users created would survive the deletion of the hub's
+        // objects.
+        let all = Api::<Job>::all(client.clone());
+        let ours = ListParams::default().labels(&format!("{MANAGED_BY}={MANAGER}"));
+        for job in all.list(&ours).await.map_err(Error::api("list Jobs"))?.items {
+            let of = Api::<Job>::namespaced(client.clone(), &job.namespace().unwrap_or_default());
+            match of.delete(&job.name_any(), &DeleteParams::background()).await {
+                Err(kube::Error::Api(status)) if status.code == 404 => {}
+                gone => drop(gone.map_err(Error::api("delete the Job of a DataProcess"))?),
+            }
+        }
+        for info in
+            [&DataLoad::INFO, &DataMigrate::INFO, &DataBackup::INFO, &DataProcess::INFO].into_iter().chain(RUNTIMES)
+        {
+            let kind = resource(info);
+            for object in list(client, &kind).await? {
+                set_owner(client, &kind, &object, None).await?;
+            }
+        }
+        // Keep the status of processes, or finished ones would run again.
+        forget_kind(client, &DataProcess::INFO, false).await?;
+        for info in [&Dataset::INFO].into_iter().chain(RUNTIMES) {
+            forget_kind(client, info, true).await?;
+        }
+        let all = Api::<PersistentVolumeClaim>::all(client.clone());
+        let claims = all.list(&ours).await.map_err(Error::api("list claims"))?.items;
+        for claim in claims.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none()) {
+            let of = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace().unwrap_or_default());
+            delete(&of, &claim.name_any(), "delete a claim").await?;
+        }
+        let all = Api::<PersistentVolume>::all(client.clone());
+        let volumes = all.list(&ours).await.map_err(Error::api("list volumes"))?.items;
+        for volume in volumes.iter().filter(|volume| volume.metadata.deletion_timestamp.is_none()) {
+            delete(&all, &volume.name_any(), "delete a volume").await?;
+        }
+        Ok(RemainingObjects { in_use: claims.len() + volumes.len() })
+    }
+    .boxed()
+}
+
+/// Deletes the hub-created objects of a kind and, if `clear_status`, clears the status of the others.
+async fn forget_kind(client: &Client, info: &KindInfo, clear_status: bool) -> Result<(), Error> {
+    let kind = resource(info);
+    for object in list(client, &kind).await? {
+        let namespace = object.namespace().unwrap_or_default();
+        let name = object.name_any();
+        let of = Api::<DynamicObject>::namespaced_with(client.clone(), &namespace, &kind);
+        if claims::has_pvc_sources(&object) {
+            let exporters = Api::<Deployment>::namespaced(client.clone(), &namespace);
+            delete(&exporters, &claims::exporter_name(&name), "delete the Deployment for the claims of a Dataset")
+                .await?;
+        }
+        if object.labels().contains_key(FROM_HUB) || object.labels().contains_key(VERSION_CLAIM) {
+            delete(&of, &name, "delete an object created by the hub").await?;
+        } else if clear_status && object.data.get("status").is_some() {
+            let cleared =
+                of.patch_status(&name, &PatchParams::default(), &Patch::Merge(json!({ "status": null }))).await;
+            match cleared {
+                Err(kube::Error::Api(status)) if status.code == 404 => {}
+                cleared => cleared.map(drop).map_err(Error::api("clear the status"))?,
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn list(client: &Client, kind: &ApiResource) -> Result<Vec<DynamicObject>, Error> {
+    match Api::<DynamicObject>::all_with(client.clone(), kind).list(&ListParams::default()).await {
+        // The cluster does not have the kind.
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
+        listed => Ok(listed.map_err(Error::api("list the managed objects"))?.items),
+    }
+}

@@ -1,0 +1,234 @@
+//! ⑤⑦ Finds the claim through which pods get a dataset of the hub, or the reason why there is none. Jobs mount that
+//! claim, and Placements are ready only when it exists.
+//!
+//! Invariant: a claim's name proves nothing, because the cluster may use the hub's name for something else. A claim
+//! counts only if it is bound to a volume whose handle names the dataset.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_model::kinds::dataset::annotations;
+use fluvial_model::kinds::dataset::reference::split_reference;
+use fluvial_model::kinds::{Dataset, DatasetPhase};
+use fluvial_model::manifest::short_hash;
+use fluvial_model::names::NameRule;
+use fluvial_model::poison::Locked as _;
+use fluvial_model::protocol::desired::CacheWork;
+use fluvial_model::protocol::report::{ClaimStates, Problem, numbered_claim};
+use fluvial_model::reason::Reason;
+use kube::ResourceExt as _;
+use kube::runtime::reflector::ObjectRef;
+use tokio::time::Instant;
+
+use crate::agent::{CacheClaims, NamespacedName};
+use crate::context::{Context, RETRY, claimed_by, read};
+use crate::controllers::binding::dataset_of;
+use crate::controllers::released::UsedClaims;
+use crate::controllers::shared;
+use crate::controllers::version_claims::{VERSION_CLAIM, claim_name};
+use crate::dataset::{self, is_from_hub};
+use crate::informer::{debounce, reference};
+
+/// The shortest pause between two checks of all claims.
+const DEBOUNCE: Duration = Duration::from_millis(200);
+
+/// Keeps the agent informed of which claims pods can mount.
+pub(crate) async fn report(context: Arc<Context>) {
+    if !context.datasets.wait_for_sync().await || !context.wait_for_sync().await {
+        return;
+    }
+    loop {
+        let started = Instant::now();
+        let finder = ClaimFinder::new(&context);
+        let states = context.dataset_states();
+        let mut used = UsedClaims::default();
+        let mut by_cache = HashMap::new();
+        let mut awaits_pods = false;
+        for cache in states.values().filter_map(|state| state.cache.as_ref()) {
+            let unused = used.unused(&context, cache).await;
+            awaits_pods |= unused != cache.released_claims();
+            let rescan_requested = finder.rescan_requested(cache).unwrap_or_default();
+            by_cache.insert(
+                cache.dataset.cache_id(),
+                CacheClaims { states: finder.states(cache), unused, rescan_requested },
+            );
+        }
+        context.agent.record_claims(by_cache);
+        tokio::time::sleep(debounce(started, DEBOUNCE)).await;
+        tokio::select! {
+            () = context.claims_changed.notified() => {}
+            () = tokio::time::sleep(RETRY), if awaits_pods => {}
+        }
+    }
+}
+
+fn pending(message: String) -> Problem {
+    Problem { reason: Reason::ClaimPending, message, retrying: true }
+}
+
+/// Looks up claims in the informer caches.
+pub(crate) struct ClaimFinder<'a> {
+    context: &'a Context,
+    /// The names of the cluster's own Datasets, by their names on the hub.
+    local_names: HashMap<NamespacedName, NamespacedName>,
+}
+
+impl<'a> ClaimFinder<'a> {
+    pub(crate) fn new(context: &'a Context) -> Self {
+        // A restarted agent has not registered its Datasets yet, so also take their names on the hub from their
+        // volumes.
+        let of_volumes = context.volumes.state().into_iter().filter_map(|volume| {
+            let (namespace, on_hub) = volume.spec.as_ref()?.csi.as_ref()?.volume_handle.split_once('/')?;
+            let (_, name) = claimed_by(&volume)?;
+            Some(((namespace.to_owned(), on_hub.to_owned()), (namespace.to_owned(), name.clone())))
+        });
+        Self { context, local_names: of_volumes.chain(context.called()).collect() }
+    }
+
+    fn states(&self, cache: &CacheWork) -> ClaimStates {
+        let mut states = ClaimStates::from([(String::new(), self.problem(cache, None))]);
+        for version in &cache.versions {
+            for reference in &version.references {
+                let problem = self.problem(cache, Some(reference));
+                states.insert(numbered_claim(reference, version.number), problem.clone());
+                states.insert(reference.clone(), problem);
+            }
+        }
+        states
+    }
+
+    /// A digest of the request for a scan on a placed Dataset. The request itself may be of any length.
+    fn rescan_requested(&self, cache: &CacheWork) -> Option<String> {
+        let key = &cache.dataset;
+        let object = self.context.datasets.get(&reference(&self.context.kind, &key.namespace, &key.name))?;
+        let request = object.annotations().get(annotations::REQUESTED)?;
+        object.labels().contains_key(dataset::FROM_HUB).then(|| short_hash(request, 16))
+    }
+
+    /// Why pods cannot use a claim. Even a bound claim may be unusable, for example if its Dataset's engine is down.
+    fn problem(&self, cache: &CacheWork, version: Option<&str>) -> Option<Problem> {
+        let claim = match self.find(cache, version) {
+            Ok(claim) => claim,
+            Err(problem) => return Some(problem),
+        };
+        let object = self.context.datasets.get(&reference(&self.context.kind, &cache.dataset.namespace, &claim))?;
+        // The phase `Failed` does not make a bound claim unusable. It refers to the last scan or to the cache, and the
+        // cache reports its failures separately.
+        if matches!(object.data["status"]["phase"].as_str(), Some("Bound" | "Failed")) {
+            return None;
+        }
+        read(&object).ok().as_ref().map(from_status)
+    }
+
+    /// The name of the bound claim that shows a cache's dataset, or one of its pinned versions.
+    pub(crate) fn find(&self, cache: &CacheWork, version: Option<&str>) -> Result<String, Problem> {
+        let namespace = &cache.dataset.namespace;
+        let name = self.local_name(cache)?;
+        let Some(version) = version else {
+            return if self.shows(name, cache, None) { Ok(name.clone()) } else { Err(self.cause(cache, name)) };
+        };
+        let awaited = || pending(format!("waiting for the claim of {name}@{version}"));
+        let number = cache.version(version).ok_or_else(awaited)?.number;
+        let mut claim = claim_name(name, version);
+        if NameRule::Dns1123Subdomain.problem(&claim).is_some() {
+            claim = claim_name(name, &number.to_string());
+        }
+        if self.shows(&claim, cache, Some(number)) {
+            return Ok(claim);
+        }
+        // A version's claim depends on the main Dataset object, but not on that Dataset's own claim. So a refusal of
+        // the main claim is ignored as long as the Dataset exists.
+        if let Err(problem) = self.find(cache, None)
+            && !problem.retrying
+            && (problem.reason != Reason::ClaimRefused || self.dataset(namespace, name).is_none())
+        {
+            return Err(problem);
+        }
+        let owner = self.dataset(namespace, &claim).ok_or_else(awaited)?;
+        if owner.metadata.labels.contains_key(VERSION_CLAIM) {
+            Err(from_status(&owner))
+        } else {
+            Err(name_taken(&owner))
+        }
+    }
+
+    /// The name that a cache's Dataset has in the cluster, or should have.
+    fn local_name<'b>(&'b self, cache: &'b CacheWork) -> Result<&'b String, Problem> {
+        if !cache.own {
+            return Ok(&cache.dataset.name);
+        }
+        let known = self.local_names.get(&(cache.dataset.namespace.clone(), cache.dataset.name.clone()));
+        known.map(|(_, name)| name).ok_or_else(|| pending("its Dataset is being registered".to_owned()))
+    }
+
+    /// Whether a new pod that mounts `claim` gets the cache's dataset, at the version `number` if there is one.
+    fn shows(&self, claim: &str, cache: &CacheWork, number: Option<u64>) -> bool {
+        let Some(handle) = self.handle(&cache.dataset.namespace, claim) else { return false };
+        let (dataset, version) = split_reference(dataset_of(&handle));
+        let has_version = match version {
+            Some(version) => cache.version(version).is_some_and(|pinned| Some(pinned.number) == number),
+            None => number.is_none(),
+        };
+        has_version && dataset == format!("{}/{}", cache.dataset.namespace, cache.dataset.name)
+    }
+
+    /// The handle of the volume that a claim is bound to, unless the claim is being deleted.
+    fn handle(&self, namespace: &str, claim: &str) -> Option<String> {
+        let claim = self.context.claims.get(&ObjectRef::new(claim).within(namespace))?;
+        if claim.metadata.deletion_timestamp.is_some() || claim.status.as_ref()?.phase.as_deref() != Some("Bound") {
+            return None;
+        }
+        let owner = self.context.datasets.get(&reference(&self.context.kind, namespace, &claim.name_any()))?;
+        if dataset::is_left_over(&claim.metadata, &owner.uid()?) {
+            return None;
+        }
+        let volume = self.context.volumes.get(&ObjectRef::new(claim.spec.as_ref()?.volume_name.as_ref()?))?;
+        Some(volume.spec.as_ref()?.csi.as_ref()?.volume_handle.clone())
+    }
+
+    fn dataset(&self, namespace: &str, name: &str) -> Option<Dataset> {
+        let object = self.context.datasets.get(&reference(&self.context.kind, namespace, name))?;
+        read(&object).ok()
+    }
+
+    /// Why the claim `name` does not show a cache's dataset.
+    fn cause(&self, cache: &CacheWork, name: &str) -> Problem {
+        let namespace = &cache.dataset.namespace;
+        let Some(dataset) = self.dataset(namespace, name) else {
+            let uncreated = self.context.uncreated.locked();
+            let problem = uncreated.get(&(namespace.clone(), name.to_owned())).cloned();
+            return problem.unwrap_or_else(|| pending("its Dataset is being created".to_owned()));
+        };
+        if cache.own || is_from_hub(&dataset) {
+            return from_status(&dataset);
+        }
+        let has_failed = dataset.status.as_ref().is_some_and(|status| status.phase == DatasetPhase::Failed);
+        match self.context.hub_name_of(namespace, name) {
+            Some(on_hub) if on_hub != cache.dataset.name => name_taken(&dataset),
+            None if has_failed || shared::refers_to(&dataset).is_some() => name_taken(&dataset),
+            // Once registered, the Dataset may turn out to be the wanted one, as after the cluster has joined again.
+            _ => pending(format!("the cluster's Dataset \"{name}\" is being registered")),
+        }
+    }
+}
+
+fn name_taken(other: &Dataset) -> Problem {
+    let message = format!(
+        "the cluster has another Dataset \"{}\" in namespace {}, with other data: give one of the two another name",
+        other.metadata.name, other.metadata.namespace
+    );
+    Problem { reason: Reason::NameTaken, message, retrying: false }
+}
+
+/// Why a Dataset has no usable claim, according to its status.
+fn from_status(dataset: &Dataset) -> Problem {
+    if let Some(status) = dataset.status.as_ref().filter(|status| status.phase != DatasetPhase::Bound)
+        && let Some(ready) = dataset::ready_condition(status)
+    {
+        let needs_user = status.phase == DatasetPhase::Failed
+            || [dataset::NO_RUNTIME, dataset::SCAN_FAILED].contains(&ready.reason.as_str());
+        return Problem { reason: ready.reason.clone().into(), message: ready.message.clone(), retrying: !needs_user };
+    }
+    pending(format!("the claim \"{}\" is not bound yet", dataset.metadata.name))
+}

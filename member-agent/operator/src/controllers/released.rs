@@ -1,0 +1,54 @@
+//! ⑤ Finds out when no pod uses a *released* version any more, that is, one which the hub no longer needs here.
+//!
+//! Pods are listed only while something is released.
+
+use std::collections::{BTreeSet, HashMap};
+
+use fluvial_model::causes::chain;
+use fluvial_model::kinds::dataset::reference::split_reference;
+use fluvial_model::protocol::desired::CacheWork;
+use fluvial_model::protocol::report::ClaimedVersions;
+
+use crate::context::{Context, claimed_by};
+use crate::controllers::binding::dataset_of;
+use crate::pods::named_claims::{self, Pods};
+
+/// The claims that unfinished pods name, by namespace. `None` if the pods could not be listed.
+#[derive(Default)]
+pub(crate) struct UsedClaims(HashMap<String, Option<BTreeSet<String>>>);
+
+impl UsedClaims {
+    /// The released versions of a cache that no pod uses. If the pods cannot be listed, their claims count as used.
+    pub(crate) async fn unused(&mut self, context: &Context, cache: &CacheWork) -> ClaimedVersions {
+        let mut unused = cache.released_claims();
+        if unused.is_empty() {
+            return unused;
+        }
+        let dataset = format!("{}/{}", cache.dataset.namespace, cache.dataset.name);
+        for volume in context.volumes.state() {
+            let Some(csi) = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref()) else { continue };
+            let (shown, reference) = split_reference(dataset_of(&csi.volume_handle));
+            let Some((namespace, claim)) = claimed_by(&volume).filter(|_| shown == dataset) else { continue };
+            if !self.may_be_used(context, namespace, claim).await {
+                continue;
+            }
+            match reference.map(str::parse::<u64>) {
+                None => unused.current = false,
+                Some(Ok(number)) => _ = unused.pinned.remove(&number),
+                // This volume names a tag. Its pods have whichever version the tag meant when they started, which only
+                // their nodes know, so any version may be in use.
+                Some(Err(_)) => unused.pinned.clear(),
+            }
+        }
+        unused
+    }
+
+    async fn may_be_used(&mut self, context: &Context, namespace: &str, claim: &str) -> bool {
+        if !self.0.contains_key(namespace) {
+            let listed = named_claims::list(&context.client, namespace, Pods::Unfinished).await;
+            let listed = listed.inspect_err(|error| tracing::warn!(namespace, "{}", chain(error)));
+            self.0.insert(namespace.to_owned(), listed.ok());
+        }
+        self.0.get(namespace).and_then(Option::as_ref).is_none_or(|used| used.contains(claim))
+    }
+}

@@ -1,0 +1,6 @@
+//! ⑤ Where pods may run, which claims they name, and what keeps them from starting.
+
+pub mod machines;
+pub(crate) mod named_claims;
+pub(crate) mod namespaces;
+pub(crate) mod obstacles;

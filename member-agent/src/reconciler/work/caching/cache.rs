@@ -1,0 +1,235 @@
+//! Cache work: fills a dataset's cache, or monitors one that fills on demand.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_engine::CacheRequest;
+use fluvial_model::protocol::desired::{CacheWork, Work};
+use fluvial_model::protocol::report::{CachePhase, CacheReport, Report};
+use tokio::time::Instant;
+
+use super::cache_versions::lack_of_space;
+use super::engine::until_engine_unused;
+use crate::reconciler::report::WorkError;
+use crate::reconciler::work::context::ticker;
+use crate::reconciler::work::tasks::CacheTasks;
+use crate::state::ledger::Secrets;
+use crate::state::workers::folder_rules;
+
+/// Minimum interval between reports for an on-demand cache.
+pub(crate) const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
+/// Poll interval per monitored cache: 5,000 caches cost 250 polls per second in total.
+const FOLLOW_ONE: Duration = Duration::from_millis(4);
+/// The pause after computing a cache's status, as a multiple of the time that the computation took.
+const STATUS_PAUSE_FACTOR: u32 = 9;
+const MAX_STATUS_PAUSE: Duration = Duration::from_secs(30);
+/// Grace period before a non-worker node evicts a dataset. A restarted cluster agent needs time to learn who the
+/// workers are.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
+
+impl CacheTasks {
+    /// Runs cache work. It starts over whenever this node gains or loses the host directories that the dataset reads.
+    pub(crate) async fn cache(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &CacheWork,
+        secrets: &Secrets,
+    ) -> Result<Report, WorkError> {
+        let rules = folder_rules(&work.dataset, &work.sources);
+        loop {
+            let lacked = self.workers.fails_any(&rules);
+            tokio::select! {
+                ended = Box::pin(self.fill_and_follow(id, generation, work, secrets)) => return ended,
+                () = self.until_folders_change(&rules, lacked), if !rules.is_empty() => {}
+            }
+        }
+    }
+
+    async fn until_folders_change(&self, rules: &[String], lacked: bool) {
+        let mut nodes = self.workers.changed();
+        while self.workers.fails_any(rules) == lacked {
+            if nodes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+            if lacked && !self.workers.fails_any(rules) {
+                // Wait before believing that the node has the directories: a restarted cluster agent lists the nodes
+                // before it knows their labels.
+                tokio::time::sleep(GIVE_UP_AFTER).await;
+            }
+        }
+    }
+
+    async fn fill_and_follow(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &CacheWork,
+        secrets: &Secrets,
+    ) -> Result<Report, WorkError> {
+        let (request, others) = Box::pin(self.prepare_cache(generation, work, secrets)).await?;
+        if let Some(kubernetes) = &self.core.env.kubernetes
+            && work.served_by_fluid
+        {
+            return Box::pin(self.follow_fluid_cache(id, generation, work, kubernetes)).await;
+        }
+        if let Some(external) = &work.external {
+            return Box::pin(self.follow_engine_cache(id, generation, work, external, &request.paths)).await;
+        }
+        let uid = &work.dataset.uid;
+        if !work.verification.is_empty() {
+            self.engine.verify(uid, &work.verification).await?;
+        }
+        if !self.core.env.caches {
+            let mut held = self.cache_status(uid).await?.unwrap_or_default();
+            for version in &mut held.versions {
+                if work.versions.iter().any(|placed| placed.root == version.root && !placed.on_demand) {
+                    version.phase = CachePhase::Filling;
+                }
+            }
+            let phase = if work.on_demand { held.phase } else { CachePhase::Filling };
+            return Ok(Report::Cache(CacheReport { phase, nodes: Vec::new(), ..held }));
+        }
+        // A damaged file is removed from the cache, which then has to be filled again.
+        let mut damage = self.engine.damage();
+        loop {
+            let known = damage.borrow_and_update().get(uid).copied();
+            let damaged = async { damage.wait_for(|counts| counts.get(uid).copied() != known).await.is_ok() };
+            tokio::select! {
+                ended = Box::pin(self.fill(id, generation, work, &request, others.clone())) => return ended,
+                true = damaged => {}
+            }
+        }
+    }
+
+    /// Fills a cache, and returns only if that fails or the files do not fit.
+    async fn fill(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &CacheWork,
+        request: &CacheRequest,
+        mut others: Vec<CacheRequest>,
+    ) -> Result<Report, WorkError> {
+        let uid = &work.dataset.uid;
+        let load = async {
+            self.fill_versions(&mut others).await?;
+            let _permit = self.load_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            self.engine.load(request).await.map(|loaded| (loaded, others)).map_err(WorkError::from)
+        };
+        tokio::pin!(load);
+        // After a failure, report progress only once more bytes are cached than before, so that the hub keeps showing
+        // the failure until then.
+        let failed_at = if self.cache_has_failed(id, generation) {
+            Some(self.cache_status(uid).await?.unwrap_or_default().cached_bytes)
+        } else {
+            None
+        };
+        let mut tick = ticker();
+        let (loaded, unfilled) = loop {
+            tokio::select! {
+                loaded = &mut load => break loaded?,
+                _ = tick.tick() => {
+                    let (held, pause) = self.status_and_pause(uid).await?;
+                    if failed_at != Some(held.cached_bytes) {
+                        self.core.publish(id, generation, Report::Cache(held)).await?;
+                    }
+                    tick.reset_after(pause.max(tick.period()));
+                }
+            }
+        };
+        let held = self.cache_status(uid).await?.unwrap_or_default();
+        if let Some(problem) = lack_of_space(loaded) {
+            return Ok(Report::Cache(CacheReport { problem: Some(problem), ..held }));
+        }
+        self.core.publish(id, generation, Report::Cache(held.clone())).await?;
+        if !work.on_demand && work.paths.is_empty() && held.versions.is_empty() {
+            return std::future::pending().await;
+        }
+        // The cache does not hold the whole dataset, so reads and loads can still add to it.
+        let follow = Box::pin(self.follow(id, generation, work, held));
+        tokio::try_join!(follow, Box::pin(self.retry_versions(unfilled))).map(|(report, ())| report)
+    }
+
+    /// Whether the last report of this generation says that the cache has failed.
+    pub(crate) fn cache_has_failed(&self, id: &str, generation: u64) -> bool {
+        let last = self.core.ledger.last_report(id).filter(|last| last.generation == generation);
+        last.is_some_and(|last| matches!(last.report, Report::Cache(cache) if cache.phase == CachePhase::Failed))
+    }
+
+    /// Returns a cache's status, and the minimum pause before it is computed again. Counting a million files takes
+    /// seconds and holds up downloads and opens, so it may take only a small share of the time.
+    async fn status_and_pause(&self, uid: &str) -> Result<(CacheReport, Duration), WorkError> {
+        let started = Instant::now();
+        let held = self.cache_status(uid).await?.unwrap_or_default();
+        Ok((held, (started.elapsed() * STATUS_PAUSE_FACTOR).min(MAX_STATUS_PAUSE)))
+    }
+
+    /// Waits until no pod reads an unassigned cache. Returns false if the cache is assigned again before that, which
+    /// happens when its runtime is replaced.
+    pub(in crate::reconciler) async fn until_evictable(&self, id: &str) -> bool {
+        let work = self.core.ledger.assignment(id).map(|assignment| assignment.work);
+        let Some(work @ (Work::Cache(_) | Work::Engine(_))) = work else { return true };
+        let unused = async {
+            self.volumes.until_unused(&work.dataset().uid).await;
+            self.core.env.nodes.until_no_readers(&work.dataset().uid).await;
+            until_engine_unused(&self.core.env.nodes, id).await;
+        };
+        let assigned_again = async {
+            let mut changes = self.core.ledger.changes();
+            while self.core.ledger.entry(id).is_some_and(|entry| entry.assignment.unassigned)
+                && changes.changed().await.is_ok()
+            {}
+        };
+        tokio::select! {
+            biased;
+            () = unused => true,
+            () = assigned_again => false,
+        }
+    }
+
+    /// Deletes an unassigned cache, and forgets what is known about it.
+    pub(crate) async fn evict(&self, work: &CacheWork) -> Result<(), WorkError> {
+        self.engine.evict(&work.dataset.uid).await?;
+        self.version_problems().remove(&work.dataset.uid);
+        self.routes.stop(&work.dataset.uid);
+        self.workers.forget(&work.dataset.uid);
+        Ok(())
+    }
+
+    /// Monitors an on-demand cache and enforces its quota until cancelled. A non-worker node evicts the dataset once it
+    /// has no local readers.
+    async fn follow(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &CacheWork,
+        mut known: CacheReport,
+    ) -> Result<Report, WorkError> {
+        let uid = &work.dataset.uid;
+        let followed = self.followed.clone();
+        let mut given_up = None;
+        let mut pause = Duration::ZERO;
+        loop {
+            let all = u32::try_from(Arc::strong_count(&followed)).unwrap_or(u32::MAX);
+            tokio::time::sleep(FOLLOW_INTERVAL.max(FOLLOW_ONE * all).max(pause)).await;
+            let mut status;
+            (status, pause) = self.status_and_pause(uid).await?;
+            let media = status.nodes.iter().flat_map(|node| &node.media);
+            let held = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
+            // Choosing workers scans all nodes, so skip it when nothing is cached.
+            let is_kept = held == 0 || self.workers.is_local_worker(uid) || self.mounts.show(uid);
+            given_up = if is_kept { None } else { given_up.or_else(|| Some(Instant::now())) };
+            let is_over = given_up.is_some_and(|since| since.elapsed() > GIVE_UP_AFTER);
+            let max = if is_over { Some(0) } else { work.quota_bytes };
+            if let Some(max) = max.filter(|max| held > *max) {
+                self.engine.trim(uid, max).await?;
+                (status, pause) = self.status_and_pause(uid).await?;
+            }
+            if status != known {
+                self.core.publish(id, generation, Report::Cache(status.clone())).await?;
+                known = status;
+            }
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The serving end of a cache's relay: this cluster's sources, or its cache of a version, for another cluster's cache.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_model::backoff::Backoff;
+use fluvial_model::protocol::desired::{ServeWork, ServedCache};
+use fluvial_model::protocol::report::{Report, ServeReport};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::peers::listener;
+use crate::reconciler::report::WorkError;
+use crate::reconciler::work::failover;
+use crate::reconciler::work::tasks::CopyTasks;
+use crate::state::ledger::Secrets;
+use crate::state::locate;
+
+/// Bounds of the pause between the probes of a source that cannot be read.
+const FIRST_PROBE_DELAY: Duration = Duration::from_secs(1);
+const MAX_PROBE_DELAY: Duration = Duration::from_secs(30);
+
+impl CopyTasks {
+    /// Serves another cluster's cache until cancelled. It reports success only once it has reached the sources itself.
+    pub(crate) async fn serve_cache(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &ServeWork,
+        served: &ServedCache,
+        secrets: &Secrets,
+    ) -> Result<Report, WorkError> {
+        let core = &self.core;
+        let sources = match core.pulled(served.root.as_deref()).await? {
+            Some(root) => vec![core.open_cache(&work.dataset, root)],
+            None => core.open(&work.dataset, &locate::mounts(&work.sources, secrets, &core.env.transfer)?)?,
+        };
+        let backends = sources.iter().map(|source| source.backend.clone()).collect();
+        let _served = self.relays.serve(&work.operation, &work.peer, backends);
+        let Ok(_connecting) = self.connecting.get(&work.peer, &served.connections, || {
+            let dialler = self.dialler.for_other_clusters();
+            let handler = self.handler.clone();
+            let name = served.connections.clone();
+            let ServeWork { peer, peer_address, through_hub, .. } = work.clone();
+            let connecting = async move {
+                listener::dial_for_reader(&dialler, &handler, &peer, &peer_address, through_hub, &name).await;
+            };
+            Ok::<_, Infallible>(Arc::new(AbortOnDropHandle::new(fluvial_runtime::spawn(connecting))))
+        });
+        let mut backoff = Backoff::new(FIRST_PROBE_DELAY, MAX_PROBE_DELAY);
+        while let Err(error) = failover::probe(&sources).await {
+            let WorkError::Problem(problem) = error.into() else { return Err(WorkError::Cancelled) };
+            let report = ServeReport { problem: Some(problem), source_users: None };
+            core.publish(id, generation, Report::Serve(report)).await?;
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+        core.publish(id, generation, Report::Serve(ServeReport::default())).await?;
+        std::future::pending().await
+    }
+}

@@ -1,0 +1,258 @@
+//! The dataset versions of a cache assignment. A version that cannot be read or filled does not hold up the others.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+use fluvial_engine::{CacheRequest, EngineError, Fallback, Loaded};
+use fluvial_model::backoff::Backoff;
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::poison::Locked as _;
+use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion, Work, place_id, write_probe_id};
+use fluvial_model::protocol::report::{CachePhase, CacheReport, Problem};
+use fluvial_model::reason::Reason;
+use fluvial_model::tenancy::lending::Access;
+use fluvial_transfer::backend::readonly::ReadOnly;
+use fluvial_transfer::records::listing::OpenMount;
+
+use crate::peers::peer_cache::NodesBackend;
+use crate::reconciler::folders;
+use crate::reconciler::report::{self, WorkError};
+use crate::reconciler::work::cache_routes::Place;
+use crate::reconciler::work::tasks::CacheTasks;
+use crate::state::ledger::Secrets;
+use crate::state::workers::folder_rules;
+use crate::state::{blocks, locate};
+
+/// Bounds of the delay before a pinned version that could not be filled is tried again.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(2);
+const MAX_RETRY_DELAY: Duration = Duration::from_mins(10);
+
+/// The problem to report if a load ended without an error, but did not fit into the cache.
+pub(crate) fn lack_of_space(loaded: Loaded) -> Option<Problem> {
+    match loaded {
+        Loaded::Complete => None,
+        Loaded::Partial(message) => Some(Problem { reason: Reason::NoSpace, message, retrying: false }),
+    }
+}
+
+impl CacheTasks {
+    pub(crate) fn version_problems(&self) -> MutexGuard<'_, HashMap<String, HashMap<String, Problem>>> {
+        self.version_problems.locked()
+    }
+
+    /// Prepares all versions of the assignment in the engine. Returns the request for the main version, and the
+    /// requests for the other versions that are to be filled.
+    pub(crate) async fn prepare_cache(
+        &self,
+        generation: u64,
+        work: &CacheWork,
+        secrets: &Secrets,
+    ) -> Result<(CacheRequest, Vec<CacheRequest>), WorkError> {
+        let current = PinnedVersion {
+            root: work.root.clone(),
+            sources: work.sources.clone(),
+            sources_may_change: work.sources_may_change,
+            fallbacks: work.fallbacks.clone(),
+            relayed: work.relayed.clone(),
+            through_nodes: work.sources.is_empty() && work.relayed.is_none(),
+            paths: work.paths.clone(),
+            on_demand: work.on_demand,
+            ..PinnedVersion::default()
+        };
+        // The main version is the current one, or the first pinned one if only pinned versions are cached.
+        let (first, rest) = match work.versions.split_first() {
+            Some(split) if work.only_pinned => split,
+            _ => (&current, work.versions.as_slice()),
+        };
+        let places = std::iter::once(first).chain(rest).filter_map(|version| self.to_probe(work, version, secrets));
+        self.routes.start(generation, work, BTreeMap::from_iter(places.chain(self.write_probe(work, secrets))))?;
+        // If the hub no longer lends the agent's cloud identity to a source, the engine must close the sources that it
+        // has open. So prepare the version without sources first, and return the error at the end.
+        let refusal = first.sources.iter().find_map(|source| source.identity_refusal(Access::Read));
+        let sources = if refusal.is_some() { Vec::new() } else { self.backends(work, first, secrets)? };
+        let fallbacks = if refusal.is_some() { Vec::new() } else { self.fallbacks(work, first, secrets) };
+        let main = CacheRequest { fallbacks, ..self.cache_request(work, first, sources)? };
+        let mut others = Vec::new();
+        let mut problems = HashMap::new();
+        for version in rest {
+            // A pinned version that equals the main one shares its backends. The engine tells places apart by their
+            // backends, and would otherwise treat a place as a fallback for itself.
+            let is_same = (!version.sources.is_empty() || version.relayed.is_some())
+                && (&version.root, &version.sources, &version.relayed) == (&first.root, &first.sources, &first.relayed);
+            let opened = if is_same { Ok(main.sources.clone()) } else { self.backends(work, version, secrets) };
+            // A pinned version whose sources cannot be opened must not fail the others, so its problem is only noted.
+            let sources = match opened {
+                Err(WorkError::Problem(problem)) => {
+                    problems.insert(version.root.clone(), problem);
+                    Vec::new()
+                }
+                opened => opened?,
+            };
+            let fallbacks = if is_same { main.fallbacks.clone() } else { self.fallbacks(work, version, secrets) };
+            others.push(CacheRequest { fallbacks, ..self.cache_request(work, version, sources)? });
+        }
+        self.workers.set_desired(work);
+        let mounted = self.volumes.fixed_roots(work);
+        // The manifests are usually here already, so they are fetched from the hub only if the engine misses a block.
+        match self.engine.prepare_versions(&main, &others, &mounted).await {
+            Err(error) if report::lacks_blocks(&error) => {
+                for request in others.iter().chain([&main]) {
+                    blocks::pull(&self.core.link, &self.core.blocks, request.root).await?;
+                }
+                self.engine.prepare_versions(&main, &others, &mounted).await?;
+            }
+            prepared => prepared?,
+        }
+        others.retain(|other| {
+            !other.on_demand && other.root != main.root && !problems.contains_key(&other.root.to_string())
+        });
+        self.version_problems().insert(work.dataset.uid.clone(), problems);
+        match refusal {
+            Some(message) => {
+                Err(WorkError::Problem(Problem { reason: Reason::IdentityNotLent, message, retrying: false }))
+            }
+            None => Ok((main, others)),
+        }
+    }
+
+    /// Returns the id of a probe and the version's sources to probe, if the hub wants to know whether the cluster
+    /// reaches them.
+    fn to_probe(&self, work: &CacheWork, version: &PinnedVersion, secrets: &Secrets) -> Option<(String, Place)> {
+        let id = work.probes.get(&place_id(&version.sources))?;
+        let mounts = locate::mounts(&version.sources, secrets, &self.core.env.transfer).ok()?;
+        let mut alternatives = vec![self.core.open(&work.dataset, &mounts).ok()?];
+        // For an earlier version, only copies count as fallbacks. The dataset's own sources may have changed since, so
+        // reaching them does not show that the whole version can be read.
+        let is_current = !work.only_pinned && version.root == work.root;
+        let mut version = version.clone();
+        version.fallbacks.retain(|fallback| fallback.is_copy || is_current);
+        alternatives.extend(self.fallbacks(work, &version, secrets).into_iter().map(|fallback| fallback.sources));
+        Some((id.clone(), Place { alternatives, is_replaced: version.relayed.is_some() }))
+    }
+
+    /// Returns the id of a probe and the buckets that pods write to, if the hub wants to know whether the cluster
+    /// reaches them.
+    fn write_probe(&self, work: &CacheWork, secrets: &Secrets) -> Option<(String, Place)> {
+        let targets = work.places().find(|place| work.probes.contains(&write_probe_id(place)))?;
+        let mounts = locate::mounts(targets, secrets, &self.core.env.transfer).ok()?;
+        let alternatives = vec![self.core.open(&work.dataset, &mounts).ok()?];
+        Some((write_probe_id(targets), Place { alternatives, is_replaced: work.write_targets.is_empty() }))
+    }
+
+    fn backends(
+        &self,
+        work: &CacheWork,
+        version: &PinnedVersion,
+        secrets: &Secrets,
+    ) -> Result<Vec<OpenMount>, WorkError> {
+        if let Some(relayed) = &version.relayed {
+            return self.routes.open(relayed);
+        }
+        let lacks_folders =
+            self.core.env.caches && self.workers.fails_any(&folder_rules(&work.dataset, &version.sources));
+        if !version.through_nodes && !lacks_folders {
+            return self.core.open(&work.dataset, &locate::mounts(&version.sources, secrets, &self.core.env.transfer)?);
+        }
+        let backend = NodesBackend::new(
+            self.core.env.share.clone(),
+            self.core.blocks.clone(),
+            &work.dataset,
+            version.root.parse()?,
+        );
+        Ok(vec![OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(backend)) }])
+    }
+
+    /// Opens the places that a version is read from if its sources fail. Those that this agent cannot open are left
+    /// out.
+    fn fallbacks(&self, work: &CacheWork, version: &PinnedVersion, secrets: &Secrets) -> Vec<Fallback> {
+        let open = |sources: &[Endpoint]| -> Result<Vec<OpenMount>, WorkError> {
+            let alone = Work::Cache(CacheWork { sources: sources.to_vec(), ..CacheWork::default() });
+            match folders::refused(&alone, self.core.env.folder.as_deref(), self.core.env.caches) {
+                Some(problem) => Err(WorkError::Problem(problem)),
+                None => self.core.open(&work.dataset, &locate::mounts(sources, secrets, &self.core.env.transfer)?),
+            }
+        };
+        let mut opened = Vec::new();
+        for fallback in &version.fallbacks {
+            match open(&fallback.sources) {
+                Ok(sources) => opened.push(Fallback { sources, may_change: fallback.may_change }),
+                Err(WorkError::Problem(problem)) => {
+                    tracing::warn!(dataset = work.dataset.name, "a fallback is left out: {}", problem.message);
+                }
+                Err(WorkError::Cancelled) => {}
+            }
+        }
+        opened
+    }
+
+    fn cache_request(
+        &self,
+        work: &CacheWork,
+        version: &PinnedVersion,
+        sources: Vec<OpenMount>,
+    ) -> Result<CacheRequest, WorkError> {
+        Ok(CacheRequest {
+            dataset: work.dataset.clone(),
+            root: version.root.parse()?,
+            aliases: version.aliases.iter().map(|alias| alias.parse()).collect::<Result<_, _>>()?,
+            sources,
+            sources_may_change: version.sources_may_change && !version.through_nodes,
+            fallbacks: Vec::new(),
+            paths: version.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
+            pinned: work.pinned,
+            on_demand: version.on_demand || !self.core.env.caches || work.external.is_some(),
+        })
+    }
+
+    /// Tries once to fill each version. Afterwards, `versions` holds the failed ones that are worth another attempt.
+    pub(crate) async fn fill_versions(&self, versions: &mut Vec<CacheRequest>) -> Result<(), WorkError> {
+        for request in std::mem::take(versions) {
+            let _permit = self.load_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let problem = match self.engine.load(&request).await.map_err(WorkError::from) {
+                Err(WorkError::Problem(problem)) => Some(problem),
+                loaded => lack_of_space(loaded?),
+            };
+            let mut all = self.version_problems();
+            let problems = all.entry(request.dataset.uid.clone()).or_default();
+            let root = request.root.to_string();
+            problems.remove(&root);
+            if let Some(problem) = problem {
+                if problem.retrying || may_pass(&problem) {
+                    versions.push(request);
+                }
+                problems.insert(root, problem);
+            }
+        }
+        Ok(())
+    }
+
+    /// Repeats [`Self::fill_versions`], with backoff, until no version is left to retry.
+    pub(crate) async fn retry_versions(&self, mut versions: Vec<CacheRequest>) -> Result<(), WorkError> {
+        let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
+        while !versions.is_empty() {
+            tokio::time::sleep(backoff.next_delay()).await;
+            self.fill_versions(&mut versions).await?;
+        }
+        Ok(())
+    }
+
+    /// The engine's status, with the problems of pinned versions.
+    pub(in crate::reconciler) async fn cache_status(&self, uid: &str) -> Result<Option<CacheReport>, EngineError> {
+        let mut status = self.engine.status(uid).await?;
+        let problems = self.version_problems();
+        for held in status.iter_mut().flat_map(|all| &mut all.versions).filter(|held| held.phase != CachePhase::Ready) {
+            held.problem = problems.get(uid).and_then(|problems| problems.get(&held.root)).cloned();
+            if held.problem.as_ref().is_some_and(|problem| !problem.retrying && problem.reason != Reason::NoSpace) {
+                held.phase = CachePhase::Failed;
+            }
+        }
+        Ok(status)
+    }
+}
+
+/// Whether a cache's problem may go away by itself, so that the cache is tried again. A corrupt download is not
+/// retried, because every attempt would pay for the same download again.
+pub(crate) fn may_pass(problem: &Problem) -> bool {
+    [Reason::NotFound, Reason::AccessDenied, Reason::NoSpace].contains(&problem.reason)
+}

@@ -1,0 +1,190 @@
+//! Mount work: maintains local mounts and forwards the status of other nodes' mounts.
+
+use std::path::{Path, PathBuf};
+
+use fluvial_model::protocol::desired::{JOB_MOUNTS, MountWork};
+use fluvial_model::protocol::report::{MountReport, Problem, Report};
+use fluvial_model::reason::Reason;
+use fluvial_model::usage::Consumer;
+use fluvial_mount::device;
+use fluvial_mount::serve::MountContent;
+use fluvial_mount::tree::ShownVersion;
+
+use crate::machine::engines::Engines;
+use crate::machine::mounts::{self, DesiredMount};
+use crate::reconciler::folders;
+use crate::reconciler::report::{self, WorkError};
+use crate::reconciler::work::tasks::MountTasks;
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
+
+/// Fails permanently if this agent lacks the privileges to mount.
+pub(crate) fn check_privileges(work: &MountWork) -> Result<(), WorkError> {
+    device::check_privileges().map_err(|error| {
+        let is_for_job = Path::new(&work.directory).starts_with(JOB_MOUNTS);
+        let context = if is_for_job { "a job on a host reads through a mount, but " } else { "" };
+        let message = format!("{context}{error}");
+        WorkError::Problem(Problem { reason: Reason::CannotMount, message, retrying: false })
+    })
+}
+
+/// Why the user who created the mount may not use its directory, or `None` if the user may.
+async fn refusal(work: &MountWork) -> Result<Option<Problem>, WorkError> {
+    if work.folder_access.is_unrestricted() {
+        return Ok(None);
+    }
+    let access = work.folder_access.clone();
+    let directory = PathBuf::from(&work.directory);
+    let check = move || folders::check_users_mount_point(&access, &directory).err();
+    fluvial_runtime::spawn_blocking(check).await.map_err(|_| WorkError::Cancelled)
+}
+
+impl MountTasks {
+    /// Checks and resolves the mount's directory. If the mount's user may no longer use the directory, the mount is
+    /// removed.
+    pub(crate) async fn mount_point(&self, work: &MountWork) -> Result<PathBuf, WorkError> {
+        if let Some(problem) = refusal(work).await? {
+            self.unmount(work).await?;
+            return Err(WorkError::Problem(problem));
+        }
+        // Check the path before resolving it too, because resolving creates its parent directories.
+        folders::check_mount_point(Path::new(&work.directory)).map_err(WorkError::Problem)?;
+        let directory = mounts::resolve(Path::new(&work.directory)).await?;
+        folders::check_mount_point(&directory).map_err(WorkError::Problem)?;
+        Ok(directory)
+    }
+
+    /// Removes a mount from this machine.
+    pub(crate) async fn unmount(&self, work: &MountWork) -> Result<(), WorkError> {
+        let directory = Path::new(&work.directory);
+        // `mounts::resolve` creates parent directories, which must not happen for a directory that is refused.
+        let directory = if refusal(work).await?.is_some() {
+            let Ok(directory) = device::mount_point(directory) else { return Ok(()) };
+            directory
+        } else {
+            mounts::resolve(directory).await?
+        };
+        Engines::unbind_socket(&work.dataset.uid, &directory)
+            .map_err(|error| WorkError::new(Reason::Internal, &error, true))?;
+        Ok(self.mounts.remove_mount(&work.mount, &directory, &mounts::source(&work.dataset, &work.mount)).await?)
+    }
+
+    /// Maintains a mount and reports status changes until cancelled.
+    pub(crate) async fn mount(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &MountWork,
+        secrets: &Secrets,
+    ) -> Result<Report, WorkError> {
+        check_privileges(work)?;
+        let directory = self.mount_point(work).await?;
+        self.restore_placeholder(id, work).await?;
+        let content = if work.write_targets.is_empty() {
+            let root = work.root.parse()?;
+            blocks::pull(&self.core.link, &self.core.blocks, root).await?;
+            // A job's unprivileged user must be able to enter the mount, so the top directory's own mode is not
+            // applied. Nobody but the job can reach that mount.
+            let for_job = work.top_mode.is_some() && mounts::is_job_mount(&work.directory).await?;
+            match self.mounts.shown(&work.mount) {
+                // Keep a pinned version exactly as it is shown: even a new mode of the top directory would replace all
+                // inodes.
+                Some(MountContent::Version(shown)) if work.pinned && shown.root == root => MountContent::Version(shown),
+                _ => MountContent::Version(ShownVersion {
+                    root,
+                    top_mode: if for_job { None } else { work.top_mode },
+                    owner: work.owner,
+                }),
+            }
+        } else {
+            let mut targets = locate::write_targets(&work.write_targets, &work.read_only_paths, secrets)?;
+            for target in &mut targets {
+                target.hold = work.hold.clone();
+                target.owner = work.owner;
+            }
+            // The job's unprivileged user must be able to use the mount. A folder's own permissions decide that, but a
+            // bucket has none, so its mount is opened to all users.
+            let has_owners = work.write_targets.iter().any(|target| target.uri.is_folder());
+            let for_all = !has_owners && mounts::is_job_mount(&work.directory).await?;
+            MountContent::WriteTargets { targets, staging: self.mounts.staging(&work.mount), for_all }
+        };
+        let desired = DesiredMount {
+            volume: None,
+            id: work.mount.clone(),
+            uid: work.dataset.uid.clone(),
+            source: mounts::source(&work.dataset, &work.mount),
+            directory,
+            content,
+            has_placeholder: mounts::needs_placeholder(Path::new(&work.directory)),
+            consumer: Consumer::new(&work.dataset, &work.reader),
+        };
+        let mut state = self.mounts.set_desired(&desired);
+        loop {
+            let now = state.borrow_and_update().clone();
+            self.core.publish(id, generation, Report::Mount(report::mount(&work.root, &now))).await?;
+            if state.changed().await.is_err() {
+                return Err(WorkError::Cancelled);
+            }
+        }
+    }
+
+    /// Covers the directory with a placeholder if it was mounted before the machine restarted. The mount's engine or
+    /// source may take a while, and programs must not use the bare directory meanwhile.
+    pub(crate) async fn restore_placeholder(&self, id: &str, work: &MountWork) -> Result<(), WorkError> {
+        let last = self.core.ledger.last_report(id).map(|stored| stored.report);
+        if matches!(last, Some(Report::Mount(MountReport { mounted: true, .. }))) {
+            let directory = mounts::resolve(Path::new(&work.directory)).await?;
+            self.mounts.cover(&work.mount, &directory, &mounts::source(&work.dataset, &work.mount)).await?;
+        }
+        Ok(())
+    }
+
+    /// Stops serving a mount, and leaves a placeholder that keeps programs out of its directory.
+    pub(crate) async fn pause_mount(&self, id: &str, generation: u64, work: &MountWork) -> Result<(), WorkError> {
+        if !self.is_elsewhere(work) && device::check_privileges().is_ok() {
+            if refusal(work).await?.is_some() {
+                self.unmount(work).await?;
+            } else {
+                let directory = mounts::resolve(Path::new(&work.directory)).await?;
+                self.mounts.suspend(&work.mount, &directory, &mounts::source(&work.dataset, &work.mount)).await?;
+            }
+        }
+        Ok(self.core.publish(id, generation, Report::Mount(MountReport::default())).await?)
+    }
+
+    /// Whether the mount belongs on another node of this cluster.
+    pub(crate) fn is_elsewhere(&self, work: &MountWork) -> bool {
+        self.core.env.is_cluster_agent && !work.node.is_empty() && work.node != self.core.env.node
+    }
+
+    /// Forwards a node's mount status until cancelled.
+    pub(crate) async fn mount_elsewhere(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &MountWork,
+    ) -> Result<Report, WorkError> {
+        let nodes = &self.core.env.nodes;
+        let mut changed = nodes.changed();
+        loop {
+            changed.borrow_and_update();
+            let away = || {
+                let message = format!("node \"{}\" has no session with its cluster's agent", work.node);
+                let problem = Problem { reason: Reason::NodeAway, message, retrying: true };
+                MountReport { root: work.root.clone(), problem: Some(problem), ..MountReport::default() }
+            };
+            let report = match nodes.last_report(&work.node, id, generation) {
+                Some(reported @ Report::Mount(_)) => reported,
+                _ if nodes.is_connected(&work.node) => {
+                    let problem = nodes.too_old(id, |node| node == work.node);
+                    Report::Mount(MountReport { root: work.root.clone(), problem, ..MountReport::default() })
+                }
+                _ => Report::Mount(away()),
+            };
+            self.core.publish(id, generation, report).await?;
+            if changed.changed().await.is_err() {
+                return Err(WorkError::Cancelled);
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Opens a claim as the target of a sync, and gives it up when its application needs it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_model::protocol::desired::MigrateWork;
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+use fluvial_operator::receiver;
+use fluvial_transfer::backend::StorageBackend;
+use fluvial_transfer::copy::abort_uploads;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::peers::relay::ClaimTarget;
+use crate::reconciler::report::WorkError;
+use crate::reconciler::work::tasks::CopyTasks;
+
+/// How long one attempt waits for a pod that is starting.
+const START_TIMEOUT: Duration = Duration::from_mins(2);
+const START_POLL: Duration = Duration::from_secs(1);
+/// How long the removal of unfinished files may keep the claim from its application.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between two checks of whether a running sync may keep its claim.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+impl CopyTasks {
+    /// Starts the pod that mounts the claim, and waits until it has connected.
+    pub(crate) async fn open_claim(&self, work: &MigrateWork) -> Result<Arc<dyn StorageBackend>, WorkError> {
+        let uri = &work.target.uri;
+        let Some(kubernetes) = &self.core.env.kubernetes else {
+            let message = format!("{uri} needs a Kubernetes cluster, which this is not: choose another --cluster");
+            return Err(WorkError::Problem(Problem { reason: Reason::Unsupported, message, retrying: false }));
+        };
+        let export = receiver::export(work);
+        let deadline = Instant::now() + START_TIMEOUT;
+        while Instant::now() < deadline {
+            let pod = self.core.env.share.exporter_of(&format!("{}/{export}", work.dataset.namespace));
+            kubernetes.reconcile_receiver(work, pod.is_some()).await.map_err(WorkError::Problem)?;
+            if let Some((_, channel)) = pod {
+                return Ok(Arc::new(ClaimTarget::new(channel, &export, uri.to_string())));
+            }
+            sleep(START_POLL).await;
+        }
+        let message = format!("the pod that writes to {uri} has not started within {} s", START_TIMEOUT.as_secs());
+        Err(WorkError::Problem(Problem { reason: Reason::NotWritable, message, retrying: true }))
+    }
+
+    /// Runs a pass. If its target is a claim, the pass fails as soon as the claim may no longer be written.
+    pub(crate) async fn while_claim_is_free<T>(
+        &self,
+        work: &MigrateWork,
+        pass: impl Future<Output = Result<T, WorkError>>,
+    ) -> Result<T, WorkError> {
+        let Some(kubernetes) = self.core.env.kubernetes.as_ref().filter(|_| work.target.uri.is_claim()) else {
+            return pass.await;
+        };
+        let lost = async {
+            loop {
+                sleep(CHECK_INTERVAL).await;
+                match kubernetes.reconcile_receiver(work, true).await {
+                    // An unreachable API server does not stop the pass, because the copy itself does not need it.
+                    Err(problem) if problem.reason != Reason::Unreachable => return problem,
+                    _ => {}
+                }
+            }
+        };
+        let ended = tokio::select! {
+            ended = pass => ended,
+            problem = Box::pin(lost) => Err(WorkError::Problem(problem)),
+        };
+        // Release the claim now, since the hub may not unassign the work for a long time. If this fails, the cleanup of
+        // the work tries again.
+        let continues = matches!(ended, Err(WorkError::Cancelled | WorkError::Problem(Problem { retrying: true, .. })));
+        if !continues {
+            let _ = kubernetes.remove_receiver(work).await;
+        }
+        ended
+    }
+
+    /// Removes the unfinished files of a sync that has ended, if its pod still runs. Otherwise the next sync removes them.
+    pub(crate) async fn abort_claim_uploads(&self, work: &MigrateWork, job: &str) {
+        let export = receiver::export(work);
+        if let Some((_, channel)) = self.core.env.share.exporter_of(&format!("{}/{export}", work.dataset.namespace)) {
+            let claim = ClaimTarget::new(channel, &export, work.target.uri.to_string());
+            let _ = timeout(ABORT_TIMEOUT, Box::pin(abort_uploads(job, &claim, &self.journal))).await;
+        }
+    }
+
+    /// Stops the pod of a sync to a claim.
+    pub(crate) async fn release_claim(&self, work: &MigrateWork) -> Result<(), WorkError> {
+        let Some(kubernetes) = &self.core.env.kubernetes else { return Ok(()) };
+        kubernetes.remove_receiver(work).await.map_err(WorkError::Problem)
+    }
+}

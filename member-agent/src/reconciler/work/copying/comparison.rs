@@ -1,0 +1,51 @@
+//! After a cutover, compares the dataset's former sources with what was copied from them, to find later changes.
+
+use fluvial_model::file_report::Summary;
+use fluvial_model::kinds::Progress;
+use fluvial_model::protocol::desired::{Comparison, MigrateWork};
+use fluvial_model::protocol::report::{MigratePhase, MigrateReport, PassResult, Report};
+use fluvial_model::transfer::Changes;
+use fluvial_transfer::inspect::compare::{Baseline, compare_sources};
+use fluvial_transfer::inspect::versions::compare_versions;
+
+use crate::reconciler::report::WorkError;
+use crate::reconciler::work::tasks::CopyTasks;
+use crate::state::blocks;
+use crate::state::ledger::Secrets;
+
+impl CopyTasks {
+    /// Reports how the sources differ from the version that was copied. `job` is the mirror's name in the journal.
+    pub(crate) async fn compare_sources(
+        &self,
+        work: &MigrateWork,
+        comparison: &Comparison,
+        job: String,
+        secrets: &Secrets,
+    ) -> Result<Report, WorkError> {
+        let (_, sources) = self.sources(work, secrets)?;
+        let raw_keys = Some((self.journal.clone(), job));
+        let copied_by = raw_keys.clone().filter(|_| !work.reads_source());
+        let is_in_folder = !work.target.uri.is_object_store();
+        let root = self.core.pulled(comparison.root.as_deref()).await?;
+        let baseline = root.map(|root| Baseline { root, copied_by, raw_keys, is_in_folder });
+        let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
+        let (changes, files) = Box::pin(compare_sources(&sources, baseline, &self.core.blocks)).await?;
+        blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;
+        // An error is ignored, because an undo must work even if a manifest is gone. Without these counts, the hub
+        // compares the roots of the versions.
+        let version_changes = Box::pin(self.version_changes(work)).await.ok().flatten();
+        Ok(Report::Migrate(MigrateReport {
+            pass: work.pass_number(),
+            result: Some(Box::new(PassResult { changes, files, version_changes, ..PassResult::default() })),
+            ..MigrateReport::unfinished(MigratePhase::Done, Progress::default(), None)
+        }))
+    }
+
+    async fn version_changes(&self, work: &MigrateWork) -> Result<Option<Box<(Changes, Summary)>>, WorkError> {
+        let Some(roots) = work.pass.as_ref().and_then(|pass| pass.compared_versions.as_ref()) else { return Ok(None) };
+        let roots = self.core.pulled_all(roots, false).await?;
+        let (changes, files) = compare_versions(roots[0], roots[1], &self.core.blocks).await?;
+        blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;
+        Ok(Some(Box::new((changes, files))))
+    }
+}

@@ -1,0 +1,214 @@
+//! Takes the inventory of a Storage, so that the hub can adopt its copies: reads and checks the description of each
+//! copy, and gives the hub the copy's manifests.
+//!
+//! Inspecting one copy may take longer than the hub waits for an answer. So an inventory runs in the background, and
+//! the hub fetches its results page by page. The inventory ends when the hub stops asking.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use fluvial_model::causes::chain;
+use fluvial_model::claim::Claim;
+use fluvial_model::copies::description::{Contents, Description, FoundCopy, InventoryPage};
+use fluvial_model::manifest::Root;
+use fluvial_model::poison::Locked as _;
+use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+use fluvial_proto::v1::TakeInventory;
+use fluvial_transfer::inspect::inventory::{self, Candidate};
+use fluvial_transfer::records::description::{self, Series};
+use fluvial_transfer::{BlockStore, Location};
+use futures::StreamExt as _;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::reconciler::report::{self, WorkError};
+use crate::reconciler::work::tasks::{Inventory, Requests};
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
+
+/// How many copies are inspected concurrently.
+const CONCURRENCY: usize = 4;
+const MAX_INVENTORIES: usize = 8;
+/// A page is sent once it has this many copies or bytes, or after this time.
+const PAGE_COPIES: usize = 128;
+const PAGE_BYTES: usize = 256 << 10;
+const PAGE_TIME: Duration = Duration::from_secs(5);
+/// How long an inventory waits for the hub to ask for its next page.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
+/// How many of a copy's series of descriptions are tried, and how many tags of its claim are passed to the hub.
+const MAX_SERIES: usize = 3;
+const MAX_TAGS: usize = 1000;
+
+pub(crate) fn problem(reason: Reason, message: &str) -> Problem {
+    Problem { reason, message: message.to_owned(), retrying: false }
+}
+
+pub(crate) fn into_problem(error: impl Into<WorkError>) -> Problem {
+    match error.into() {
+        WorkError::Problem(problem) => problem,
+        WorkError::Cancelled => problem(Reason::Unreachable, "the agent is shutting down"),
+    }
+}
+
+fn lock(inventories: &Mutex<HashMap<String, Inventory>>) -> std::sync::MutexGuard<'_, HashMap<String, Inventory>> {
+    inventories.locked()
+}
+
+impl Requests {
+    /// Answers the hub's request for the next page of an inventory. The request for page 0 starts the inventory.
+    pub(crate) async fn inventory_page(self: &Arc<Self>, request: TakeInventory) -> Result<InventoryPage, Problem> {
+        let id = request.id.clone();
+        let number = request.page;
+        let known = lock(&self.inventories).remove(&id).filter(|inventory| inventory.next_page == number);
+        let mut found = match known {
+            Some(inventory) => inventory.found,
+            None if number == 0 => self.begin_inventory(request).await?,
+            None => return Err(problem(Reason::Expired, "the inventory was interrupted: run the command again")),
+        };
+        let mut page = InventoryPage::default();
+        let mut bytes = 0;
+        let end = Instant::now() + PAGE_TIME;
+        while page.copies.len() < PAGE_COPIES && bytes < PAGE_BYTES {
+            let Ok(next) = tokio::time::timeout_at(end, found.recv()).await else { break };
+            let Some(copy) = next.transpose()? else { return Ok(InventoryPage { is_last: true, ..page }) };
+            bytes += serde_json::json!(copy).to_string().len();
+            page.copies.push(copy);
+        }
+        lock(&self.inventories).insert(id.clone(), Inventory { found, next_page: number + 1 });
+        let requests = Arc::downgrade(self);
+        fluvial_runtime::spawn(async move {
+            tokio::time::sleep(IDLE_TIMEOUT).await;
+            if let Some(requests) = requests.upgrade() {
+                lock(&requests.inventories)
+                    .retain(|known, inventory| *known != id || inventory.next_page != number + 1);
+            }
+        });
+        Ok(page)
+    }
+
+    async fn begin_inventory(
+        self: &Arc<Self>,
+        TakeInventory { endpoint, secrets, dry_run, .. }: TakeInventory,
+    ) -> Result<mpsc::Receiver<Result<FoundCopy, Problem>>, Problem> {
+        if lock(&self.inventories).len() >= MAX_INVENTORIES {
+            return Err(problem(
+                Reason::Unreachable,
+                "the agent is taking the inventory of too many Storages at once; try again",
+            ));
+        }
+        let endpoint = Endpoint::from_json(&endpoint)
+            .map_err(|error| problem(Reason::Invalid, &format!("invalid storage from the hub: {error}")))?;
+        let mut secrets = Secrets(secrets.into_iter().collect());
+        Box::pin(self.admit_target(DatasetKey::default(), &endpoint, &mut secrets)).await.map_err(into_problem)?;
+        let storage = locate::location(&endpoint, &secrets, &self.core.env.transfer).map_err(into_problem)?;
+        let requests = self.clone();
+        let (sender, found) = mpsc::channel(CONCURRENCY);
+        fluvial_runtime::spawn(async move {
+            let inventory = async {
+                let candidates = inventory::candidates(&storage).await.map_err(into_problem)?;
+                let inspect = |candidate| Box::pin(requests.inspect_copy(&storage, candidate, dry_run));
+                let mut copies = futures::stream::iter(candidates).map(inspect).buffered(CONCURRENCY);
+                while let Some(copy) = copies.next().await {
+                    // If the receiver is gone, the `select!` below ends the inventory.
+                    let _ = sender.send(Ok(copy)).await;
+                }
+                Ok::<(), Problem>(())
+            };
+            tokio::select! {
+                () = sender.closed() => {}
+                ended = Box::pin(inventory) => if let Err(problem) = ended {
+                    let _ = sender.send(Err(problem)).await;
+                },
+            }
+        });
+        Ok(found)
+    }
+
+    async fn inspect_copy(&self, storage: &Location, candidate: Candidate, dry_run: bool) -> FoundCopy {
+        let path = candidate.path.clone().unwrap_or_else(|| format!("(description {})", candidate.key));
+        let (mut claim, series) = match candidate.inspect(storage).await {
+            Ok(found) => found,
+            Err(error) => return FoundCopy { path, claim: None, contents: Err(chain(&error)) },
+        };
+        claim.iter_mut().for_each(|claim| claim.tags.truncate(MAX_TAGS));
+        let mut first_failure = None;
+        for series in series.iter().take(MAX_SERIES) {
+            match self.read_series(storage, &candidate, claim.as_ref(), series, dry_run).await {
+                Ok(mut contents) => {
+                    let skipped = first_failure.map(|why| format!("an older description was used, because {why}"));
+                    contents.warning = skipped.or(contents.warning);
+                    return FoundCopy {
+                        path: contents.description.copy.path.clone(),
+                        claim,
+                        contents: Ok(Box::new(contents)),
+                    };
+                }
+                Err(why) => _ = first_failure.get_or_insert(why),
+            }
+        }
+        let why = first_failure.unwrap_or_else(|| {
+            "it has a claim but no description: create its dataset, and sync to this path with --take-over".to_owned()
+        });
+        FoundCopy { path, claim, contents: Err(why) }
+    }
+
+    /// Reads and checks one series of a copy's description. Its blocks go into a scratch store, so that blocks which
+    /// this agent happens to have cannot make an incomplete manifest look complete.
+    async fn read_series(
+        &self,
+        storage: &Location,
+        candidate: &Candidate,
+        claim: Option<&Claim>,
+        series: &Series,
+        dry_run: bool,
+    ) -> Result<Contents, String> {
+        let failed = |error: fluvial_transfer::TransferError| chain(&error);
+        let invalid = |why: String| format!("its description is not valid: {why}");
+        let scratch = self.core.blocks.scratch().map_err(failed)?;
+        let store = BlockStore::open(scratch.path()).map_err(failed)?;
+        let stored = description::read(storage, &candidate.key, series, &store).await.map_err(failed)?;
+        let Some(text) = stored.text else {
+            return Err(invalid(stored.damage.unwrap_or_else(|| "it is gone".to_owned())));
+        };
+        let described: Description = serde_json::from_str(&text).map_err(|error| invalid(error.to_string()))?;
+        let described = described.checked().map_err(invalid)?;
+        if description::key(&described.copy.path) != candidate.key
+            || claim.is_some_and(|claim| !described.matches(claim))
+        {
+            return Err("its description is that of another copy".to_owned());
+        }
+        let names = described.roots();
+        let roots: Vec<Root> = names.iter().filter_map(|root| root.parse().ok()).collect();
+        let to_check = roots.clone();
+        let in_store = store.clone();
+        let checked = fluvial_runtime::spawn_blocking(move || inventory::check_manifests(&to_check, &in_store)).await;
+        let totals = checked.map_err(|_| "the agent is shutting down")?.map_err(invalid)?;
+        names
+            .iter()
+            .zip(totals)
+            .try_for_each(|(root, totals)| described.check_totals(root, totals))
+            .map_err(invalid)?;
+        let Some((root, kept)) = roots.split_first() else { return Err(invalid("it has no manifest".to_owned())) };
+        let place = (described.copy.path.as_str(), described.copy.area.as_str());
+        let findings = Box::pin(inventory::compare(storage, place, *root, kept, &store)).await.map_err(failed)?;
+        if claim.is_none() && findings.differing.is_some() {
+            return Err("it has no claim and lacks files, as a copy does that was removed".to_owned());
+        }
+        if !dry_run {
+            for root in &roots {
+                Box::pin(blocks::push(&self.core.link, &store, *root, "")).await.map_err(|error| chain(&error))?;
+            }
+        }
+        Ok(Contents {
+            warning: stored
+                .damage
+                .map(|why| format!("the changes after {:.0} are lost, because {why}", described.time)),
+            description: described,
+            differing: findings.differing,
+            inventory: report::inventory(&findings.inventory),
+        })
+    }
+}

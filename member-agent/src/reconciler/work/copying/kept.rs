@@ -1,0 +1,106 @@
+//! Old versions that are kept beside a copy, in a directory called its area: which versions a pass must keep, importing
+//! versions into an area, and maintaining an area.
+
+use fluvial_model::kinds::Progress;
+use fluvial_model::protocol::desired::{KeepWork, MigrateWork};
+use fluvial_model::protocol::report::{
+    Inventory, KeepReport, MigratePhase, MigrateReport, PassResult, Problem, Report, Version,
+};
+use fluvial_model::reason::Reason;
+use fluvial_transfer::kept::{Keep, covered_by, import, maintain};
+use fluvial_transfer::{Access, Intent, Location};
+
+use crate::reconciler::report::{self, WorkError};
+use crate::reconciler::work::tasks::CopyTasks;
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
+
+impl CopyTasks {
+    /// The versions that a pass to `target` must keep or check. Their manifests are pulled from the hub.
+    pub(crate) async fn kept_by(
+        &self,
+        work: &MigrateWork,
+        target: &Location,
+        is_partial: bool,
+    ) -> Result<Option<Keep>, WorkError> {
+        let Some(keep) = work.keep() else { return Ok(None) };
+        let area = Location { uri: keep.area.to_string(), ..target.clone() };
+        Ok(Some(Keep { area, roots: self.core.pulled_all(&keep.roots, is_partial).await? }))
+    }
+
+    /// Writes the files of kept versions into the directory for old versions beside a mirror. They are read from
+    /// another copy, possibly through a relay.
+    pub(crate) async fn import_kept(&self, work: &MigrateWork, secrets: &Secrets) -> Result<Report, WorkError> {
+        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
+        let keep = self.kept_by(work, &target, false).await?;
+        let base = self.core.pulled(work.root.as_deref()).await?;
+        let _permit = self.copy_permits.take(&work.dataset.namespace).await;
+        let (sources, _) = self.limited(work, self.sources(work, secrets)?.1).await;
+        let (Some(Keep { area, roots }), Some(base), [source]) = (keep, base, &sources[..]) else {
+            let message = "an import needs a version, a mirror and one source".to_owned();
+            return Err(WorkError::Problem(Problem { reason: Reason::Invalid, message, retrying: false }));
+        };
+        // Probe first, so that an unreachable source is not mistaken for one that has lost the files.
+        source.backend.probe(Access::Read).await?;
+        let permit = self.gate_of_pass(work, secrets)?.open(Intent::Change).await?.for_area(&area.uri);
+        let mut inventory = Inventory::default();
+        for root in roots {
+            let found = report::inventory(&import(&permit, root, base, &*source.backend, &self.core.blocks).await?);
+            inventory.bytes = found.bytes;
+            inventory.versions.extend(found.versions);
+        }
+        Ok(Report::Migrate(MigrateReport {
+            pass: work.pass_number(),
+            result: Some(Box::new(PassResult { inventory: Some(inventory), ..PassResult::default() })),
+            ..MigrateReport::unfinished(MigratePhase::Done, Progress::default(), None)
+        }))
+    }
+
+    /// Finds the candidate versions whose files are all in the copy's current version. It reads only manifests.
+    async fn find_covered(&self, work: &KeepWork) -> Result<Report, WorkError> {
+        let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
+        let base = work.root.parse()?;
+        let mut covered = Vec::new();
+        blocks::pull(&self.core.link, &self.core.blocks, base).await?;
+        for root in self.core.pulled_all(&work.candidates, false).await? {
+            let store = self.core.blocks.clone();
+            let found = fluvial_runtime::spawn_blocking(move || covered_by(root, base, &store)).await;
+            let Some(built) = found.map_err(|_| WorkError::Cancelled)?? else { continue };
+            blocks::push(&self.core.link, &self.core.blocks, built.root, &work.dataset.namespace).await?;
+            let version =
+                Version { root: built.root.to_string(), totals: report::totals(built.totals), digested: true };
+            covered.push((root.to_string(), version));
+        }
+        Ok(Report::Keep(KeepReport { inventory: Some(Inventory::default()), covered, problem: None }))
+    }
+
+    pub(crate) async fn maintain_area(&self, work: &KeepWork, secrets: &Secrets) -> Result<Report, WorkError> {
+        if !work.candidates.is_empty() {
+            return self.find_covered(work).await;
+        }
+        let area = locate::location(&work.area, secrets, &self.core.env.transfer)?;
+        let roots = self.core.pulled_all(&work.roots, false).await?;
+        let root = work.root.parse()?;
+        let mut imports = Vec::new();
+        for endpoint in &work.imports {
+            imports.extend(
+                self.core.open_kept(&work.dataset, &locate::mount(endpoint, secrets, &self.core.env.transfer)?)?,
+            );
+        }
+        if !imports.is_empty() {
+            blocks::pull(&self.core.link, &self.core.blocks, root).await?;
+        }
+        // Syncs wait while the garbage of kept versions is collected, so a collection must not queue behind copies.
+        // Only maintenance that imports files takes a copy's permit.
+        let permits = if imports.is_empty() { &self.core.scan_permits } else { &self.copy_permits };
+        let _permit = permits.take(&work.dataset.namespace).await;
+        // The directory of kept versions (`area`) has no claim of its own, so the gate checks the claim of its copy.
+        let claim = work.preconditions.as_ref().and_then(|preconditions| preconditions.claim.as_ref());
+        let copy = claim.and_then(|(storage, token)| storage.join(&token.claim.path).ok());
+        let copy = Location { uri: copy.map_or_else(|| area.uri.clone(), |uri| uri.to_string()), ..area.clone() };
+        let permit =
+            self.gate(copy, work.preconditions.as_deref(), secrets).open(Intent::Change).await?.for_area(&area.uri);
+        let inventory = maintain(&permit, &roots, root, &imports, &self.core.blocks).await?;
+        Ok(Report::Keep(KeepReport { inventory: Some(report::inventory(&inventory)), ..KeepReport::default() }))
+    }
+}

@@ -1,0 +1,565 @@
+//! Migration work: creates, updates, checks, discards and removes copies of datasets.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use fluvial_model::copies::cutover;
+use fluvial_model::display::human_bytes;
+use fluvial_model::kinds::{self, MigrateVerify};
+use fluvial_model::manifest::{RelativePath, lookup};
+use fluvial_model::modes::umask_in_status;
+use fluvial_model::protocol::desired::{DatasetKey, Endpoint, MigrateWork, Pass, RemoveWork, Task};
+use fluvial_model::protocol::report::{
+    MigratePhase, MigrateReport, Problem, RemoveReport, Report, RestoreReport, StoredReport,
+};
+use fluvial_model::reason::Reason;
+use fluvial_model::transfer;
+use fluvial_transfer::backend::limited::{Limit, Limited, Rate};
+use fluvial_transfer::copy::{
+    Mode, Restored, abandon_listings, abort_uploads, clear_spool, copy_between, discard, discard_from_shared, forget,
+};
+use fluvial_transfer::records::listing::OpenMount;
+use fluvial_transfer::{
+    CopyContext, CopyJob, CopyReport, Intent, Location, Progress, SourceMount, TransferError, Verify, kept,
+    remove_mirror, remove_tree,
+};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::peers::copies::CopyClient;
+use crate::peers::relay;
+use crate::reconciler::report::{self, WorkError};
+use crate::reconciler::work::context::ticker;
+use crate::reconciler::work::failover;
+use crate::reconciler::work::tasks::CopyTasks;
+use crate::state::journal_backups::Backup;
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
+
+/// The name of a mirror's job in the journal. All operations on that mirror share the job.
+pub(crate) fn mirror_job(dataset: &DatasetKey, target: &Endpoint) -> String {
+    format!("{}{} {}", mirror_jobs(dataset), target.uri, target.server())
+}
+
+/// The prefix of the journal's job names for all mirrors of a dataset.
+pub(crate) fn mirror_jobs(dataset: &DatasetKey) -> String {
+    format!("mirror {} ", dataset.uid)
+}
+
+fn check_job(work: &MigrateWork) -> String {
+    format!("check {}", work.operation)
+}
+
+fn job_id(work: &MigrateWork) -> String {
+    match work.task() {
+        Task::Create | Task::Continue => work.operation.clone(),
+        Task::Mirror { .. } => mirror_job(&work.dataset, &work.target),
+        Task::Check => check_job(work),
+    }
+}
+
+fn apply_options(pass: &Pass, job: &mut CopyJob) {
+    // The pattern has no `..`, so that the compiler asks about every new field: either apply it to the job here, or
+    // list it as one that other code reads.
+    let Pass {
+        dry_run,
+        max_bytes,
+        options,
+        names_changes,
+        samples,
+        takes_all_keys,
+        copies_while_listing: _,
+        number: _,
+        awaits_consent: _,
+        assigned: _,
+        task: _,
+        keep: _,
+        follows: _,
+        reads_source: _,
+        has_fallback: _,
+        probes: _,
+        replace_limit: _,
+        replace_base: _,
+        spare_bytes: _,
+        imports_kept: _,
+        comparison: _,
+        compared_versions: _,
+        describes_buckets: _,
+        relocation: _,
+        bytes_per_second: _,
+        location: _,
+        without_lost: _,
+    } = *pass;
+    job.reports_failures = true;
+    job.dry_run = dry_run;
+    job.max_bytes = max_bytes;
+    job.options = options;
+    job.takes_all_keys = takes_all_keys;
+    job.names_changes = names_changes;
+    job.sampler = samples.then_some(relay::encoded_size);
+}
+
+/// Advice on what a user can do about a full target. It starts with a separator, to be appended to a message.
+fn way_to_space(work: &MigrateWork) -> &'static str {
+    match work.task() {
+        Task::Create | Task::Continue => ", and cancelling it removes what was copied",
+        Task::Mirror { rules, .. } => match (rules.delete_before || rules.no_delete, work.keep().is_some()) {
+            (false, false) => "; a sync with --delete-before first removes the files that have left the source",
+            (false, true) => {
+                "; a sync with --delete-before first removes the files that have left the source, and `fluvial dataset untag` \
+                 frees those of a tagged version"
+            }
+            (true, true) => "; `fluvial dataset untag` frees the files of a tagged version",
+            (true, false) => "",
+        },
+        Task::Check => "",
+    }
+}
+
+/// The copy status in a migrate or restore report.
+pub(crate) fn copy_of(stored: &StoredReport) -> Option<&MigrateReport> {
+    match &stored.report {
+        Report::Migrate(copy) | Report::Restore(RestoreReport { copy, .. }) => Some(copy),
+        _ => None,
+    }
+}
+
+/// Whether the current attempt has made more progress than the attempt that failed.
+fn has_passed(failed: &kinds::Progress, phase: MigratePhase, now: &kinds::Progress) -> bool {
+    let has_listed = failed.files_total == 0 && phase != MigratePhase::Planning;
+    has_listed || now.bytes_done > failed.bytes_done || now.files_done > failed.files_done
+}
+
+/// Runs a copy. If the copy exceeds a quota allowance that the hub may still raise, this waits to be cancelled by the
+/// next assignment. Meanwhile, the reported progress tells the hub how large the copy is.
+pub(crate) async fn await_allowance<T>(
+    copy: impl Future<Output = Result<T, WorkError>>,
+    work: &MigrateWork,
+    cancel: &CancellationToken,
+) -> Result<T, WorkError> {
+    let may_grow = work.allowance.as_ref().is_some_and(|allowance| allowance.refusal.is_none());
+    match copy.await {
+        Err(WorkError::Problem(problem)) if may_grow && problem.reason == Reason::OverQuota => {}
+        ended => return ended,
+    }
+    cancel.cancelled().await;
+    Err(WorkError::Cancelled)
+}
+
+impl CopyTasks {
+    /// Limits reads from the sources to the operation's rate allocation on its Link, and to its own limit. A relay
+    /// applies the limit itself, to the bytes after compression.
+    pub(crate) async fn limited(&self, work: &MigrateWork, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
+        let rate = self.rates.of(&work.operation).await;
+        let own = work.bytes_per_second();
+        let rate: Rate = Arc::new(move || rate.now().into_iter().chain(own).min());
+        let limit = Arc::new(Limit::new(rate.clone()));
+        let limited = |mut mount: OpenMount| {
+            match mount.backend.as_relay() {
+                Some(relay) => relay.limit(rate.clone()),
+                None => mount.backend = Arc::new(Limited::new(mount.backend, limit.clone())),
+            }
+            mount
+        };
+        (sources.into_iter().map(limited).collect(), limit)
+    }
+
+    /// Runs one pass: builds its job, runs the job when a permit is free, and reports the result.
+    pub(crate) async fn migrate(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &MigrateWork,
+        secrets: &Secrets,
+        restored: &Restored,
+        cancel: &CancellationToken,
+    ) -> Result<Report, WorkError> {
+        if let Some(comparison) = work.comparison() {
+            let compared = cancel.run_until_cancelled(self.compare_sources(work, comparison, job_id(work), secrets));
+            return Box::pin(compared).await.ok_or(WorkError::Cancelled)?;
+        }
+        // This needs only manifests, so a pass that would replace too much fails before it touches either end.
+        Box::pin(self.check_replacements(work)).await?;
+
+        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
+        let (mounts, sources) = self.sources(work, secrets)?;
+        let mut job = self.new_job(work, mounts, target).await?;
+        let is_partial = !job.changed_prefixes.is_empty();
+        let gate = self.gate_of_pass(work, secrets)?;
+        let backups = if job.mode == Mode::Check { None } else { self.journal_backups.as_deref() };
+        if backups.is_some() {
+            // Restore the journal's backup before the copy adds the job to the journal, because the backup of a job
+            // that the journal already knows is ignored.
+            gate.restore_journal(&job.id).await?;
+        }
+        let queue = if work.is_dry_run() { None } else { backups };
+        let backup = Backup { queue, job: job.id.clone(), gate: gate.clone() };
+        job.keep = self.kept_by(work, &job.target, is_partial).await?;
+        self.configure(work, &mut job);
+        let to = if job.is_volume { Box::pin(self.open_claim(work)).await? } else { job.open_target()? };
+
+        let progress = watch::Sender::new(Progress::default());
+        let changes = progress.subscribe();
+        let stop = cancel.child_token();
+        let watched =
+            if work.pass.as_ref().is_some_and(|pass| pass.has_fallback) { sources.clone() } else { Vec::new() };
+        let mut context = CopyContext::new(self.journal.clone(), self.core.blocks.clone(), progress, stop.clone());
+        context.gate = Some(gate);
+        context.restored = restored.clone();
+        context.max_size = work.allowance.as_ref().map(|allowance| allowance.bytes);
+
+        let copy = async {
+            // A dry run only lists, so it takes a scan's permit and does not queue behind copies.
+            let permits = if job.dry_run { &self.core.scan_permits } else { &self.copy_permits };
+            let mut own_limit = None;
+            let admitted = cancel.run_until_cancelled(async {
+                let permit = permits.take(&work.dataset.namespace).await;
+                if job.dry_run || sources.is_empty() {
+                    return Some((permit, sources));
+                }
+                let (sources, limit) = self.limited(work, sources).await;
+                own_limit = work.bytes_per_second().map(|_| limit.clone());
+                context.cluster = CopyClient::of(work, secrets, limit, &self.core.env.nodes, &self.dialler);
+                Some((permit, sources))
+            });
+            let (_permit, sources) = admitted.await.flatten().ok_or(WorkError::Cancelled)?;
+            let copied = backup.during(copy_between(job, context, sources, to), &changes).await;
+            if copied.is_ok()
+                && let Some(limit) = own_limit
+            {
+                // The rate limit delays each read only for the bytes read before it, so wait here for the last read's
+                // bytes. Otherwise a series of small syncs would not be limited at all.
+                cancel.run_until_cancelled(limit.take(0)).await;
+            }
+            copied.map_err(|error| self.copy_error(work, error))
+        };
+        // `await_allowance` is the outermost wrapper, so that the copy has released its permit before it waits for a
+        // larger quota allowance.
+        let copy = Box::pin(failover::unless_unreadable(copy, &watched, changes.clone(), &stop));
+        let copy = await_allowance(copy, work, cancel);
+        let numbered = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
+        let copied = self.follow_copy(id, generation, changes.clone(), copy, numbered).await?;
+
+        // The report names the manifest and the file report by their roots, so the hub must have their blocks first.
+        blocks::push(&self.core.link, &self.core.blocks, copied.root, &work.dataset.namespace).await?;
+        blocks::push_report(&self.core.link, &self.core.blocks, &copied.files).await?;
+        let progress = report::progress(&changes.borrow());
+        let mut report = self.result(work, &copied, progress);
+        self.add_source_folders(work, &mut report).await;
+        Ok(numbered(report))
+    }
+
+    /// Gives a job the settings that need no request to the hub or to a store.
+    fn configure(&self, work: &MigrateWork, job: &mut CopyJob) {
+        let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
+        job.series = Some(format!("{} {parent}", work.dataset.uid));
+        if let Some(pass) = &work.pass {
+            apply_options(pass, job);
+        }
+        job.is_volume = work.target.uri.is_claim();
+        job.shares_target = work.shares_target;
+        job.operation.clone_from(&work.operation);
+        job.verify = match work.verify {
+            MigrateVerify::Checksum => Verify::Checksum,
+            MigrateVerify::ReadBack => Verify::ReadBack,
+        };
+        job.rereads_source = work.reads_source();
+        job.memory = Some(self.memory.bytes_per_copy());
+        job.adapts = work.streams == 0;
+        if work.streams > 0 {
+            job.streams = usize::try_from(work.streams).unwrap_or(usize::MAX);
+        }
+    }
+
+    /// Adds the sources' folders to a pass's result, if this agent has read the dataset's own sources directly.
+    async fn add_source_folders(&self, work: &MigrateWork, report: &mut MigrateReport) {
+        if let Some(result) = &mut report.result
+            && work.root.is_none()
+            && work.relay.is_none()
+        {
+            // The copy is valid even if its source folder has been unmounted since, so an error here is ignored.
+            let found = self.core.find_folders(&work.folders, &work.sources).await;
+            result.folders = found.unwrap_or_else(|_| work.folders.known.clone());
+        }
+    }
+
+    /// The job of a pass, with its mode. The manifests that the job compares with are pulled from the hub.
+    async fn new_job(
+        &self,
+        work: &MigrateWork,
+        mounts: Vec<SourceMount>,
+        target: Location,
+    ) -> Result<CopyJob, WorkError> {
+        let mut job = CopyJob::new(job_id(work), mounts, target);
+        job.source_root = self.core.pulled(work.root.as_deref()).await?;
+        job.reads_earlier_version =
+            work.sources.iter().filter_map(|source| source.version.as_ref()).any(|kept| !kept.is_present);
+        if let Some((version, report)) = job.source_root.zip(self.core.pulled(work.without_lost()).await?) {
+            let blocks = self.core.blocks.clone();
+            let rest = fluvial_runtime::spawn_blocking(move || kept::without_lost(version, report, &blocks)).await;
+            job.source_root = Some(rest.map_err(|_| WorkError::Cancelled)??);
+        }
+        if let Some(follows) = work.pass.as_ref().and_then(|pass| pass.follows.as_ref()) {
+            job.keeps_listings = true;
+            job.changed_prefixes = follows.prefixes.clone();
+        }
+        let is_partial = !job.changed_prefixes.is_empty();
+        for (path, filter) in work.location().map_or(&[][..], |location| &location.filters) {
+            let path = locate::path(path).map_err(|error| WorkError::new(Reason::Invalid, &error, false))?;
+            job.filters.push((path, filter.clone()));
+        }
+        let own_umask = || umask_in_status(&std::fs::read_to_string("/proc/self/status").ok()?);
+        job.umask = work.location().and_then(|location| location.umask).or_else(own_umask).unwrap_or(job.umask);
+        job.mode = match work.task() {
+            Task::Create => Mode::Create,
+            Task::Continue => Mode::Continue,
+            Task::Mirror { previous_root, rules } => Mode::Mirror {
+                previous: self.core.pulled_all(previous_root.as_slice(), is_partial).await?.pop(),
+                rules: *rules,
+            },
+            Task::Check => Mode::Check,
+        };
+        Ok(job)
+    }
+
+    /// The final report of a pass that has finished, or has stopped at a limit.
+    fn result(&self, work: &MigrateWork, copied: &CopyReport, progress: kinds::Progress) -> MigrateReport {
+        let mut report = report::copied(copied, &work.target);
+        if let Some(result) = &mut report.result
+            && work.updates_mirror()
+        {
+            let is_copied = |name: &&str| {
+                let found =
+                    RelativePath::parse(name).map(|path| lookup(copied.root, &path, &self.core.blocks.getter()));
+                matches!(found, Ok(Ok(Some(_))))
+            };
+            result.reserved = cutover::RESERVED.into_iter().filter(is_copied).map(str::to_owned).collect();
+        }
+        let has_no_version = work.pass.is_some() && copied.listed_root.is_none();
+        if has_no_version {
+            report.version = None;
+        }
+        if has_no_version || !copied.is_complete() {
+            report.progress = progress;
+        }
+        if !copied.is_complete() {
+            let (reason, message) = if copied.stopped_by == Some(transfer::Limit::Bytes) {
+                let bytes = human_bytes(copied.changes.bytes + copied.changes.compared_bytes);
+                (
+                    Reason::OverBudget,
+                    format!("nothing was copied: the {bytes} to transfer by now exceed the cost limit"),
+                )
+            } else {
+                (Reason::Incomplete, "some files could not be copied".to_owned())
+            };
+            report.problem = Some(Problem { reason, message, retrying: false });
+            report.phase = MigratePhase::Failed;
+            report.kept = copied.restores.pending == 0 && self.keep_output(work);
+        }
+        report
+    }
+
+    /// Keeps what a failed pass has written, so that the next pass can continue from it. Returns whether anything was
+    /// kept.
+    pub(crate) fn keep_output(&self, work: &MigrateWork) -> bool {
+        match work.task() {
+            _ if work.pass.is_none() || work.is_dry_run() => false,
+            Task::Create | Task::Continue => self.journal.keep(&work.operation).unwrap_or(false),
+            Task::Mirror { previous_root, .. } => {
+                let previous = previous_root.as_ref().and_then(|root| root.parse().ok());
+                self.journal.has_written_since(&job_id(work), previous).unwrap_or(true)
+            }
+            Task::Check => false,
+        }
+    }
+
+    /// Converts the error of a copy, and decides whether it is retried. A full target is retried. So is access that is
+    /// lost in the middle of a copy, because failing would abandon the copied files without being able to remove them.
+    /// Credentials that never worked fail at once, and so does a pass that updates a mirror in place, since it loses
+    /// nothing by failing.
+    pub(crate) fn copy_error(&self, work: &MigrateWork, error: TransferError) -> WorkError {
+        if let TransferError::TooLarge { bytes } = error
+            && let Some(refusal) = work.allowance.as_ref().and_then(|allowance| allowance.refusal.as_ref())
+        {
+            let message = format!("the copy would have {}, but {refusal}", human_bytes(bytes));
+            return WorkError::Problem(Problem { reason: Reason::OverQuota, message, retrying: false });
+        }
+        let lost_access = match &error {
+            TransferError::CredentialsRefused { .. } => true,
+            TransferError::Denied { backend, .. } | TransferError::Refused { backend, .. } => {
+                let uri = &work.target.uri;
+                *backend == uri.to_string() || (uri.is_local() && Path::new(backend) == Path::new(uri.path()))
+            }
+            _ => false,
+        };
+        let is_full = matches!(error, TransferError::NoSpace { .. });
+        match WorkError::from(error) {
+            WorkError::Problem(mut problem) if is_full => {
+                problem.retrying = true;
+                if !work.gives_up() {
+                    problem.message.push_str("; it continues when there is space");
+                }
+                problem.message.push_str(way_to_space(work));
+                WorkError::Problem(problem)
+            }
+            WorkError::Problem(mut problem)
+                if lost_access && self.journal.has_progress(&work.operation).unwrap_or(true) =>
+            {
+                problem.retrying = true;
+                problem.message.push_str("; it continues when access is restored or the Secret has new credentials");
+                WorkError::Problem(problem)
+            }
+            failure => failure,
+        }
+    }
+
+    /// Waits for a copy, reporting its progress.
+    pub(crate) async fn follow_copy<T>(
+        &self,
+        id: &str,
+        generation: u64,
+        mut changes: watch::Receiver<Progress>,
+        copy: impl Future<Output = Result<T, WorkError>>,
+        reported: impl Fn(MigrateReport) -> Report,
+    ) -> Result<T, WorkError> {
+        tokio::pin!(copy);
+        let mut tick = ticker();
+        // Keep reporting the previous attempt's failure until this attempt has made more progress.
+        let last = self.core.ledger.last_report(id).filter(|last| last.generation == generation);
+        let last = last
+            .as_ref()
+            .and_then(copy_of)
+            .filter(|report| report.problem.as_ref().is_some_and(|problem| problem.reason != Reason::Skipping));
+        let mut failed = last.cloned();
+        loop {
+            tokio::select! {
+                copied = &mut copy => return copied,
+                _ = tick.tick() => {
+                    let report = {
+                        let now = changes.borrow_and_update();
+                        let phase = report::phase(now.phase);
+                        let progress = report::progress(&now);
+                        let skipped = Problem { reason: Reason::Skipping, message: now.skipped.clone(), retrying: true };
+                        let unreachable = |message| Problem { reason: Reason::Unreachable, message, retrying: true };
+                        let problem = now.outage.clone().map_or(skipped, unreachable);
+                        failed.take_if(|last| has_passed(&last.progress, phase, &progress));
+                        let problem = Some(problem).filter(|problem| !problem.message.is_empty());
+                        let earlier = match &failed {
+                            Some(last) if now.outage.is_none() => last.problem.clone(),
+                            _ => None,
+                        };
+                        MigrateReport::unfinished(phase, progress, earlier.or(problem))
+                    };
+                    self.core.publish(id, generation, reported(report)).await?;
+                }
+            }
+        }
+    }
+
+    pub(crate) async fn discard(&self, work: &MigrateWork, secrets: &Secrets) -> Result<MigrateReport, WorkError> {
+        self.release(work, secrets, false).await?;
+        let discarded = MigrateReport::unfinished(MigratePhase::Discarded, kinds::Progress::default(), None);
+        Ok(MigrateReport { pass: work.pass_number(), kept: self.keep_output(work), ..discarded })
+    }
+
+    /// Cleans up after a migration or a restore that has been unassigned.
+    pub(crate) async fn clean_up(&self, id: &str, work: &MigrateWork, secrets: &Secrets) -> Result<(), WorkError> {
+        let last = self.core.ledger.last_report(id);
+        // Ask the journal as well as the last report: the hub may have acted on a `Done` report that a later generation
+        // has since replaced with a progress report.
+        let is_done = |copy: &MigrateReport| copy.phase == MigratePhase::Done && copy.pass == work.pass_number();
+        let stays = last.as_ref().and_then(copy_of).is_some_and(is_done)
+            || (!work.cancel && (self.journal.is_done(&work.operation)? || self.journal.is_kept(&work.operation)?));
+        // A copy that is finished or kept belongs to the dataset now, so the hub decides when to remove it. Its journal
+        // stays, so that a repeat of the same operation can be answered.
+        self.release(work, secrets, stays).await?;
+        if let Some(kubernetes) = &self.core.env.kubernetes {
+            kubernetes.forget_migration(&work.operation);
+        }
+        Ok(())
+    }
+
+    /// Ends a pass permanently: aborts its unfinished uploads and, unless `stays` is set, removes a new copy.
+    async fn release(&self, work: &MigrateWork, secrets: &Secrets, stays: bool) -> Result<(), WorkError> {
+        let job = job_id(work);
+        // A copy that a pass continues is already recorded on the hub, which removes it if necessary. So it is removed
+        // here only if the operation was cancelled.
+        let discards = !stays && (*work.task() == Task::Create || (*work.task() == Task::Continue && work.cancel));
+        if work.target.uri.is_claim() {
+            self.abort_claim_uploads(work, &job).await;
+            self.release_claim(work).await?;
+        } else if (discards && self.journal.has_started(&job)?) || self.journal.has_uploads(&job)? {
+            self.clean_target(work, secrets, discards).await?;
+        }
+        clear_spool(&self.journal, &job);
+        // The agent is not told when the dataset is deleted later, so nothing else would remove these files.
+        if work.updates_mirror() {
+            abandon_listings(&self.journal, &job);
+        }
+        Ok(forget(&check_job(work), &self.journal).await?)
+    }
+
+    async fn clean_target(&self, work: &MigrateWork, secrets: &Secrets, discards: bool) -> Result<(), WorkError> {
+        let mut secrets = secrets.clone();
+        if let Some(kubernetes) = &self.core.env.kubernetes {
+            kubernetes.complete_for_discard(work, &mut secrets).await.map_err(|problem| {
+                // A DataMigrate or Secret that was deleted from the cluster will not come back.
+                let is_gone = [Reason::AccessDenied, Reason::NotFound].contains(&problem.reason);
+                WorkError::Problem(Problem { retrying: !is_gone, ..problem })
+            })?;
+        }
+        let target = locate::location(&work.target, &secrets, &self.core.env.transfer)
+            .map_err(|error| WorkError::new(Reason::Invalid, &error, false))?;
+        let job = &job_id(work);
+        let journal = &self.journal;
+        let cleaned = match work.task() {
+            _ if discards => {
+                let discarded = async {
+                    let permit =
+                        self.gate(target, work.preconditions.as_deref(), &secrets).open(Intent::Remove).await?;
+                    let discard = if work.shares_target { discard_from_shared } else { discard };
+                    discard(job, &permit, journal).await?;
+                    permit.release().await
+                };
+                Box::pin(discarded).await
+            }
+            Task::Create | Task::Continue => abort_uploads(job, &*target.open_target()?, journal).await,
+            Task::Mirror { .. } | Task::Check => abort_uploads(job, &*target.open_in_place()?, journal).await,
+        };
+        cleaned.map_err(|error| self.copy_error(work, error))
+    }
+
+    pub(crate) async fn remove(
+        &self,
+        work: &RemoveWork,
+        secrets: &Secrets,
+        cancel: &CancellationToken,
+    ) -> Result<Report, WorkError> {
+        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
+        let gate = self.gate(target.clone(), work.preconditions.as_deref(), secrets);
+        let previous = self.core.pulled(work.mirror_root.as_deref().filter(|root| !root.is_empty())).await?;
+        let removal = async {
+            let permit = gate.open(Intent::Remove).await?;
+            if work.mirror_root.is_some() {
+                let journal = self.journal.clone();
+                let blocks = self.core.blocks.clone();
+                let context = CopyContext::new(journal, blocks, watch::Sender::default(), cancel.clone());
+                remove_mirror(&mirror_job(&work.dataset, &work.target), &permit, previous, context).await?;
+            } else {
+                remove_tree(&permit).await?;
+                self.journal.forget_copies_at(&target.redacted())?;
+            }
+            if let Some(area) = &work.area {
+                remove_tree(&permit.for_area(&area.to_string())).await?;
+            }
+            permit.release().await
+        };
+        // Retry every error except a refusal, because the copy must be removed eventually. Meanwhile the dataset shows
+        // the problem.
+        Box::pin(removal).await.map_err(|error| match WorkError::from(error) {
+            WorkError::Problem(problem) => WorkError::Problem(Problem { retrying: !problem.is_refusal(), ..problem }),
+            cancelled => cancelled,
+        })?;
+        Ok(Report::Remove(RemoveReport { removed: true, problem: None }))
+    }
+}

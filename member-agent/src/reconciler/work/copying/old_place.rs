@@ -1,0 +1,142 @@
+//! Before a cutover, searches the copy's metadata files, whatever their format, for paths that still name the old
+//! location.
+//!
+//! The logs of Delta Lake and Iceberg are parsed instead ([`super::tables`]). Invariant: every other metadata file is
+//! searched, or is in a directory that already has a warning, or is counted as not searched.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fluvial_iceberg::{Found, OldPlace, Place};
+use fluvial_model::display::first_paths;
+use fluvial_model::display::human_bytes;
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::protocol::desired::MigrateWork;
+use fluvial_transfer::TransferError;
+use fluvial_transfer::records::listing::{Listed, OpenMount};
+use fluvial_transfer::records::table_formats::metadata::absolute_by_name;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+/// Limits on what one search reads.
+pub(crate) const MAX_FILES: usize = 2000;
+const MAX_BYTES: u64 = 256 << 20;
+const MAX_FILE_BYTES: u64 = 16 << 20;
+const CONCURRENT_READS: usize = 16;
+/// How many directories get a warning of their own. The others share one warning.
+const NAMED: usize = 20;
+
+/// The ways in which a file may spell the locations of the work's sources. A source whose URI equals the target's is
+/// left out; that happens with a bucket of the same name at another provider.
+pub(crate) fn spellings(work: &MigrateWork) -> Option<OldPlace> {
+    let moved = work.sources.iter().filter(|source| !source.path.is_empty() || source.uri != work.target.uri);
+    OldPlace::new(moved.filter_map(|source| {
+        let uri = &source.uri;
+        let path = source.uri.path().trim_end_matches('/');
+        if uri.is_object_store() {
+            Some(Place::Bucket { name: uri.authority().split('@').next()?, path })
+        } else {
+            (!path.is_empty()).then_some(Place::Folder { path })
+        }
+    }))
+}
+
+/// Searches for the old location, and returns warnings for the user. `directories` has some of the metadata files of
+/// each directory. `unlisted` counts the metadata files that are not in it.
+pub(crate) async fn search(
+    old: &OldPlace,
+    mounts: &[OpenMount],
+    directories: BTreeMap<RelativePath, Vec<Listed>>,
+    unlisted: u64,
+) -> Result<Vec<String>, TransferError> {
+    let by_name = |row: &Listed| Some(format!("{}: {:?}", absolute_by_name(&row.path)?, row.path.as_str()));
+    let mut named: BTreeMap<&RelativePath, String> =
+        directories.iter().filter_map(|(directory, rows)| Some((directory, rows.iter().find_map(by_name)?))).collect();
+    // Take one file from each directory in turn, starting with its last file, so that a large directory does not use up
+    // the limits.
+    let mut turns: Vec<_> = (directories.iter())
+        .flat_map(|(directory, rows)| rows.iter().rev().enumerate().map(move |(turn, row)| (turn, directory, row)))
+        .collect();
+    turns.sort_by_key(|(turn, ..)| *turn);
+    let mut files = 0;
+    let mut bytes = 0;
+    let mut unsearched = Vec::new();
+    for batch in turns.chunks(CONCURRENT_READS) {
+        let mut reads = Vec::new();
+        for &(_, directory, row) in batch.iter().filter(|(_, directory, _)| !named.contains_key(directory)) {
+            let size = row.entry.totals().bytes;
+            if files < MAX_FILES && size <= MAX_FILE_BYTES && bytes + size <= MAX_BYTES {
+                files += 1;
+                bytes += size;
+                reads.push(
+                    async move { Ok::<_, TransferError>((directory, row, search_file(old, mounts, row).await?)) },
+                );
+            } else {
+                unsearched.push(directory);
+            }
+        }
+        let results: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
+        for (directory, row, found) in results {
+            match found {
+                Some(Found::Yes) => {
+                    named.entry(directory).or_insert_with(|| format!("{:?} names it", row.path.as_str()));
+                }
+                Some(Found::No) => {}
+                Some(Found::Compressed) | None => unsearched.push(directory),
+            }
+        }
+    }
+    unsearched.retain(|directory| !named.contains_key(directory));
+    // The warning for a table also covers the directories inside the table, such as its branches.
+    let outer: BTreeSet<_> = named.keys().copied().filter(|directory| !directory.is_root()).collect();
+    named.retain(|directory, _| {
+        !std::iter::successors(directory.parent(), RelativePath::parent).any(|parent| outer.contains(&parent))
+    });
+    Ok(warnings(&named, &unsearched, unlisted))
+}
+
+/// Searches one file for the old location. `None` if the file cannot be read.
+async fn search_file(old: &OldPlace, mounts: &[OpenMount], row: &Listed) -> Result<Option<Found>, TransferError> {
+    let mount = &mounts[row.mount];
+    match mount.backend.read(&mount.below(&row.path), None, 0, row.entry.totals().bytes).await {
+        Ok(data) => {
+            let old = old.clone();
+            Ok(fluvial_runtime::spawn_blocking(move || old.search(&data)).await.ok())
+        }
+        Err(error) if error.is_transient() => Err(error),
+        Err(_) => Ok(None),
+    }
+}
+
+pub(crate) fn shown(directory: &RelativePath) -> &str {
+    if directory.is_root() { "." } else { directory.as_str() }
+}
+
+/// Formats the first few of these directories as a list for a message.
+pub(crate) fn listed<'a>(directories: impl IntoIterator<Item = &'a RelativePath>) -> String {
+    let all: BTreeSet<_> = directories.into_iter().collect();
+    first_paths(&all.into_iter().map(shown).collect::<Vec<_>>())
+}
+
+fn warnings(named: &BTreeMap<&RelativePath, String>, unsearched: &[&RelativePath], unlisted: u64) -> Vec<String> {
+    let line = |(directory, why): (&&RelativePath, &String)| {
+        format!("{:?} may still need the old place ({why}), and Fluvial does not rewrite that", shown(directory))
+    };
+    let mut warnings: Vec<_> = named.iter().take(NAMED).map(line).collect();
+    if named.len() > NAMED {
+        warnings.push(format!("{} may still need the old place too", listed(named.keys().copied().skip(NAMED))));
+    }
+    let count = unsearched.len() as u64 + unlisted;
+    if count > 0 {
+        let among = if unsearched.is_empty() {
+            String::new()
+        } else {
+            format!(", such as in {}", listed(unsearched.iter().copied()))
+        };
+        warnings.push(format!(
+            "{count} metadata files were not searched for the old place{among}: they are compressed, unreadable, larger than {}, \
+             or beyond the budget of {MAX_FILES} files and {}",
+            human_bytes(MAX_FILE_BYTES),
+            human_bytes(MAX_BYTES)
+        ));
+    }
+    warnings
+}

@@ -1,0 +1,53 @@
+//! Probes the stores of other clusters before a pass, so that the hub can route around one that this agent cannot reach.
+
+use fluvial_model::causes::chain;
+use fluvial_model::protocol::desired::{MigrateWork, Task};
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+use fluvial_transfer::backend::Reader;
+use fluvial_transfer::inspect::health::in_time;
+use fluvial_transfer::{Access, TransferError};
+
+use super::migrate::copy_of;
+use crate::reconciler::report::WorkError;
+use crate::reconciler::work::tasks::CopyTasks;
+use crate::state::ledger::Secrets;
+use crate::state::locate;
+
+/// Fails if the store does not answer, refuses the credentials or lacks the bucket. The last two count as unreachable
+/// too: clusters reuse private addresses, so a different server may have answered.
+async fn probe(store: &dyn Reader, reason: Reason) -> Result<(), WorkError> {
+    use TransferError::{CredentialsRefused, NoSuchBucket, Unreachable};
+    match in_time(store.name(), store.probe(Access::Read)).await {
+        Err(error @ (Unreachable { .. } | CredentialsRefused { .. } | NoSuchBucket { .. })) => {
+            Err(WorkError::Problem(Problem { reason, message: chain(&error), retrying: false }))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl CopyTasks {
+    /// Probes the source or the target if the hub does not know whether this cluster reaches it. A pass that has
+    /// already begun is not probed: it has reached both, and waits for any outage to end.
+    pub(crate) async fn probe_ends(&self, id: &str, work: &MigrateWork, secrets: &Secrets) -> Result<(), WorkError> {
+        let Some(pass) = work.pass.as_ref().filter(|pass| !pass.probes.is_empty()) else { return Ok(()) };
+        let last = self.core.ledger.last_report(id);
+        let has_listed = last
+            .as_ref()
+            .and_then(copy_of)
+            .is_some_and(|report| report.pass == pass.number && report.progress.files_total > 0);
+        if has_listed || (pass.task == Task::Create && self.journal.has_started(&work.operation)?) {
+            return Ok(());
+        }
+        if pass.probes.source {
+            for source in self.sources(work, secrets)?.1 {
+                probe(&*source.backend, Reason::SourceNotReached).await?;
+            }
+        }
+        if pass.probes.target {
+            let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
+            probe(&*target.open_reader()?, Reason::TargetNotReached).await?;
+        }
+        Ok(())
+    }
+}

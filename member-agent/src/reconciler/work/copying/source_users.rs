@@ -1,0 +1,97 @@
+//! Finds the pods that use a claim while it is copied. A copy of files that an application is writing may be useless, and
+//! only the source's cluster can tell.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use fluvial_model::protocol::desired::{Endpoint, MigrateWork, ServeWork};
+use fluvial_model::protocol::report::{MigrateReport, Report, ServeReport};
+
+use crate::reconciler::report::WorkError;
+use crate::reconciler::work::context::Core;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// How many pods are named.
+const MAX_NAMED: usize = 3;
+
+/// The pods that were seen so far. `None` until the API server has answered.
+type Seen = Option<BTreeSet<String>>;
+
+fn claims(sources: &[Endpoint]) -> Vec<&str> {
+    sources.iter().filter(|source| source.uri.is_claim()).map(|source| source.uri.authority()).collect()
+}
+
+impl Core {
+    async fn add_users(&self, namespace: &str, claims: &[&str], seen: &mut Seen) {
+        let Some(kubernetes) = self.env.kubernetes.as_ref().filter(|_| !claims.is_empty()) else { return };
+        let Ok(Some(pods)) = tokio::time::timeout(CHECK_INTERVAL, kubernetes.applications_of(namespace, claims)).await
+        else {
+            return;
+        };
+        let seen = seen.get_or_insert_default();
+        let room = MAX_NAMED.saturating_sub(seen.len());
+        seen.extend(pods.into_iter().take(room));
+    }
+
+    /// Reports that a relay serves its sources, and again whenever another pod uses their claims.
+    pub(crate) async fn report_source_users(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &ServeWork,
+    ) -> Result<(), WorkError> {
+        let claims = claims(&work.sources);
+        let mut seen = None;
+        let mut reported = None;
+        loop {
+            self.add_users(&work.dataset.namespace, &claims, &mut seen).await;
+            let report = ServeReport { problem: None, source_users: seen.clone() };
+            if reported.replace(report.clone()).as_ref() != Some(&report) {
+                self.publish(id, generation, Report::Serve(report)).await?;
+            }
+            if claims.is_empty() {
+                return Ok(());
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Runs a pass. If it reads claims of this cluster, its result names the pods that have used them meanwhile.
+    pub(crate) async fn with_source_users(
+        &self,
+        work: &MigrateWork,
+        pass: impl Future<Output = Result<Report, WorkError>>,
+    ) -> Result<Report, WorkError> {
+        let claims = claims(&work.sources);
+        if claims.is_empty() || work.relay.is_some() {
+            return pass.await;
+        }
+        let namespace = &work.dataset.namespace;
+        let mut seen = None;
+        let mut report = tokio::select! {
+            ended = pass => ended?,
+            never = self.keep_adding_users(namespace, &claims, &mut seen) => match never {},
+        };
+        self.add_users(namespace, &claims, &mut seen).await;
+        if let Report::Migrate(MigrateReport { result: Some(result), .. }) = &mut report {
+            result.source_users = seen;
+        }
+        Ok(report)
+    }
+
+    /// If a pod has started to use the pass's target claim too late for the pass to stop, names that pod in the result.
+    pub(crate) async fn note_target_user(&self, report: &mut Report, work: &MigrateWork) {
+        let Report::Migrate(MigrateReport { result: Some(result), .. }) = report else { return };
+        let mut seen = None;
+        self.add_users(&work.dataset.namespace, &claims(std::slice::from_ref(&work.target)), &mut seen).await;
+        result.target_user = seen.and_then(|mut pods| pods.pop_first());
+    }
+
+    async fn keep_adding_users(&self, namespace: &str, claims: &[&str], seen: &mut Seen) -> Infallible {
+        loop {
+            self.add_users(namespace, claims, seen).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}

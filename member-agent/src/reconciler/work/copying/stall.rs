@@ -1,0 +1,130 @@
+//! Ends a one-time sync between locations if a fault keeps it from making progress. A user is waiting for the command,
+//! and later runs would queue behind it.
+//!
+//! A sync is not ended merely for being slow: its attempts must fail, or a server must not answer. A pause or a restart
+//! begins a new task, which resets the timer. If the command did not probe the servers beforehand, the sync ends as
+//! soon as its first attempt finds one unreachable or is denied access, just as that probe would have failed.
+
+use std::time::Duration;
+
+use fluvial_model::protocol::desired::{LocationPass, MigrateWork, Work};
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+use fluvial_model::tenancy::lending;
+use fluvial_transfer::{Access, TransferError};
+use jiff::Timestamp;
+
+use super::migrate::copy_of;
+use crate::reconciler::report::WorkError;
+use crate::reconciler::work::context::Core;
+use crate::state::ledger::Secrets;
+use crate::state::locate;
+
+/// How often the servers of a pass without progress are probed, and how long they may take to answer.
+const PROBE_PAUSE: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Watches all attempts at one assignment.
+pub(crate) struct Stall<'a> {
+    core: &'a Core,
+    id: &'a str,
+    /// The most files and bytes that any attempt has reported as done.
+    most_done: (u64, u64),
+    /// When the first attempt since the last progress failed.
+    failing_since: Option<Timestamp>,
+    /// Since when a server has answered no probe.
+    silent_since: Option<Timestamp>,
+}
+
+fn is_overdue(since: Option<Timestamp>) -> bool {
+    since.is_some_and(|since| Timestamp::now().duration_since(since) >= LocationPass::PATIENCE)
+}
+
+impl<'a> Stall<'a> {
+    pub(crate) const fn new(core: &'a Core, id: &'a str) -> Self {
+        Self { core, id, most_done: (0, 0), failing_since: None, silent_since: None }
+    }
+
+    /// Resets the time without progress if the pass has advanced or is waiting for archived objects. Returns whether it
+    /// was reset.
+    fn note_progress(&mut self) -> bool {
+        let stored = self.core.ledger.last_report(self.id);
+        let Some(report) = stored.as_ref().and_then(copy_of) else { return false };
+        let done = (report.progress.files_done.max(self.most_done.0), report.progress.bytes_done.max(self.most_done.1));
+        let is_restoring = report.problem.as_ref().is_some_and(|problem| problem.reason == Reason::Restoring);
+        let has_advanced = std::mem::replace(&mut self.most_done, done) != done || is_restoring;
+        if has_advanced {
+            self.failing_since = None;
+            self.silent_since = None;
+        }
+        has_advanced
+    }
+
+    /// Whether nothing has shown yet that the servers of a sync work.
+    fn is_first_try(&self, sync: &MigrateWork) -> bool {
+        let location = sync.pass.as_ref().and_then(|pass| pass.location.as_ref());
+        location.is_some_and(|location| location.is_untried) && self.most_done == (0, 0)
+    }
+
+    /// Records a failed attempt, and makes its problem final if the time is up.
+    pub(crate) fn judge(&mut self, work: Option<&Work>, problem: &mut Problem) {
+        let Some(Work::Migrate(sync)) = work else { return };
+        if !problem.retrying || !sync.gives_up() {
+            return;
+        }
+        self.note_progress();
+        if self.is_first_try(sync) && matches!(problem.reason, Reason::Unreachable | Reason::AccessDenied) {
+            problem.retrying = false;
+            return;
+        }
+        self.failing_since.get_or_insert_with(Timestamp::now);
+        if is_overdue(self.failing_since) || is_overdue(self.silent_since) {
+            problem.retrying = false;
+            problem.message += &format!(
+                "; the sync gave up after {} minutes without progress, and the next one copies only the rest",
+                LocationPass::PATIENCE.as_mins()
+            );
+        }
+    }
+
+    /// Returns once a server has not answered for too long. The requests of an attempt would take far longer to fail.
+    pub(crate) async fn silence(&mut self) -> (Option<Work>, WorkError) {
+        loop {
+            tokio::time::sleep(PROBE_PAUSE).await;
+            let Some(assignment) = self.core.ledger.assignment(self.id) else { break };
+            let Work::Migrate(sync) = &assignment.work else { break };
+            if !sync.gives_up() {
+                break;
+            }
+            let asked = Timestamp::now();
+            let outage = if self.note_progress() { None } else { self.probe(sync, &assignment.secrets).await };
+            self.silent_since = outage.as_ref().and(self.silent_since.or(Some(asked)));
+            if let Some(error) = outage
+                && (is_overdue(self.silent_since) || self.is_first_try(sync))
+            {
+                return (Some(assignment.work), error.into());
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// The error of a server that does not answer. Folders are not probed, because a busy disk is slow to answer too.
+    async fn probe(&self, sync: &MigrateWork, secrets: &Secrets) -> Option<TransferError> {
+        let sources = if sync.relay.is_none() { &sync.sources[..] } else { &[] };
+        for end in sources.iter().chain([&sync.target]) {
+            let location = match locate::location_for(lending::Access::Read, end, secrets, &self.core.env.transfer) {
+                Ok(location) if !end.uri.is_local() => location,
+                _ => continue,
+            };
+            match tokio::time::timeout(PROBE_TIMEOUT, fluvial_transfer::probe(&location, Access::Read)).await {
+                Ok(Err(error)) if error.is_transient() && !error.is_throttled() => return Some(error),
+                Ok(_) => {}
+                Err(_) => {
+                    let why = format!("no answer within {PROBE_TIMEOUT:?}");
+                    return Some(TransferError::Unreachable { op: "list", backend: location.redacted(), why });
+                }
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,75 @@
+//! Contents work: describes the tables of a version or computes its digests, and gives the hub the result's blocks.
+
+use fluvial_contents::{Budget, Error, Request, Sources, add_digests, describe};
+use fluvial_model::manifest::Root;
+use fluvial_model::protocol::desired::{ContentsTask, ContentsWork};
+use fluvial_model::protocol::report::{ContentsReport, Problem, Report};
+use fluvial_model::reason::Reason;
+use tokio_util::sync::CancellationToken;
+
+use crate::reconciler::report::WorkError;
+use crate::reconciler::work::tasks::ContentsTasks;
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
+
+impl ContentsTasks {
+    pub(crate) async fn read(&self, work: &ContentsWork, secrets: &Secrets) -> Result<Report, WorkError> {
+        let core = &self.core;
+        let (permits, budget) = match work.task {
+            ContentsTask::Describe => (&self.describe_permits, Budget::PER_VERSION),
+            ContentsTask::Digests => (&self.digest_permits, Budget::UNLIMITED),
+        };
+        let permit = permits.take(&work.dataset.namespace).await;
+        let root: Root = work.root.parse()?;
+        blocks::pull_unless_intact(&core.link, &core.blocks, &[root]).await?;
+        let mounts = core.open(&work.dataset, &locate::mounts(&work.sources, secrets, &core.env.transfer)?)?;
+        // The thread below must end when this task is dropped.
+        let cancel = CancellationToken::new();
+        let _cancel_on_drop = cancel.clone().drop_guard();
+        let sources = Sources::new(mounts, budget, cancel);
+        let cache = core.blocks.scan_listing(&format!("{} {:?}", work.dataset.uid, work.task))?;
+        let store = core.blocks.clone();
+        let owned = work.clone();
+        let read = fluvial_runtime::spawn_blocking(move || {
+            let _permit = permit;
+            run(&owned, &Request { root, blocks: &store, cache: &cache, basis: &owned.basis }, &sources)
+        });
+        let read = read.await.map_err(|error| WorkError::new(Reason::Internal, &error, false))?;
+        let (result, report) = read.map_err(|error| match error {
+            Error::Transfer(error) => error.into(),
+            Error::Cancelled => WorkError::Cancelled,
+            error => WorkError::new(Reason::Internal, &error, true),
+        })?;
+        blocks::push(&core.link, &core.blocks, result, &work.dataset.namespace).await?;
+        Ok(Report::Contents(ContentsReport { result_root: Some(result.to_string()), ..report }))
+    }
+}
+
+/// Does the task, and returns the root of its result with the rest of the report.
+fn run(work: &ContentsWork, request: &Request<'_>, sources: &Sources) -> Result<(Root, ContentsReport), Error> {
+    if work.task == ContentsTask::Digests {
+        let digested = add_digests(request, sources)?;
+        return Ok((
+            digested.root,
+            ContentsReport { missing: digested.missing, example: digested.example, ..about(work) },
+        ));
+    }
+    let contents = describe(request, &work.request, sources)?;
+    let Budget { requests, bytes } = Budget::PER_VERSION;
+    tracing::debug!(
+        dataset = work.dataset.name,
+        requests = requests - sources.left().requests,
+        bytes = bytes - sources.left().bytes,
+        "described a version"
+    );
+    let root = request.blocks.in_batches(|put| Ok::<_, Error>(contents.write(|_, block| put(block))?))?;
+    Ok((root, about(work)))
+}
+
+fn about(work: &ContentsWork) -> ContentsReport {
+    ContentsReport { root: work.root.clone(), request: work.request.clone(), ..ContentsReport::default() }
+}
+
+pub(crate) fn failed(work: &ContentsWork, problem: Problem) -> Report {
+    Report::Contents(ContentsReport { problem: Some(problem), ..about(work) })
+}

@@ -1,0 +1,167 @@
+//! Runs inspections. One may take far longer than the hub waits for a reply, so it runs in the background while the hub
+//! polls for its result.
+//!
+//! Invariants: nothing enters the ledger, so the reconciler need not run; no pass but an estimate is accepted; an
+//! inspection ends when the hub stops it or stops polling.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_model::backoff::Backoff;
+use fluvial_model::locations::probed::Checks;
+use fluvial_model::poison::Locked as _;
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::inspection::Inspection;
+use fluvial_model::protocol::report::{Problem, Report};
+use fluvial_model::reason::Reason;
+use fluvial_proto::v1::Inspect;
+use serde_json::{Value, json};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::unregistered::Locations;
+use crate::reconciler::report::WorkError;
+use crate::reconciler::work::copying::inventory::{into_problem, problem};
+use crate::reconciler::work::tasks::{Dispatcher, Requests};
+use crate::state::ledger::Secrets;
+
+const MAX_INSPECTIONS: usize = 64;
+/// How long a poll waits for the result. Meanwhile it takes one of the few slots for the hub's requests.
+const POLL_TIME: Duration = Duration::from_millis(250);
+/// How long an inspection goes on without a poll.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
+/// For how long after its start an inspection is retried after a transient failure. A relay needs a moment to come up.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+struct Running {
+    /// Empty until the inspection has ended.
+    result: watch::Sender<Bytes>,
+    polled: Notify,
+    stop: CancellationToken,
+}
+
+pub(crate) struct Inspections {
+    dispatcher: Arc<Dispatcher>,
+    requests: Arc<Requests>,
+    locations: Locations,
+    /// By the ids that the hubs gave them.
+    running: Mutex<HashMap<String, Arc<Running>>>,
+}
+
+impl Inspections {
+    pub(crate) fn new(dispatcher: Arc<Dispatcher>, requests: Arc<Requests>) -> Self {
+        Self { dispatcher, locations: Locations::new(requests.clone()), requests, running: Mutex::default() }
+    }
+
+    fn running(&self) -> MutexGuard<'_, HashMap<String, Arc<Running>>> {
+        self.running.locked()
+    }
+
+    /// Begins, polls or stops an inspection.
+    pub(crate) async fn answer(self: &Arc<Self>, request: Inspect) -> Result<Bytes, Problem> {
+        let known = self.running().get(&request.id).cloned();
+        let running = match known {
+            Some(running) if request.stop => {
+                running.stop.cancel();
+                return Ok(Bytes::new());
+            }
+            Some(running) => running,
+            None if request.inspection.is_empty() => {
+                return Err(problem(Reason::Expired, "it was interrupted: run the command again"));
+            }
+            None => self.begin(request)?,
+        };
+        running.polled.notify_one();
+        let mut result = running.result.subscribe();
+        let ended = timeout(POLL_TIME, result.wait_for(|result| !result.is_empty())).await;
+        Ok(ended.ok().and_then(Result::ok).map(|result| result.clone()).unwrap_or_default())
+    }
+
+    fn begin(self: &Arc<Self>, Inspect { id, inspection, secrets, .. }: Inspect) -> Result<Arc<Running>, Problem> {
+        let inspection: Inspection = serde_json::from_slice(&inspection)
+            .map_err(|error| problem(Reason::Unsupported, &format!("this agent does not know the request: {error}")))?;
+        let mut all = self.running();
+        if all.len() >= MAX_INSPECTIONS {
+            return Err(problem(Reason::Busy, "it is examining too many locations at once; try again"));
+        }
+        let running = all.entry(id.clone()).or_default().clone();
+        let own = running.clone();
+        let inspections = self.clone();
+        fluvial_runtime::spawn(async move {
+            let secrets = Secrets(secrets.into_iter().collect());
+            let work = async {
+                let result = Box::pin(inspections.run(inspection, secrets, &own.stop)).await.map_err(into_problem);
+                own.result.send_replace(json!(result).to_string().into());
+                // Keep the result, because the reply that carries it may get lost.
+                std::future::pending::<()>().await;
+            };
+            let abandoned = async { while timeout(IDLE_TIMEOUT, own.polled.notified()).await.is_ok() {} };
+            tokio::select! {
+                () = work => {}
+                () = abandoned => own.stop.cancel(),
+                () = own.stop.cancelled() => {}
+            }
+            inspections.running().remove(&id);
+        });
+        Ok(running)
+    }
+
+    async fn run(
+        &self,
+        inspection: Inspection,
+        secrets: Secrets,
+        stop: &CancellationToken,
+    ) -> Result<Value, WorkError> {
+        let locations = &self.locations;
+        Ok(match inspection {
+            Inspection::ProbeSource(source) => json!(Box::pin(locations.probe(*source, None, secrets)).await),
+            Inspection::ProbeTarget { target, writes, deletes } => {
+                json!(Box::pin(locations.probe(*target, Some(Checks { writes, deletes }), secrets)).await)
+            }
+            Inspection::Settings { end, is_target } => {
+                json!(Box::pin(locations.settings(*end, is_target, secrets)).await)
+            }
+            Inspection::List { source, request } => json!(Box::pin(locations.list(*source, request, secrets)).await?),
+            Inspection::Compare { source, target } => {
+                json!(Box::pin(locations.compare(*source, *target, secrets)).await?)
+            }
+            Inspection::Work(work) => json!(Box::pin(self.work(&work, secrets, stop)).await?),
+        })
+    }
+
+    async fn work(&self, work: &Work, mut secrets: Secrets, stop: &CancellationToken) -> Result<Report, WorkError> {
+        self.requests.admit_request(work, &mut secrets).await?;
+        self.dispatcher.core.check_folders(work).await?;
+        let started = Instant::now();
+        let mut backoff = Backoff::new(POLL_TIME, PATIENCE / 6);
+        loop {
+            match self.attempt(work, &secrets, stop).await {
+                Err(WorkError::Problem(problem)) if problem.retrying && started.elapsed() < PATIENCE => {
+                    tokio::time::sleep(backoff.next_delay()).await;
+                }
+                ended => return ended,
+            }
+        }
+    }
+
+    async fn attempt(&self, work: &Work, secrets: &Secrets, stop: &CancellationToken) -> Result<Report, WorkError> {
+        // No assignment has this id, so the ledger ignores the reports of progress.
+        const ID: &str = "inspection";
+        let Dispatcher { scans, copies, .. } = &*self.dispatcher;
+        match work {
+            Work::Scan(scan) => Box::pin(scans.scan(None, scan, secrets, stop)).await,
+            Work::Serve(serve) => Box::pin(copies.serve(ID, 0, serve, secrets)).await,
+            Work::Migrate(pass) if pass.is_dry_run() && !pass.target.uri.is_claim() => {
+                Box::pin(copies.probe_ends(ID, pass, secrets)).await?;
+                let mut report = Box::pin(copies.migrate_with_restores(ID, 0, pass, secrets, stop)).await?;
+                Box::pin(copies.note_empty_sources(&mut report, pass, secrets)).await;
+                Ok(report)
+            }
+            _ => Err(WorkError::Problem(problem(Reason::Invalid, "this work has no dry run that stores nothing"))),
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Scan work: lists a dataset's sources, and gives the hub the manifest of the version that they hold.
+
+use fluvial_model::kinds::dataset::history::KnownDigests;
+use fluvial_model::protocol::desired::{Endpoint, ScanWork};
+use fluvial_model::protocol::report::{Problem, Report, ScanReport, Version};
+use fluvial_model::reason::Reason;
+use fluvial_model::transfer::LARGE_LISTING;
+use fluvial_transfer::records::listing::OpenMount;
+use fluvial_transfer::scan::{Copied, Digests, Scanned, scan_or_list};
+use fluvial_transfer::{Access, ScanHistory, TransferError};
+use tokio_util::sync::CancellationToken;
+
+use crate::reconciler::report::{self, WorkError};
+use crate::reconciler::work::copying::migrate;
+use crate::reconciler::work::failover;
+use crate::reconciler::work::tasks::ScanTasks;
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
+
+impl ScanTasks {
+    /// Scans the sources, and uploads the manifest to the hub. Without an `assignment`, no listing is saved: the
+    /// dataset may never exist, or its own scan may be using the listing's file.
+    pub(crate) async fn scan(
+        &self,
+        assignment: Option<&str>,
+        work: &ScanWork,
+        secrets: &Secrets,
+        cancel: &CancellationToken,
+    ) -> Result<Report, WorkError> {
+        let last = assignment.and_then(|id| self.core.ledger.last_report(id)).map(|last| last.report);
+        let has_failed =
+            matches!(last, Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if problem.retrying);
+        let mut mounts =
+            self.core.open(&work.dataset, &locate::mounts(&work.sources, secrets, &self.core.env.transfer)?)?;
+        if work.allow_empty {
+            mounts = without_empty_prefixes(work, mounts).await;
+        }
+        let has_all_sources = mounts.len() == work.sources.len();
+        let history = Box::pin(self.history(assignment, work, has_all_sources)).await?;
+        // After a failure, check that the sources answer before taking a permit. A scan of an unreachable source would
+        // hold the permit for as long as its store retries, and delay other scans.
+        if has_failed {
+            failover::check_reachable(&mounts).await?;
+        }
+        let (found, top_mode) = {
+            let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
+            let stops_after = work.leaves_objects.then(|| work.stops_after.unwrap_or(LARGE_LISTING));
+            let scan = scan_or_list(&mounts, &self.core.blocks, history, stops_after, cancel.clone());
+            // An error of `top_mode` is held back until the scan has ended, because the scan's error explains more.
+            let both = async {
+                tokio::try_join!(scan, async { Ok(fluvial_transfer::records::listing::top_mode(&mounts).await) })
+            };
+            tokio::select! {
+                found = Box::pin(both) => found?,
+                error = Box::pin(failover::silence(&mounts)) => return Err(error.into()),
+            }
+        };
+        let generation = work.generation;
+        let request = work.request.clone();
+        let top_mode = top_mode?.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE);
+        let found = match found {
+            Scanned::Complete(found) => found,
+            Scanned::Listed(totals) => {
+                let listed = Some(report::totals(totals));
+                let folders = self.core.find_folders(&work.folders, &work.sources).await?;
+                return Ok(Report::Scan(ScanReport {
+                    generation,
+                    request,
+                    listed,
+                    top_mode,
+                    folders,
+                    ..ScanReport::default()
+                }));
+            }
+        };
+        // The report names these blocks only by their roots, so the hub must have them before it gets the report.
+        blocks::push(&self.core.link, &self.core.blocks, found.root, &work.dataset.namespace).await?;
+        if let Some(carried) = found.carried {
+            blocks::push(&self.core.link, &self.core.blocks, carried.root, &work.dataset.namespace).await?;
+        }
+        blocks::push_report(&self.core.link, &self.core.blocks, &found.skipped).await?;
+        let totals = report::totals(found.totals);
+        let version = Version { root: found.root.to_string(), totals, digested: found.digested };
+        Ok(Report::Scan(ScanReport {
+            generation,
+            request,
+            found: Some(version),
+            listed: None,
+            has_rewrites: found.has_rewrites,
+            listed_as: found.listed_root.map(|root| root.to_string()),
+            known_digests: found
+                .carried
+                .map(|carried| KnownDigests { root: carried.root.to_string(), missing: carried.missing }),
+            problem: None,
+            skipped: found.skipped.line(),
+            files: found.skipped.non_empty(),
+            folders: self.core.find_folders(&work.folders, &work.sources).await?,
+            top_mode,
+        }))
+    }
+
+    /// Gathers what earlier scans and syncs know about the sources, so that this scan needs fewer requests.
+    async fn history(
+        &self,
+        assignment: Option<&str>,
+        work: &ScanWork,
+        has_all_sources: bool,
+    ) -> Result<ScanHistory, WorkError> {
+        let current = self.core.pulled_all(work.current_root.as_slice(), work.changes.is_some()).await?.pop();
+        // The tags of an engine's files change whenever the engine is mounted again, so a saved listing of them is of
+        // no use.
+        let has_stable_tags = !work.sources.iter().any(|source| source.uri.is_engine());
+        let place = |source: &Endpoint| {
+            let metadata = source.options.get("metadata").map(|value| format!(" {value}")).unwrap_or_default();
+            format!("{} {} {}{metadata}", source.path, source.uri, source.server())
+        };
+        let places: Vec<_> = work.sources.iter().map(place).collect();
+        let listing = self.core.blocks.scan_listing(&format!("{} {}", work.dataset.uid, places.join(" ")))?;
+        // The saved listing refers to the sources by number. If an empty source has been left out, the numbers no
+        // longer match, so the scan must list everything.
+        let changes = if has_all_sources { work.changes.clone() } else { None };
+        let changes = changes.and_then(|(root, prefixes)| Some((root.parse().ok()?, prefixes)));
+        let jobs = self.journal.jobs_beginning_with(&migrate::mirror_jobs(&work.dataset))?;
+        // After a cutover, the source is a former mirror, and the job that wrote it knows its files.
+        let writer = work.sources.first().map(|source| migrate::mirror_job(&work.dataset, source));
+        let writer = writer.filter(|writer| jobs.contains(writer));
+        let copied = Some(Copied { journal: self.journal.clone(), jobs, writer });
+        let listing = (has_stable_tags && assignment.is_some()).then_some(listing);
+        let digests = if listing.is_some() { Box::pin(self.known_digests(work)).await } else { None };
+        Ok(ScanHistory { listing, current, changes, copied, generation: work.generation, digests })
+    }
+
+    /// Fetches the manifest whose digests the scan can carry over. The scan goes on without it if it is lost.
+    async fn known_digests(&self, work: &ScanWork) -> Option<(Digests, i64)> {
+        let (KnownDigests { root, missing }, generation) = work.known_digests.as_ref()?;
+        if work.current_root.as_ref() != Some(root)
+            && let Err(error) = self.core.pulled_all(std::slice::from_ref(root), work.changes.is_some()).await
+        {
+            tracing::warn!(root, ?error, "cannot fetch a manifest, so the scan does not keep its digests");
+            return None;
+        }
+        Some((Digests { root: root.parse().ok()?, missing: *missing }, *generation))
+    }
+
+    /// Waits for a node's scan of a directory that the cluster's nodes have but this agent does not.
+    pub(crate) async fn scan_elsewhere(&self, id: &str, generation: u64, work: &ScanWork) -> Result<Report, WorkError> {
+        let nodes = &self.core.env.nodes;
+        let mut changed = nodes.changed();
+        loop {
+            changed.borrow_and_update();
+            let Some(node) = nodes.scanner(work) else {
+                let message =
+                    "no node that the Dataset's nodeAffinity allows is connected to list the host directory".to_owned();
+                return Err(WorkError::Problem(Problem { reason: Reason::NodeAway, message, retrying: true }));
+            };
+            if let Some(problem) = nodes.too_old(id, |name| name == node) {
+                return Err(WorkError::Problem(problem));
+            }
+            if let Some(Report::Scan(mut report)) = nodes.last_report(&node, id, generation) {
+                if let Some(problem) = &mut report.problem {
+                    problem.message = format!("on node {node}: {}", problem.message);
+                }
+                match report {
+                    ScanReport { problem: Some(problem), .. } if !problem.retrying => {
+                        return Err(WorkError::Problem(problem));
+                    }
+                    ScanReport { found: Some(_), .. } => return Ok(Report::Scan(report)),
+                    _ => self.core.publish(id, generation, Report::Scan(report)).await?,
+                }
+            }
+            if changed.changed().await.is_err() {
+                return Err(WorkError::Cancelled);
+            }
+        }
+    }
+}
+
+/// Leaves out the sources that are bucket prefixes without any objects yet. A source whose bucket or folder is missing
+/// is kept, so that the scan fails.
+async fn without_empty_prefixes(work: &ScanWork, mounts: Vec<OpenMount>) -> Vec<OpenMount> {
+    let mut kept = Vec::new();
+    for (source, mount) in work.sources.iter().zip(mounts) {
+        let is_prefix = source.uri.takes_mount_writes() && !source.uri.is_local();
+        if !(is_prefix && matches!(mount.backend.probe(Access::Read).await, Err(TransferError::NotFound { .. }))) {
+            kept.push(mount);
+        }
+    }
+    kept
+}

@@ -1,0 +1,8 @@
+//! Small functions that every crate needs.
+
+pub mod backoff;
+pub mod poison;
+pub mod proxy;
+pub mod quoting;
+pub mod text;
+pub mod yaml;

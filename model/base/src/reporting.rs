@@ -1,0 +1,7 @@
+//! The types in which problems and usage are reported.
+
+pub mod causes;
+pub mod health;
+pub mod old_messages;
+pub mod problem;
+pub mod reason;

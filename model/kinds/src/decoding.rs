@@ -1,0 +1,6 @@
+//! ① How objects are decoded and validated.
+
+pub mod field;
+pub mod names;
+pub mod schema;
+pub(crate) mod value_deserializer;

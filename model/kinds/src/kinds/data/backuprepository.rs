@@ -1,0 +1,241 @@
+//! ① BackupRepository: where backups are kept, as a repository that `restic` reads.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::field::{FieldErrors, Path};
+use crate::kinds::source::{EncryptOption, SecretKeySelector, validate_options, validate_uri};
+use crate::kinds::{FLUVIAL_GROUP, VERSION};
+use crate::meta::Condition;
+use crate::names::NameRule;
+use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::uri::Uri;
+
+/// Changing this annotation triggers a check. A value that starts with `data` also reads all contents.
+pub const CHECK_REQUESTED: &str = "fluvial.io/check-requested";
+/// Changing this annotation applies retention and prunes the repository.
+pub const PRUNE_REQUESTED: &str = "fluvial.io/prune-requested";
+/// Changing this annotation lists the snapshots again.
+pub const LIST_REQUESTED: &str = "fluvial.io/list-requested";
+
+object!(
+    /// A repository of backups.
+    BackupRepository,
+    BackupRepositorySpec,
+    BackupRepositoryStatus
+);
+
+/// The repository's location and credentials.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackupRepositorySpec {
+    /// The directory or prefix that is the repository: `file:///dir` or `s3://bucket/prefix`.
+    #[schemars(extend("x-kubernetes-validations" = crate::schema::immutable()))]
+    pub uri: String,
+    /// The cluster whose agent accesses the repository. Required for `file://`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cluster: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub encrypt_options: Vec<EncryptOption>,
+    /// The Secret's key that holds the repository's password.
+    pub password_secret_ref: SecretKeySelector,
+    /// Create the repository if it does not exist.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub create: bool,
+    /// The snapshots to keep per dataset, applied after each backup and when pruning. All are kept if unset.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Retention>,
+}
+
+/// How many snapshots to keep, with the semantics of restic's `forget`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Retention {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_last: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_hourly: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_daily: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_weekly: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_monthly: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_yearly: Option<u32>,
+    /// Keep all snapshots within this duration of the newest, such as `30d`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub keep_within: String,
+}
+
+impl Retention {
+    /// Parses `keepWithin`; `None` unless it is a positive duration.
+    pub fn within(&self) -> Option<SignedDuration> {
+        let text = self.keep_within.trim();
+        let days = |text: &str| text.strip_suffix('d')?.parse::<i64>().ok()?.checked_mul(86_400);
+        let time = days(text).map(SignedDuration::from_secs).or_else(|| text.parse().ok())?;
+        (time > SignedDuration::ZERO).then_some(time)
+    }
+}
+
+/// A snapshot in the repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SnapshotInfo {
+    pub id: String,
+    #[schemars(with = "crate::schema::Time")]
+    pub time: Timestamp,
+    /// The snapshot's dataset as `NAMESPACE/NAME`; empty if another program wrote the snapshot.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub dataset: String,
+    /// The manifest root of the dataset's version.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub root: String,
+    pub files: u64,
+    pub bytes: u64,
+    /// The bytes that the snapshot added to the repository.
+    pub added_bytes: u64,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub host: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
+}
+
+/// What the last check found.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CheckResult {
+    /// The annotation value that requested the check.
+    pub request: String,
+    /// Whether all contents were read.
+    pub read_data: bool,
+    #[schemars(with = "crate::schema::Time")]
+    pub time: Timestamp,
+    /// The problems found, if any.
+    pub problems: Vec<String>,
+}
+
+/// The observed state of the repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackupRepositoryStatus {
+    pub observed_generation: i64,
+    /// The newest snapshots, the newest first; at most 200.
+    pub snapshots: Vec<SnapshotInfo>,
+    /// The total number of snapshots.
+    pub snapshot_count: u64,
+    /// The namespaces that have snapshots in `snapshots` but are not granted the repository, each with the refusal
+    /// message.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub outside: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_check: Option<CheckResult>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub last_prune_time: Option<Timestamp>,
+    /// The last list request that was handled. `pruneHandled` and `checkHandled` are analogous.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub list_handled: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub prune_handled: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub check_handled: String,
+    /// The repository's generation when the hub was restored from a snapshot. The restored retention may be outdated,
+    /// so backups do not apply it until the repository is edited or pruned on request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_generation: Option<i64>,
+    /// The condition `Ready` says whether the repository can be used, and if not, why.
+    pub conditions: Vec<Condition>,
+}
+
+impl BackupRepository {
+    /// Whether backups must skip the retention, because the hub was restored and no user has confirmed the retention
+    /// since.
+    pub fn is_retention_paused(&self) -> bool {
+        let restored = self.status.as_ref().and_then(|status| status.restored_generation);
+        self.spec.retention.is_some() && restored == Some(self.metadata.generation)
+    }
+
+    /// The value of an annotation; empty if it is absent.
+    pub fn annotation(&self, annotation: &str) -> &str {
+        self.metadata.annotations.get(annotation).map_or("", String::as_str)
+    }
+}
+
+impl Resource for BackupRepository {
+    const INFO: KindInfo = KindInfo {
+        group: FLUVIAL_GROUP,
+        version: VERSION,
+        kind: "BackupRepository",
+        plural: "backuprepositories",
+        singular: "backuprepository",
+        short_names: &["repository"],
+        categories: &["fluvial"],
+        scope: Scope::Cluster,
+        writers: Writers::Users,
+        status: true,
+        name_rule: NameRule::Dns1123Subdomain,
+        columns: &[
+            PrinterColumn { name: "Uri", kind: "string", pointer: "/spec/uri", priority: 0 },
+            PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
+            PrinterColumn { name: "Snapshots", kind: "integer", pointer: "/status/snapshotCount", priority: 0 },
+            PrinterColumn { name: "Ready", kind: "string", pointer: "/status/conditions/0/status", priority: 0 },
+            PrinterColumn { name: "Checked", kind: "date", pointer: "/status/lastCheck/time", priority: 0 },
+            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+        ],
+        secret: false,
+    };
+
+    common_methods!();
+
+    fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
+        let spec = Path::root("spec");
+        validate_uri(&self.spec.uri, &spec.key("uri"), errors);
+        validate_options(&self.spec.options, &self.spec.encrypt_options, &spec, errors);
+        let local = Uri::parse(&self.spec.uri).is_ok_and(|uri| uri.is_local());
+        if local && self.spec.cluster.is_empty() {
+            errors.required(&spec.key("cluster"), "the cluster whose machine has the directory");
+        }
+        if !self.spec.cluster.is_empty()
+            && let Some(problem) = NameRule::Dns1123Subdomain.problem(&self.spec.cluster)
+        {
+            errors.invalid(&spec.key("cluster"), &self.spec.cluster, problem);
+        }
+        let password = spec.key("passwordSecretRef");
+        for (field, value) in
+            [("name", &self.spec.password_secret_ref.name), ("key", &self.spec.password_secret_ref.key)]
+        {
+            if value.is_empty() {
+                errors.required(&password.key(field), "the Secret and its key that hold the password");
+            }
+        }
+        if let Some(retention) = &self.spec.retention {
+            let at = spec.key("retention");
+            if !retention.keep_within.is_empty() && retention.within().is_none() {
+                let problem = "must be a duration such as 30d or 12h";
+                errors.invalid(&at.key("keepWithin"), &retention.keep_within, problem);
+            }
+            let counts = [
+                retention.keep_last,
+                retention.keep_hourly,
+                retention.keep_daily,
+                retention.keep_weekly,
+                retention.keep_monthly,
+                retention.keep_yearly,
+            ];
+            if retention.keep_within.is_empty() && counts.iter().all(|count| count.unwrap_or(0) == 0) {
+                errors.push(&at, "would keep nothing: specify at least one rule, or omit it to keep everything");
+            }
+        }
+        if let Some(old) = old
+            && old.spec.uri != self.spec.uri
+        {
+            errors.immutable(&spec.key("uri"));
+        }
+    }
+}

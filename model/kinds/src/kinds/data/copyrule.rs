@@ -1,0 +1,338 @@
+//! ① CopyRule: how many copies of which datasets are kept in which Storages.
+
+use std::collections::BTreeMap;
+
+use fluvial_base::manifest::RelativePath;
+use jiff::SignedDuration;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::field::{FieldErrors, Path};
+use crate::kinds::duration::{duration, validate_duration};
+use crate::kinds::placement::DatasetChoice;
+use crate::kinds::{FLUVIAL_GROUP, VERSION};
+use crate::meta::{Condition, ObjectMeta};
+use crate::names::NameRule;
+use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::selector::LabelSelector;
+
+/// The most copies that a rule keeps of a dataset.
+pub const MAX_COPIES: u32 = 16;
+/// The annotation on operations that a CopyRule or a drain has started. Its value is the rule's name, or empty for a
+/// drain.
+pub const FOR_RULE: &str = "fluvial.io/copy-rule";
+/// The annotation on a rule's or drain's sync that only adds its version to the mirror's kept versions, without
+/// changing the mirror's own files.
+pub const KEEP_ONLY: &str = "fluvial.io/keep-only";
+/// A client sets this annotation to retry a stalled CopyRule or the drain of a Storage. A new value increases the
+/// object's generation, so `observedGeneration` shows when the status describes the new attempt.
+pub const RETRY_REQUESTED: &str = "fluvial.io/retry-requested";
+
+const DEFAULT_KEEP: SignedDuration = SignedDuration::from_hours(7 * 24);
+const DEFAULT_REPLACE_AFTER: SignedDuration = SignedDuration::from_hours(1);
+const DEFAULT_VERIFY_EVERY: SignedDuration = SignedDuration::from_hours(7 * 24);
+
+object!(
+    /// A request to keep verified, current copies of datasets, with their tagged versions and restore points.
+    CopyRule,
+    CopyRuleSpec,
+    CopyRuleStatus
+);
+
+/// Which datasets, how many copies, and where.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[schemars(extend("required" = ["datasets", "copies"]))]
+pub struct CopyRuleSpec {
+    pub datasets: DatasetChoice,
+    /// How many copies of each dataset to keep in addition to its source. Each copy is in a different Storage.
+    pub copies: u32,
+    /// The Storages to choose from; by default all but those that were registered for a folder or a URI.
+    #[serde(skip_serializing_if = "StorageChoice::is_any")]
+    pub storages: StorageChoice,
+    /// `cloud`, `region`, `zone`, `cluster` or the key of a label. No two copies of a dataset are placed in Storages
+    /// with the same value for it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub spread_by: String,
+    /// How long a copy may be unreachable before another replaces it. Defaults to `1h`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replace_after: Option<String>,
+    /// How often each copy is read, compared with its manifest and repaired. Defaults to `7d`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify_every: Option<String>,
+    /// The pause between two listings of a source. By default it grows from 10 s to 10 min while nothing changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interval: Option<String>,
+    /// How long the copies keep earlier versions, thinned to about ten restore points. Defaults to `7d`; `0` keeps
+    /// none.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "text_or_number")]
+    pub keep: Option<String>,
+    /// Where source and copy are in the same store, let the store copy the objects that its own checksums can verify.
+    /// Such objects get no digests.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub server_side: bool,
+    /// The cluster whose agent reads the sources and relays them, compressed, to the Storages of other clusters.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub through: String,
+}
+
+/// Accepts a number as well as a string, because YAML reads `keep: 0` as a number.
+fn text_or_number<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::<serde_json::Value>::deserialize(deserializer)?.map(|value| match value {
+        serde_json::Value::String(text) => text,
+        other => other.to_string(),
+    }))
+}
+
+/// Selects Storages by name or label. Selects all if empty.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct StorageChoice {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub selector: Option<LabelSelector>,
+    /// The directory of the copy in each of these Storages, for a rule with one dataset. The Storages must be in
+    /// `names`. The rule never removes such a copy.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub paths: BTreeMap<String, String>,
+}
+
+impl StorageChoice {
+    fn is_any(&self) -> bool {
+        self.names.is_empty() && self.selector.is_none() && self.paths.is_empty()
+    }
+
+    /// Whether a Storage is selected by its name or by a label that it has, and not just because nothing excludes it.
+    pub fn asks_for(&self, storage: &ObjectMeta) -> bool {
+        let needs_its_label =
+            |selector: &LabelSelector| selector.matches(&storage.labels) && !selector.matches(&BTreeMap::new());
+        self.names.contains(&storage.name) || self.selector.as_ref().is_some_and(needs_its_label)
+    }
+
+    pub fn includes(&self, storage: &ObjectMeta) -> bool {
+        self.is_any()
+            || self.names.contains(&storage.name)
+            || self.selector.as_ref().is_some_and(|selector| selector.matches(&storage.labels))
+    }
+}
+
+/// How far the rule is met. Each dataset's `status.protection` has the details.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CopyRuleStatus {
+    pub observed_generation: i64,
+    /// How many datasets the rule selects.
+    pub datasets: u64,
+    /// How many of the selected datasets have all their copies.
+    pub protected: u64,
+    pub conditions: Vec<Condition>,
+}
+
+/// The response of the API route `plan`, which shows what a rule would do now. A cost is absent if a price is unknown.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RulePlan {
+    /// How many datasets the rule selects. `unmet` counts the datasets in `items` for which the rule cannot be met.
+    pub datasets: u64,
+    pub unmet: u64,
+    /// The bytes to transfer, summed over `items`. `cost` and `costPerMonth` are sums too.
+    pub bytes: u64,
+    pub cost: Option<f64>,
+    pub cost_per_month: Option<f64>,
+    /// For how long restore points are kept.
+    pub keep_seconds: u32,
+    /// The plans for the first few datasets.
+    pub items: Vec<DatasetPlan>,
+    /// The spec that was planned.
+    pub spec: CopyRuleSpec,
+    /// The warnings that storing the rule would give.
+    pub warnings: Vec<String>,
+}
+
+/// Where a rule would keep one dataset.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatasetPlan {
+    pub dataset: String,
+    /// Why the dataset would have too few copies.
+    pub problem: Option<String>,
+    pub copies: Vec<PlannedCopy>,
+    /// The Storages from which the rule would remove the copies that it has made.
+    pub removes: Vec<String>,
+    /// How many earlier versions are restore points now. `expiringRestorePoints` counts those that the rule would give
+    /// up at once.
+    pub restore_points: u64,
+    pub expiring_restore_points: u64,
+    /// Why each other Storage is not chosen.
+    pub reasons: BTreeMap<String, String>,
+}
+
+/// A copy that a rule would keep.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PlannedCopy {
+    pub storage: String,
+    pub cloud: String,
+    /// Where the copy is, or the place that the rule names for it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub uri: String,
+    /// The Storage has a mirror of the dataset already.
+    pub exists: bool,
+    /// The most bytes that would be transferred. `cost` is the cost of that transfer.
+    pub bytes: u64,
+    pub cost: Option<f64>,
+    /// The space for restore points and tagged versions, in addition to the current version.
+    pub kept_bytes: u64,
+    pub cost_per_month: Option<f64>,
+}
+
+impl CopyRuleSpec {
+    pub fn replace_after(&self) -> SignedDuration {
+        duration(self.replace_after.as_ref()).unwrap_or(DEFAULT_REPLACE_AFTER)
+    }
+
+    pub fn verify_every(&self) -> SignedDuration {
+        duration(self.verify_every.as_ref()).unwrap_or(DEFAULT_VERIFY_EVERY)
+    }
+
+    /// For how long restore points are kept.
+    pub fn keep_seconds(&self) -> u32 {
+        let keep = duration(self.keep.as_ref()).unwrap_or(DEFAULT_KEEP);
+        if self.keeps_none() { 0 } else { u32::try_from(keep.as_secs()).unwrap_or(u32::MAX) }
+    }
+
+    fn validate_paths(&self, at: &Path, errors: &mut FieldErrors) {
+        if !self.storages.paths.is_empty() && self.datasets.only().is_none() {
+            errors.push(at, "needs a rule that names exactly one dataset, because two copies cannot share a directory");
+        }
+        for (storage, path) in &self.storages.paths {
+            let inner = path.trim_matches('/');
+            if !self.storages.names.contains(storage) {
+                errors.invalid(at, storage, "must be one of spec.storages.names");
+            } else if inner.is_empty() {
+                errors.invalid(at, path, "must be a directory in the Storage, since restore points are kept beside it");
+            } else if let Err(problem) = RelativePath::parse(inner) {
+                errors.invalid(at, path, problem);
+            }
+        }
+    }
+
+    fn keeps_none(&self) -> bool {
+        self.keep.as_ref().is_some_and(|text| ["0", "0s", "0m", "0h", "0d"].contains(&text.trim()))
+    }
+
+    pub fn interval(&self) -> Option<SignedDuration> {
+        duration(self.interval.as_ref())
+    }
+}
+
+impl CopyRule {
+    /// Identifies this rule and the generation of its spec, as a dataset's status records them.
+    pub fn observed(&self) -> String {
+        format!("{}/{}", self.metadata.uid, self.metadata.generation)
+    }
+}
+
+impl Resource for CopyRule {
+    const INFO: KindInfo = KindInfo {
+        group: FLUVIAL_GROUP,
+        version: VERSION,
+        kind: "CopyRule",
+        plural: "copyrules",
+        singular: "copyrule",
+        short_names: &["rule", "rules"],
+        categories: &["fluvial"],
+        scope: Scope::Namespaced,
+        writers: Writers::Users,
+        status: true,
+        name_rule: NameRule::Dns1123Subdomain,
+        columns: &[
+            PrinterColumn { name: "Copies", kind: "integer", pointer: "/spec/copies", priority: 0 },
+            PrinterColumn { name: "Spread By", kind: "string", pointer: "/spec/spreadBy", priority: 0 },
+            PrinterColumn { name: "Datasets", kind: "integer", pointer: "/status/datasets", priority: 0 },
+            PrinterColumn { name: "Protected", kind: "integer", pointer: "/status/protected", priority: 0 },
+            PrinterColumn { name: "Reason", kind: "string", pointer: "/status/conditions/0/reason", priority: 0 },
+            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+        ],
+        secret: false,
+    };
+
+    common_methods!();
+
+    fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
+        let spec = &self.spec;
+        let at = Path::root("spec");
+        if spec.datasets.names.is_empty() && spec.datasets.selector.is_none() {
+            errors.required(&at.key("datasets"), "names or a selector");
+        }
+        for (index, name) in spec.datasets.names.iter().enumerate().filter(|(_, name)| name.contains('@')) {
+            let why = "must be a name alone: a rule keeps the current version and all tagged ones";
+            errors.invalid(&at.key("datasets").key("names").index(index), name, why);
+        }
+        for (field, selector) in [("datasets", &spec.datasets.selector), ("storages", &spec.storages.selector)] {
+            selector.iter().for_each(|selector| selector.validate(&at.key(field).key("selector"), errors));
+        }
+        spec.validate_paths(&at.key("storages").key("paths"), errors);
+        if !(1..=MAX_COPIES).contains(&spec.copies) {
+            errors.push(&at.key("copies"), format!("is {}, and must be between 1 and {MAX_COPIES}", spec.copies));
+        }
+        let is_key =
+            |text: &str| text.len() <= 317 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
+        if !is_key(&spec.spread_by) {
+            errors.invalid(
+                &at.key("spreadBy"),
+                &spec.spread_by,
+                "must be cloud, region, zone, cluster or a label's key",
+            );
+        }
+        for (field, text) in
+            [("replaceAfter", &spec.replace_after), ("verifyEvery", &spec.verify_every), ("interval", &spec.interval)]
+        {
+            validate_duration(text.as_ref(), &at.key(field), errors);
+        }
+        if !spec.through.is_empty()
+            && let Some(problem) = NameRule::Dns1123Subdomain.problem(&spec.through)
+        {
+            errors.invalid(&at.key("through"), &spec.through, problem);
+        }
+        if !spec.keeps_none() {
+            validate_duration(spec.keep.as_ref(), &at.key("keep"), errors);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_invalid_field_is_named() {
+        let problems = |spec| {
+            let mut errors = FieldErrors::default();
+            CopyRule::from_value(&json!({ "spec": spec })).unwrap().validate(None, &mut errors);
+            errors.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+        };
+        assert_eq!(
+            problems(json!({ "datasets": { "names": ["d"] }, "copies": 2, "verifyEvery": "30d", "keep": 0 })),
+            ""
+        );
+        for (datasets, paths, is_valid) in [
+            (json!(["d"]), json!({ "s": "a/b" }), true),
+            (json!(["d", "e"]), json!({ "s": "a" }), false),
+            (json!(["d"]), json!({ "other": "a" }), false),
+            (json!(["d"]), json!({ "s": "/" }), false),
+            (json!(["d"]), json!({ "s": "../a" }), false),
+        ] {
+            let storages = json!({ "names": ["s"], "paths": paths });
+            let found = problems(json!({ "datasets": { "names": datasets }, "copies": 1, "storages": storages }));
+            assert_eq!(found.is_empty(), is_valid, "{paths}: {found}");
+        }
+        let found = problems(json!({ "spreadBy": "a b", "replaceAfter": "soon", "interval": "0s", "keep": 7 }));
+        for field in ["datasets", "copies", "spreadBy", "replaceAfter", "interval", "keep"] {
+            assert!(found.contains(&format!("spec.{field}")), "{field}: {found}");
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! ①⑥ DatasetMount: a dataset as a directory of a member's machine.
+
+use fluvial_base::old_messages;
+use fluvial_base::owner::Owner;
+use fluvial_base::reason::Reason;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::field::{FieldErrors, Path};
+use crate::kinds::dataset::reference::validate_reference;
+use crate::kinds::{FLUVIAL_GROUP, VERSION};
+use crate::names::NameRule;
+use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+
+object!(
+    /// A request to mount a dataset at a directory on a member's machine.
+    DatasetMount,
+    DatasetMountSpec,
+    DatasetMountStatus
+);
+
+/// The dataset and where to mount it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DatasetMountSpec {
+    /// The dataset to mount, in the same namespace.
+    pub dataset: String,
+    /// The number, tag or root of a version to mount read-only. Without it the mount follows the dataset.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
+    /// The cluster to mount on. Its platform must be `host`.
+    pub cluster: String,
+    /// An absolute path on the member's machine. The directory must be empty or not exist.
+    pub directory: String,
+    /// The node to mount on. Defaults to the machine of the cluster's agent.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    /// Mount read-only regardless of access modes. Otherwise a `ReadWriteMany` or `ReadWriteOnce` dataset is mounted
+    /// writable, and writes go to its sources.
+    #[serde(rename = "readOnly", skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// The user and group that own all files of a read-only mount, or of the buckets of a writable one. Defaults to the
+    /// agent's. Files in writable folders keep their own owners.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
+}
+
+/// The phase of a mount.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum DatasetMountPhase {
+    /// The mount waits for the dataset or the cluster.
+    #[default]
+    Pending,
+    /// The mount was assigned to the member.
+    Mounting,
+    /// The dataset is mounted and can be read.
+    Mounted,
+    /// The dataset cannot be mounted; the message says why.
+    Failed,
+}
+
+impl DatasetMountPhase {
+    /// The phase's name in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Pending => "Pending",
+            Self::Mounting => "Mounting",
+            Self::Mounted => "Mounted",
+            Self::Failed => "Failed",
+        }
+    }
+}
+
+/// The observed state of the mount.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatasetMountStatus {
+    pub observed_generation: i64,
+    pub phase: DatasetMountPhase,
+    /// The root of the mounted version; absent if the mount is writable or forwards to an engine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub root: Option<String>,
+    /// The number of the version that `spec.version` named when the mount first resolved it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    /// A file of that version that could not be read, and why.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub unreadable: String,
+    /// `passthrough` if the kernel reads fully cached files directly, `daemon` if the mount process serves them, or
+    /// `read-write` for a writable mount.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub mode: String,
+    /// Why the mount is read-only, if it is.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub read_only_reason: String,
+    /// The id of the process that serves the mount on the member's machine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process: Option<u32>,
+    /// Why the mount waits or has failed: `DatasetNotFound`, `NoSuchVersion`, `VersionGone`, or the reason that its agent gives.
+    #[serde(skip_serializing_if = "Reason::is_unset")]
+    pub reason: Reason,
+    /// What the mount waits for, why it failed, or why it does not use passthrough.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+}
+
+impl DatasetMountStatus {
+    /// The reason of the status. Older hubs stored no reason, so it is then derived from the message.
+    pub fn effective_reason(&self) -> Reason {
+        if self.reason.is_unset() { old_messages::mount_reason(&self.message) } else { self.reason.clone() }
+    }
+}
+
+/// Linux's `PATH_MAX`, without the terminating NUL.
+const MAX_DIRECTORY_BYTES: usize = 4095;
+
+impl Resource for DatasetMount {
+    const INFO: KindInfo = KindInfo {
+        group: FLUVIAL_GROUP,
+        version: VERSION,
+        kind: "DatasetMount",
+        plural: "datasetmounts",
+        singular: "datasetmount",
+        short_names: &["dm"],
+        categories: &["fluvial"],
+        scope: Scope::Namespaced,
+        writers: Writers::Users,
+        status: true,
+        name_rule: NameRule::Dns1123Subdomain,
+        columns: &[
+            PrinterColumn { name: "Dataset", kind: "string", pointer: "/spec/dataset", priority: 0 },
+            PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
+            PrinterColumn { name: "Directory", kind: "string", pointer: "/spec/directory", priority: 0 },
+            PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
+            PrinterColumn { name: "Mode", kind: "string", pointer: "/status/mode", priority: 0 },
+            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+        ],
+        secret: false,
+    };
+
+    common_methods!();
+
+    fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
+        let spec = Path::root("spec");
+        if self.spec.dataset.is_empty() {
+            errors.required(&spec.key("dataset"), "the name of a dataset in the same namespace");
+        }
+        validate_reference(&self.spec.version, &spec.key("version"), errors);
+        if self.spec.cluster.is_empty() {
+            errors.required(&spec.key("cluster"), "the name of a member cluster");
+        }
+        let directory = &self.spec.directory;
+        let at = spec.key("directory");
+        let bad = |part: &str| part == "." || part == "..";
+        if directory.is_empty() {
+            errors.required(&at, "an absolute path on the member's machine");
+        } else if !directory.starts_with('/')
+            || directory.trim_matches('/').is_empty()
+            || directory.len() > MAX_DIRECTORY_BYTES
+            || directory.contains('\0')
+            || directory.split('/').any(bad)
+        {
+            errors.invalid(&at, directory, "must be an absolute path other than / without '.' and '..'");
+        }
+        if let Some(problem) = Some(&self.spec.node)
+            .filter(|node| !node.is_empty())
+            .and_then(|node| NameRule::Dns1123Subdomain.problem(node))
+        {
+            errors.invalid(&spec.key("node"), &self.spec.node, &problem);
+        }
+        if let Some(old) = old
+            && old.spec != self.spec
+        {
+            errors.push(&spec, "cannot be changed: delete the mount and create another");
+        }
+    }
+}

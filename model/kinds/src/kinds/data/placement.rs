@@ -1,0 +1,267 @@
+//! ① Placement: which datasets are cached in which clusters.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::field::{FieldErrors, Path};
+use crate::kinds::cachelocation::{CacheLocationStatus, ClaimProblem};
+use crate::kinds::dataset::reference::validate_reference;
+use crate::kinds::{FLUVIAL_GROUP, VERSION};
+use crate::meta::Condition;
+use crate::meta::ObjectMeta;
+use crate::names::NameRule;
+use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::selector::LabelSelector;
+
+/// The condition that says why a Placement has expired, or why it has not expired even though no reads were reported.
+pub const EXPIRED: &str = "Expired";
+
+object!(
+    /// A request to cache datasets in clusters.
+    Placement,
+    PlacementSpec,
+    PlacementStatus
+);
+
+/// Which datasets to cache, and in which clusters.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PlacementSpec {
+    pub datasets: DatasetChoice,
+    /// The number, tag or root of the version to cache. Without it the caches follow the datasets.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
+    pub clusters: ClusterChoice,
+    /// Paths of the dataset to cache; all if empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
+    /// Fetch nothing ahead: files are cached when they are read or loaded, and may be evicted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub on_demand: bool,
+    /// How long a cluster must be Unreachable before another replaces it, such as `5m`. No failover if unset. A
+    /// replaced cluster that recovers loses its assignment only after it has been back for the same time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failover_after: Option<String>,
+    /// When the Placement expires. An expired Placement is not deleted, but chooses no cluster until its spec changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub expires_at: Option<Timestamp>,
+    /// The Placement expires once none of its datasets has been used in its clusters for this long, such as `30d` or
+    /// `12h`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expire_after_idle: Option<String>,
+    /// Never evict the cached files.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub pinned: bool,
+}
+
+impl PlacementSpec {
+    /// Whether the Placement is on demand. Earlier Python SDKs request that with a special path instead of
+    /// [`Self::on_demand`].
+    pub fn is_on_demand(&self) -> bool {
+        self.on_demand || self.paths == ["/.fluvial-on-demand"]
+    }
+}
+
+/// Selects datasets in the Placement's namespace by name or label. Selects none if empty.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DatasetChoice {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub selector: Option<LabelSelector>,
+}
+
+impl DatasetChoice {
+    /// The name of the dataset, if no other can ever be selected.
+    pub fn only(&self) -> Option<&str> {
+        match (&self.names[..], &self.selector) {
+            ([only], None) => Some(only),
+            _ => None,
+        }
+    }
+
+    /// Whether this dataset is selected.
+    pub fn includes(&self, dataset: &ObjectMeta) -> bool {
+        self.names.contains(&dataset.name) || self.selector.as_ref().is_some_and(|s| s.matches(&dataset.labels))
+    }
+}
+
+/// Selects clusters by name or label, and says how many of them to use and how to spread the choice.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClusterChoice {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub selector: Option<LabelSelector>,
+    /// How many of the eligible clusters to use. Defaults to all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u32>,
+    /// The label whose values to spread over, or `cloud`, `region` or `zone`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub spread_by: String,
+    /// The keys of tolerated taints.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tolerations: Vec<String>,
+}
+
+/// The clusters that the Placement has chosen, and why.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PlacementStatus {
+    pub observed_generation: i64,
+    /// The clusters chosen.
+    pub clusters: Vec<String>,
+    /// How many datasets the Placement chooses.
+    pub datasets: u64,
+    /// Why each cluster was or was not chosen. For a large fleet the list is truncated, and `*` gives the number
+    /// omitted.
+    pub reasons: BTreeMap<String, String>,
+    pub conditions: Vec<Condition>,
+    /// With `expireAfterIdle`: the time of the last use, or of the last change to the spec or the clusters. It is
+    /// refreshed every few minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub idle_since: Option<Timestamp>,
+    /// When the Placement expires, unless further use postpones that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub expires_at: Option<Timestamp>,
+    /// When the Placement expired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub expired_at: Option<Timestamp>,
+}
+
+impl Resource for Placement {
+    const INFO: KindInfo = KindInfo {
+        group: FLUVIAL_GROUP,
+        version: VERSION,
+        kind: "Placement",
+        plural: "placements",
+        singular: "placement",
+        short_names: &["pl"],
+        categories: &["fluvial"],
+        scope: Scope::Namespaced,
+        writers: Writers::Users,
+        status: true,
+        name_rule: NameRule::Dns1123Subdomain,
+        columns: &[
+            PrinterColumn { name: "Datasets", kind: "integer", pointer: "/status/datasets", priority: 0 },
+            PrinterColumn { name: "Clusters", kind: "string", pointer: "/status/clusters", priority: 0 },
+            PrinterColumn { name: "Expires", kind: "string", pointer: "/status/expiresAt", priority: 0 },
+            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+        ],
+        secret: false,
+    };
+
+    common_methods!();
+
+    fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
+        let spec = Path::root("spec");
+        let datasets = spec.key("datasets");
+        if self.spec.datasets.names.is_empty() && self.spec.datasets.selector.is_none() {
+            errors.required(&datasets, "names or a selector");
+        }
+        for (i, name) in self.spec.datasets.names.iter().enumerate().filter(|(_, name)| name.contains('@')) {
+            errors.invalid(
+                &datasets.key("names").index(i),
+                name,
+                "must be a name alone: the version goes into spec.version",
+            );
+        }
+        let selectors =
+            [(&self.spec.datasets.selector, datasets), (&self.spec.clusters.selector, spec.key("clusters"))];
+        for (selector, at) in selectors {
+            if let Some(selector) = selector {
+                selector.validate(&at.key("selector"), errors);
+            }
+        }
+        validate_reference(&self.spec.version, &spec.key("version"), errors);
+        if self.spec.on_demand && (self.spec.pinned || !self.spec.paths.is_empty()) {
+            errors.push(&spec.key("onDemand"), "cannot be combined with paths or pinned, which fetch files ahead");
+        }
+        if self.spec.clusters.count == Some(0) {
+            errors.push(&spec.key("clusters").key("count"), "must be at least 1; omit it for all matching clusters");
+        }
+        if let Some(text) = &self.spec.failover_after
+            && self.failover_after().is_none()
+        {
+            errors.invalid(
+                &spec.key("failoverAfter"),
+                text,
+                "must be a duration from 1s to 366 days, such as 5m or 1h",
+            );
+        }
+        if let Some(text) = &self.spec.expire_after_idle
+            && self.expire_after_idle().is_none()
+        {
+            errors.invalid(
+                &spec.key("expireAfterIdle"),
+                text,
+                "must be a duration from 1s to 3660d, such as 30d or 12h",
+            );
+        }
+        for (i, path) in self.spec.paths.iter().enumerate() {
+            let trimmed = path.trim_matches('/');
+            let bad = |part: &str| part.is_empty() || part == "." || part == ".." || part.contains('\0');
+            if !trimmed.is_empty() && trimmed.split('/').any(bad) {
+                errors.invalid(&spec.key("paths").index(i), path, "must be a path without '..' or empty parts");
+            }
+        }
+    }
+}
+
+impl Placement {
+    /// Whether the Placement has expired, and its spec has not changed since.
+    pub fn is_expired(&self) -> bool {
+        self.status
+            .as_ref()
+            .is_some_and(|status| status.expired_at.is_some() && status.observed_generation == self.metadata.generation)
+    }
+
+    /// The parsed `expireAfterIdle`, if it is set and valid.
+    pub fn expire_after_idle(&self) -> Option<SignedDuration> {
+        let after = crate::display::parse_duration(self.spec.expire_after_idle.as_ref()?)?;
+        (SignedDuration::from_secs(1)..=SignedDuration::from_hours(3660 * 24)).contains(&after).then_some(after)
+    }
+
+    /// The parsed `failoverAfter`, if it is set and valid.
+    pub fn failover_after(&self) -> Option<SignedDuration> {
+        let after: SignedDuration = self.spec.failover_after.as_ref()?.trim().parse().ok()?;
+        (SignedDuration::from_secs(1)..=SignedDuration::from_hours(366 * 24)).contains(&after).then_some(after)
+    }
+}
+
+impl CacheLocationStatus {
+    /// Why pods cannot mount the claim that a Placement asks for.
+    pub fn claim_problem(&self, placement: &Placement) -> Option<&ClaimProblem> {
+        self.claim_problems.iter().find(|problem| {
+            problem.version == placement.spec.version
+                && (problem.placements.is_empty() || problem.placements.contains(&placement.metadata.name))
+        })
+    }
+
+    /// The cache's status for the version that a Placement requests; `None` if the status does not reflect the
+    /// Placement yet.
+    pub fn for_placement(self, placement: &Placement) -> Option<Self> {
+        if placement.spec.version.is_empty() {
+            return (placement.spec.is_on_demand() || self.covers(&placement.spec.paths)).then_some(self);
+        }
+        let own = self.versions.iter().find(|version| version.placements.contains(&placement.metadata.name))?.clone();
+        Some(Self {
+            phase: own.phase,
+            message: own.message,
+            route: own.route,
+            relay: own.relay,
+            cached_bytes: own.cached_bytes,
+            cached_files: own.cached_files,
+            ..self
+        })
+    }
+}

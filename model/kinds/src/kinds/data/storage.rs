@@ -1,0 +1,204 @@
+//! ① Storage: a location that holds durable copies of datasets.
+
+use std::collections::BTreeMap;
+
+use fluvial_base::backends::{self, Backend};
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::field::{FieldErrors, Path};
+use crate::kinds::duration::{duration, validate_duration};
+use crate::kinds::outage::Outage;
+use crate::kinds::site::{self, Site};
+use crate::kinds::source::{EncryptOption, server, validate_options, validate_uri};
+use crate::kinds::{FLUVIAL_GROUP, VERSION};
+use crate::meta::Condition;
+use crate::names::NameRule;
+use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::uri::Uri;
+
+/// The condition of a Storage that is being drained. It is true once no copy is left.
+pub const DRAINED: &str = "Drained";
+
+object!(
+    /// A location that can hold copies of datasets.
+    Storage,
+    StorageSpec,
+    StorageStatus
+);
+
+/// The storage's location and credentials.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StorageSpec {
+    /// The location; a migration copies the dataset `NS/NAME` to `URI/NS/NAME/VERSION`.
+    #[schemars(extend("x-kubernetes-validations" = crate::schema::immutable()))]
+    pub uri: String,
+    /// The cluster that the storage belongs to. For `file://`, no other cluster can reach it, and it cannot be changed.
+    pub cluster: String,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub encrypt_options: Vec<EncryptOption>,
+    /// The cloud that the Storage is in, for Links and their prices. By default it is taken from the address, or from
+    /// the Storage's cluster.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cloud: String,
+    /// The Storage's region in that cloud.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub region: String,
+    /// The price of 1,000 requests that read or describe an object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price_per_thousand_reads: Option<f64>,
+    /// The price of 1,000 requests that write, copy or list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price_per_thousand_writes: Option<f64>,
+    /// The price of restoring a GB of archived objects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price_per_gb_restored: Option<f64>,
+    /// The price of 1,000 requests that restore an archived object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price_per_thousand_restores: Option<f64>,
+    /// Price of keeping a GB for a month.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price_per_gb_month: Option<f64>,
+    /// The maximum total size of the copies in this storage, as a number or a quantity such as `10Ti`.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::kinds::embedded::bytes")]
+    #[schemars(with = "Option<crate::kinds::embedded::Quantity>")]
+    pub capacity_bytes: Option<u64>,
+    /// Drain the Storage: it takes no new copies, and its copies are moved to other Storages together with their kept
+    /// versions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub draining: bool,
+    /// The pause between two checks that the Storage answers and still has its copies. Without it, the Storage is checked
+    /// only while a rule, a follower or a reader depends on it: every `10s`, or `5s` for a folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check_every: Option<String>,
+}
+
+impl StorageSpec {
+    pub fn check_every(&self) -> Option<std::time::Duration> {
+        duration(self.check_every.as_ref()).map(|pause| pause.unsigned_abs())
+    }
+}
+
+/// The observed state of the storage.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StorageStatus {
+    pub observed_generation: i64,
+    /// The total size of the copies in the Storage.
+    pub used_bytes: u64,
+    /// The part of `usedBytes` in the copies of deleted datasets.
+    pub orphaned_bytes: u64,
+    pub homes: u64,
+    /// The Storage's cloud and region, if its spec or its address gives them. Otherwise those of its cluster apply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<Site>,
+    /// Why no agent can read the Storage at present.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
+    /// When the Storage's last outage ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub recovered_time: Option<Timestamp>,
+    pub conditions: Vec<Condition>,
+}
+
+impl Storage {
+    /// The size of the copies that count against the capacity. Orphans do not, because a new copy may replace them.
+    pub fn allocated_bytes(&self) -> u64 {
+        self.status.as_ref().map_or(0, |status| status.used_bytes.saturating_sub(status.orphaned_bytes))
+    }
+
+    /// Identifies this Storage and the generation of its spec, as a dataset's status records them during a drain.
+    pub fn observed(&self) -> String {
+        format!("{}/{}", self.metadata.uid, self.metadata.generation)
+    }
+
+    /// Whether only the Storage's own cluster can reach it.
+    pub fn is_local(&self) -> bool {
+        Uri::parse(&self.spec.uri).is_ok_and(|uri| uri.is_local())
+    }
+
+    pub fn outage(&self) -> Option<&Outage> {
+        self.status.as_ref()?.outage.as_ref()
+    }
+
+    /// The server of the Storage's bucket; empty if the hub cannot tell.
+    pub fn server(&self) -> String {
+        server(&self.spec.uri, &self.spec.options, &self.spec.encrypt_options)
+    }
+}
+
+impl Resource for Storage {
+    const INFO: KindInfo = KindInfo {
+        group: FLUVIAL_GROUP,
+        version: VERSION,
+        kind: "Storage",
+        plural: "storages",
+        singular: "storage",
+        short_names: &["st"],
+        categories: &["fluvial"],
+        scope: Scope::Cluster,
+        writers: Writers::Users,
+        status: true,
+        name_rule: NameRule::Dns1123Subdomain,
+        columns: &[
+            PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
+            PrinterColumn { name: "Uri", kind: "string", pointer: "/spec/uri", priority: 0 },
+            PrinterColumn { name: "Copies", kind: "integer", pointer: "/status/homes", priority: 0 },
+            PrinterColumn { name: "Used", kind: "integer", pointer: "/status/usedBytes", priority: 0 },
+            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            PrinterColumn { name: "Outage", kind: "string", pointer: "/status/outage/message", priority: 1 },
+        ],
+        secret: false,
+    };
+
+    common_methods!();
+
+    fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
+        let spec = Path::root("spec");
+        validate_uri(&self.spec.uri, &spec.key("uri"), errors);
+        if let Some(uri) = Uri::parse(&self.spec.uri).ok().filter(Uri::is_read_only) {
+            let why = format!(
+                "{} is read-only: a Storage needs one of {}",
+                uri.scheme(),
+                backends::schemes(Backend::is_writable)
+            );
+            errors.invalid(&spec.key("uri"), &self.spec.uri, why);
+        }
+        validate_options(&self.spec.options, &self.spec.encrypt_options, &spec, errors);
+        match NameRule::Dns1123Subdomain.problem(&self.spec.cluster) {
+            _ if self.spec.cluster.is_empty() => {
+                errors.required(&spec.key("cluster"), "the cluster that the location belongs to")
+            }
+            Some(problem) => errors.invalid(&spec.key("cluster"), &self.spec.cluster, problem),
+            None => {}
+        }
+        validate_duration(self.spec.check_every.as_ref(), &spec.key("checkEvery"), errors);
+        site::validate(&self.spec.cloud, &self.spec.region, &spec, errors);
+        for (field, price) in [
+            ("pricePerGbMonth", self.spec.price_per_gb_month),
+            ("pricePerThousandReads", self.spec.price_per_thousand_reads),
+            ("pricePerThousandWrites", self.spec.price_per_thousand_writes),
+            ("pricePerGbRestored", self.spec.price_per_gb_restored),
+            ("pricePerThousandRestores", self.spec.price_per_thousand_restores),
+        ] {
+            if price.is_some_and(|price| !price.is_finite() || price < 0.0) {
+                errors.push(&spec.key(field), "must be a number of at least 0");
+            }
+        }
+        if let Some(old) = old {
+            for (field, changed) in [
+                ("uri", old.spec.uri != self.spec.uri),
+                ("cluster", old.spec.cluster != self.spec.cluster && old.is_local()),
+            ] {
+                if changed {
+                    errors.immutable(&spec.key(field));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! ① CacheRuntimeClass: how a cache engine is run, for the CacheRuntimes that name it.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
+
+use crate::field::{FieldErrors, Path};
+use crate::kinds::json_spec::json_spec;
+use crate::kinds::runtime::{AGE, RUNTIME};
+use crate::meta::ObjectMeta;
+use crate::names::NameRule;
+use crate::resource::{KindInfo, Resource, Scope, common_methods};
+
+/// A cache engine that CacheRuntimes run. It has neither `spec` nor `status`.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("required" = ["fileSystemType"]))]
+pub struct CacheRuntimeClass {
+    #[serde(default)]
+    pub api_version: String,
+    #[serde(default)]
+    pub kind: String,
+    #[serde(default)]
+    pub metadata: ObjectMeta,
+    /// The file system type of the client's mounts, as shown in the mount table.
+    #[serde(default)]
+    pub file_system_type: String,
+    pub topology: Option<Topology>,
+    pub extra_resources: Option<ExtraResources>,
+    /// How the engine runs data operations. Operations that are not listed are unsupported.
+    pub data_operation_specs: Option<Vec<EngineOperation>>,
+}
+
+json_spec!(Topology, ExtraResources, EngineOperation);
+
+impl Resource for CacheRuntimeClass {
+    const INFO: KindInfo = KindInfo {
+        kind: "CacheRuntimeClass",
+        plural: "cacheruntimeclasses",
+        singular: "cacheruntimeclass",
+        scope: Scope::Cluster,
+        status: false,
+        name_rule: NameRule::Dns1123Subdomain,
+        columns: &[AGE],
+        ..RUNTIME
+    };
+
+    common_methods!();
+
+    fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
+        if self.file_system_type.is_empty() {
+            errors.required(&Path::root("fileSystemType"), "the type of the client's mounts, such as fuse");
+        }
+    }
+}

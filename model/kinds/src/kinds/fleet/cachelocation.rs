@@ -1,0 +1,168 @@
+//! ⑧ CacheLocation: where a dataset is cached, as its cluster reports it. Named `DATASET.CLUSTER`.
+
+use std::collections::BTreeSet;
+
+pub use fluvial_base::cache::{MediumUsage, NodeUsage};
+use fluvial_base::reason::Reason;
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::field::FieldErrors;
+use crate::kinds::{FLUVIAL_GROUP, VERSION};
+use crate::names::NameRule;
+use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+
+object!(
+    /// One dataset in one cluster's cache.
+    CacheLocation,
+    CacheLocationSpec,
+    CacheLocationStatus
+);
+
+/// Which dataset, in which cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CacheLocationSpec {
+    pub dataset: String,
+    pub cluster: String,
+}
+
+/// The observed state of the cache.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CacheLocationStatus {
+    pub engine: String,
+    /// `Pending`, `Filling`, `OnDemand`, `Ready`, `Partial` (out of space) or `Failed`.
+    pub phase: String,
+    /// The paths that the phase describes, from all Placements in this cluster; the whole dataset if empty. Not set
+    /// while the cache is `Filling`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
+    pub cached_bytes: u64,
+    pub total_bytes: u64,
+    pub cached_files: u64,
+    pub total_files: u64,
+    pub cached_fraction: f64,
+    pub nodes: Vec<NodeUsage>,
+    /// The manifest root of the cached version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub root: Option<String>,
+    /// Where files that are not cached are read from, and how to get a faster route.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub route: String,
+    /// The cluster whose agent relays those files, if any.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub relay: String,
+    /// The versions that are pinned in this cluster. They share equal files with each other and with `root`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<VersionCacheStatus>,
+    /// The PersistentVolumeClaims of the dataset and its placed versions that pods cannot mount.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub claim_problems: Vec<ClaimProblem>,
+    /// The result of the last `fluvial verify`, once it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verification: Option<Box<fluvial_base::cache::CacheVerification>>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub reported_time: Option<Timestamp>,
+}
+
+/// Why pods cannot mount a placed dataset, whatever the cache holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClaimProblem {
+    /// The version as the Placement names it. Empty for the claim that follows the dataset.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
+    /// The Placements that have this problem. Empty if all have it that name `version`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub placements: Vec<String>,
+    /// Such as `NameTaken`, `NamespaceMissing` or `ClaimPending`.
+    pub reason: Reason,
+    pub message: String,
+    /// Whether the problem lasts until a user changes something.
+    pub stalled: bool,
+}
+
+impl ClaimProblem {
+    /// The problem as a sentence about a dataset in a cluster.
+    pub fn describe(&self, dataset: &str, cluster: &str) -> String {
+        format!("pods in {cluster} cannot mount {dataset}: {}", self.message)
+    }
+}
+
+/// What the cache holds of a pinned version.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct VersionCacheStatus {
+    /// The version's number. Absent if the Placement was refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub root: Option<String>,
+    /// The Placements that request this version.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub placements: Vec<String>,
+    pub phase: String,
+    pub cached_bytes: u64,
+    pub total_bytes: u64,
+    pub cached_files: u64,
+    pub total_files: u64,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+    /// Where files that are not cached are read from, and how to get a faster route.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub route: String,
+    /// The cluster whose agent relays those files, if any.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub relay: String,
+    /// `NoSuchVersion` or `VersionGone`, if that is why the Placement was refused.
+    #[serde(skip_serializing_if = "Reason::is_unset")]
+    pub reason: Reason,
+}
+
+impl CacheLocationStatus {
+    /// How many bytes are cached of the version with this root. `None` if the cache does not hold that version.
+    pub fn cached_bytes_of(&self, root: &str) -> Option<u64> {
+        let pinned = self.versions.iter().map(|version| (&version.root, version.cached_bytes));
+        let mut all = std::iter::once((&self.root, self.cached_bytes)).chain(pinned);
+        all.find(|(held, _)| held.as_deref() == Some(root)).map(|(_, bytes)| bytes)
+    }
+
+    /// Whether the status takes a Placement with these paths into account.
+    pub fn covers(&self, paths: &[String]) -> bool {
+        let covered: BTreeSet<&str> = self.paths.iter().map(String::as_str).collect();
+        covered.is_empty() || (!paths.is_empty() && paths.iter().all(|path| covered.contains(path.trim_matches('/'))))
+    }
+}
+
+impl Resource for CacheLocation {
+    const INFO: KindInfo = KindInfo {
+        group: FLUVIAL_GROUP,
+        version: VERSION,
+        kind: "CacheLocation",
+        plural: "cachelocations",
+        singular: "cachelocation",
+        short_names: &["cache"],
+        categories: &["fluvial"],
+        scope: Scope::Namespaced,
+        writers: Writers::Hub,
+        status: false,
+        name_rule: NameRule::Dns1123Subdomain,
+        columns: &[
+            PrinterColumn { name: "Dataset", kind: "string", pointer: "/spec/dataset", priority: 0 },
+            PrinterColumn { name: "Cluster", kind: "string", pointer: "/spec/cluster", priority: 0 },
+            PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
+            PrinterColumn { name: "Cached", kind: "integer", pointer: "/status/cachedBytes", priority: 0 },
+            PrinterColumn { name: "Total", kind: "integer", pointer: "/status/totalBytes", priority: 0 },
+            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+        ],
+        secret: false,
+    };
+
+    common_methods!();
+
+    fn validate(&self, _old: Option<&Self>, _errors: &mut FieldErrors) {}
+}

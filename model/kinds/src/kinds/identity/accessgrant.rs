@@ -1,0 +1,193 @@
+//! ① AccessGrant: gives namespaces their clusters, Storages, repositories and folders. [`crate::grants`] evaluates it.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::field::{FieldErrors, Path};
+use crate::kinds::{FLUVIAL_GROUP, VERSION};
+use crate::lending::ALL;
+use crate::names::NameRule;
+use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::selector::{LabelSelector, Operator};
+
+/// The name of the AccessGrant that allows everything to all namespaces. A fleet starts with this grant.
+pub const OPEN: &str = "open";
+
+object!(
+    /// Allows some namespaces to use clusters, Storages, backup repositories and folders.
+    AccessGrant,
+    AccessGrantSpec,
+    AccessGrantStatus
+);
+
+/// Which namespaces may use which places. Each list takes names or `*`, and each selector adds to its list.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AccessGrantSpec {
+    /// The namespaces that the grant is for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<String>,
+    /// More namespaces, by label.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace_selector: Option<LabelSelector>,
+    /// The clusters that may hold these namespaces' data and keys, and run their jobs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub clusters: Vec<String>,
+    /// More clusters, by label.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_selector: Option<LabelSelector>,
+    /// The Storages in which each namespace may keep copies, below its own prefix.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub storages: Vec<String>,
+    /// More Storages, by label.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage_selector: Option<LabelSelector>,
+    /// The repositories that these namespaces may back up to and restore from.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub repositories: Vec<String>,
+    /// More repositories, by label.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repository_selector: Option<LabelSelector>,
+    /// The folders on granted clusters that these namespaces may read, write and mount in.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub folders: Vec<GrantedFolder>,
+    /// Additional paths in granted Storages that these namespaces may use, outside their own prefixes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub storage_paths: Vec<GrantedPath>,
+}
+
+/// A folder with all that is below it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GrantedFolder {
+    /// A cluster's name, or `*` for every granted cluster.
+    pub cluster: String,
+    /// An absolute path.
+    pub path: String,
+}
+
+/// A path in a Storage with all that is below it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GrantedPath {
+    /// A Storage's name, or `*` for every granted Storage.
+    pub storage: String,
+    /// A path relative to the Storage; `/` means the whole Storage.
+    pub path: String,
+}
+
+/// A grant has no state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AccessGrantStatus {}
+
+impl AccessGrant {
+    /// The grant [`OPEN`], as it is created for a new fleet.
+    pub fn open() -> Self {
+        let all = || vec![ALL.to_owned()];
+        let spec = AccessGrantSpec {
+            namespaces: all(),
+            clusters: all(),
+            storages: all(),
+            repositories: all(),
+            folders: vec![GrantedFolder { cluster: ALL.to_owned(), path: "/".to_owned() }],
+            storage_paths: vec![GrantedPath { storage: ALL.to_owned(), path: "/".to_owned() }],
+            ..AccessGrantSpec::default()
+        };
+        Self::new("", OPEN, spec)
+    }
+}
+
+impl AccessGrantSpec {
+    /// Whether the grant lets its namespaces use everything.
+    pub fn is_unlimited(&self) -> bool {
+        [&self.clusters, &self.storages, &self.repositories].iter().all(|names| names.iter().any(|name| name == ALL))
+            && self.folders.iter().any(|folder| folder.cluster == ALL && folder.path == "/")
+            && self.storage_paths.iter().any(|granted| granted.storage == ALL && granted.path == "/")
+    }
+
+    /// Whether every namespace may use everything.
+    pub fn is_open(&self) -> bool {
+        self.namespaces.iter().any(|name| name == ALL) && self.is_unlimited()
+    }
+}
+
+fn validate_name(name: &str, at: &Path, errors: &mut FieldErrors) {
+    if name != ALL
+        && let Some(problem) = NameRule::Dns1123Subdomain.problem(name)
+    {
+        errors.invalid(at, name, problem);
+    }
+}
+
+fn validate_path(path: &str, at: &Path, errors: &mut FieldErrors) {
+    if path.is_empty() {
+        errors.required(at, "a path, or / for everything");
+    } else if path.split('/').any(|part| ["..", "*"].contains(&part)) || path.contains(char::is_control) {
+        errors.invalid(at, path, "must have no .., * or control character: everything below a path is included");
+    }
+}
+
+impl Resource for AccessGrant {
+    const INFO: KindInfo = KindInfo {
+        group: FLUVIAL_GROUP,
+        version: VERSION,
+        kind: "AccessGrant",
+        plural: "accessgrants",
+        singular: "accessgrant",
+        short_names: &[],
+        categories: &[],
+        scope: Scope::Cluster,
+        writers: Writers::Users,
+        status: false,
+        name_rule: NameRule::Dns1123Subdomain,
+        columns: &[
+            PrinterColumn { name: "Namespaces", kind: "string", pointer: "/spec/namespaces", priority: 0 },
+            PrinterColumn { name: "Clusters", kind: "string", pointer: "/spec/clusters", priority: 0 },
+            PrinterColumn { name: "Storages", kind: "string", pointer: "/spec/storages", priority: 0 },
+            PrinterColumn { name: "Repositories", kind: "string", pointer: "/spec/repositories", priority: 0 },
+            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+            PrinterColumn { name: "Folders", kind: "string", pointer: "/spec/folders", priority: 1 },
+        ],
+        secret: false,
+    };
+
+    common_methods!();
+
+    fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
+        let spec = &self.spec;
+        let at = Path::root("spec");
+        if spec.namespaces.is_empty() && spec.namespace_selector.is_none() {
+            errors
+                .required(&at.key("namespaces"), "the namespaces that the grant is for, *, or spec.namespaceSelector");
+        }
+        for (list, names, field, selector) in [
+            ("namespaces", &spec.namespaces, "namespaceSelector", &spec.namespace_selector),
+            ("clusters", &spec.clusters, "clusterSelector", &spec.cluster_selector),
+            ("storages", &spec.storages, "storageSelector", &spec.storage_selector),
+            ("repositories", &spec.repositories, "repositorySelector", &spec.repository_selector),
+        ] {
+            for name in names {
+                validate_name(name, &at.key(list), errors);
+            }
+            let Some(selector) = selector else { continue };
+            selector.validate(&at.key(field), errors);
+            if selector.match_labels.is_empty()
+                && selector.match_expressions.iter().all(|expression| expression.operator == Operator::DoesNotExist)
+            {
+                errors.push(&at.key(field), format!("must ask for a label; for all of them, put * into spec.{list}"));
+            }
+        }
+        for (index, folder) in spec.folders.iter().enumerate() {
+            let at = at.key("folders").index(index);
+            validate_name(&folder.cluster, &at.key("cluster"), errors);
+            if folder.path.starts_with('/') {
+                validate_path(&folder.path, &at.key("path"), errors);
+            } else {
+                errors.invalid(&at.key("path"), &folder.path, "must be an absolute path");
+            }
+        }
+        for (index, granted) in spec.storage_paths.iter().enumerate() {
+            let at = at.key("storagePaths").index(index);
+            validate_name(&granted.storage, &at.key("storage"), errors);
+            validate_path(&granted.path, &at.key("path"), errors);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! ① IdentityGrant: lends the cloud identity of agents. [`crate::loans`] decides what it covers.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::field::{FieldErrors, Path};
+use crate::kinds::source::{is_secret_option, validate_uri};
+use crate::kinds::{FLUVIAL_GROUP, VERSION};
+use crate::lending::{self, ALL};
+pub use crate::loans::{GrantOwner, GrantedLocation, IdentityGrantSpec};
+use crate::names::NameRule;
+use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::uri::Uri;
+
+object!(
+    /// Allows the option `credentials=agent` for some buckets, in some namespaces, on some clusters.
+    IdentityGrant,
+    IdentityGrantSpec,
+    IdentityGrantStatus
+);
+
+/// A grant has no state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct IdentityGrantStatus {}
+
+impl Resource for IdentityGrant {
+    const INFO: KindInfo = KindInfo {
+        group: FLUVIAL_GROUP,
+        version: VERSION,
+        kind: "IdentityGrant",
+        plural: "identitygrants",
+        singular: "identitygrant",
+        short_names: &["grant"],
+        categories: &["fluvial"],
+        scope: Scope::Cluster,
+        writers: Writers::Users,
+        status: false,
+        name_rule: NameRule::Dns1123Subdomain,
+        columns: &[
+            PrinterColumn { name: "Clusters", kind: "string", pointer: "/spec/clusters", priority: 0 },
+            PrinterColumn { name: "Namespaces", kind: "string", pointer: "/spec/namespaces", priority: 0 },
+            PrinterColumn { name: "Locations", kind: "string", pointer: "/spec/locations", priority: 0 },
+            PrinterColumn { name: "Storages", kind: "string", pointer: "/spec/storages", priority: 0 },
+            PrinterColumn { name: "Programs", kind: "boolean", pointer: "/spec/programs", priority: 0 },
+            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+        ],
+        secret: false,
+    };
+
+    common_methods!();
+
+    fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
+        let spec = &self.spec;
+        let at = Path::root("spec");
+        if spec.clusters.is_empty() {
+            errors.required(&at.key("clusters"), "the clusters whose identity is lent, or *");
+        }
+        match (spec.locations.is_empty() && !spec.programs, spec.namespaces.is_empty()) {
+            (true, _) if spec.storages.is_empty() => {
+                errors.required(&at.key("locations"), "buckets, spec.storages or spec.programs");
+            }
+            (true, false) => errors.push(&at.key("namespaces"), "must be left out: a Storage serves every namespace"),
+            (false, true) => errors.required(&at.key("namespaces"), "the namespaces that the grant is for, or *"),
+            _ => {}
+        }
+        for (field, names) in
+            [("clusters", &spec.clusters), ("namespaces", &spec.namespaces), ("storages", &spec.storages)]
+        {
+            for name in names.iter().filter(|name| *name != ALL) {
+                if let Some(problem) = NameRule::Dns1123Subdomain.problem(name) {
+                    errors.invalid(&at.key(field), name, problem);
+                }
+            }
+        }
+        for (index, location) in spec.locations.iter().enumerate() {
+            let at = at.key("locations").index(index);
+            validate_uri(&location.uri, &at.key("uri"), errors);
+            if Uri::parse(&location.uri).is_ok_and(|uri| !lending::takes_identity(&uri)) {
+                errors.invalid(&at.key("uri"), &location.uri, "must be in a store that takes credentials=agent");
+            } else if location.uri.contains('*') {
+                errors.invalid(&at.key("uri"), &location.uri, "must have no *: everything below a prefix is included");
+            }
+            for key in location.options.keys().filter(|key| is_secret_option(key)) {
+                errors.push(&at.key("options").key(key), "is a secret, and must not appear in a grant");
+            }
+        }
+    }
+}

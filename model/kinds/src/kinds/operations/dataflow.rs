@@ -1,0 +1,443 @@
+//! ① DataFlow: operations that depend on each other, as one object with one status.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::field::{FieldError, FieldErrors, Path};
+use crate::kinds::common_spec::{self, CommonSpec};
+use crate::kinds::operation::{self, OperationStatus};
+use crate::kinds::trigger::{self, EventKind};
+use crate::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore, FLUVIAL_GROUP, VERSION};
+use crate::names::NameRule;
+use crate::resource::{Kind, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::substitution::{self, references};
+
+object!(
+    /// Operations that depend on each other.
+    DataFlow,
+    DataFlowSpec,
+    DataFlowStatus
+);
+
+/// Maximum steps per flow.
+pub const MAX_STEPS: usize = 100;
+/// The most text that all steps together may have once their parameters are substituted.
+const MAX_EXPANDED_BYTES: usize = 32 << 20;
+/// Characters reserved for the run number at the end of an operation's name.
+const RUN_SUFFIX: usize = 4;
+/// Fields that a step's spec must not set, because the flow controls when it runs.
+const FLOW_CONTROLLED_FIELDS: [&str; 6] = ["runAfter", "policy", "schedule", "trigger", "cancel", "pause"];
+
+/// The steps of the flow and their order.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DataFlowSpec {
+    /// Values that steps can refer to as `${parameters.NAME}`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub parameters: BTreeMap<String, String>,
+    pub steps: Vec<FlowStep>,
+    /// Increase this to rerun the failed steps and their dependents.
+    #[serde(skip_serializing_if = "is_first")]
+    pub attempt: u32,
+    #[serde(flatten)]
+    pub common: CommonSpec,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
+fn is_first(attempt: &u32) -> bool {
+    *attempt == 0
+}
+
+/// One step of a flow, which runs one operation.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[schemars(extend("required" = ["name", "kind", "spec"]))]
+pub struct FlowStep {
+    pub name: String,
+    pub kind: StepKind,
+    /// The operation's spec. Strings may contain `${parameters.NAME}`, and `${steps.NAME.FIELD}` for a status field of
+    /// an earlier step's operation.
+    pub spec: StepSpec,
+    /// The steps that must have ended before this step starts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub depends_on: Vec<String>,
+    /// The required outcome of the dependencies. Defaults to `Complete`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run_when: Option<RunWhen>,
+    /// The step is skipped unless all of these hold.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<StepCondition>,
+    /// How many times a failed step is retried, each time with a new operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retries: Option<u32>,
+    /// Seconds after which the operation is stopped and counts as failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_seconds: Option<u32>,
+}
+
+/// The kinds of operations that steps may be.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub enum StepKind {
+    #[default]
+    DataLoad,
+    DataMigrate,
+    DataBackup,
+    DataRestore,
+    DataProcess,
+}
+
+impl StepKind {
+    /// The API kind of the step's operation.
+    pub fn kind(self) -> Kind {
+        match self {
+            Self::DataLoad => Kind::of::<DataLoad>(),
+            Self::DataMigrate => Kind::of::<DataMigrate>(),
+            Self::DataBackup => Kind::of::<DataBackup>(),
+            Self::DataRestore => Kind::of::<DataRestore>(),
+            Self::DataProcess => Kind::of::<DataProcess>(),
+        }
+    }
+}
+
+/// The spec of an operation, in the schema of its kind.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct StepSpec(pub Map<String, Value>);
+
+impl JsonSchema for StepSpec {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "StepSpec".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true })
+    }
+}
+
+/// The required outcome of a step's dependencies.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum RunWhen {
+    /// All completed or were skipped by their conditions.
+    #[default]
+    Complete,
+    /// At least one failed, or could not run because of a failure. Use this for cleanup.
+    Failed,
+    /// Any outcome.
+    Ended,
+}
+
+/// A condition for running a step.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(extend("required" = ["value", "operator", "values"]))]
+pub struct StepCondition {
+    /// A string that may refer to parameters and step fields, as in a spec.
+    pub value: String,
+    pub operator: ConditionOperator,
+    pub values: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum ConditionOperator {
+    /// The value equals one of `values`.
+    #[default]
+    In,
+    /// The value equals none of `values`.
+    NotIn,
+}
+
+/// The phase of a step.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum StepPhase {
+    #[default]
+    Pending,
+    Running,
+    Complete,
+    Failed,
+    Cancelled,
+    /// The step did not run, because its conditions do not hold.
+    Skipped,
+    /// The step did not run, because its dependencies did not have the required outcome.
+    Omitted,
+}
+
+impl StepPhase {
+    /// Whether the phase is final, unless the flow is retried.
+    pub const fn has_ended(self) -> bool {
+        !matches!(self, Self::Pending | Self::Running)
+    }
+}
+
+/// The observed state of a step.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StepStatus {
+    pub name: String,
+    pub phase: StepPhase,
+    /// The name of the step's latest operation.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub operation: String,
+    /// The number of operations created for the step.
+    pub runs: u32,
+    /// The number of operations that failed in this attempt.
+    pub failures: u32,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub started_time: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub finished_time: Option<Timestamp>,
+}
+
+/// The observed state of the flow.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DataFlowStatus {
+    /// The progress is the sum over the operations of all steps.
+    #[serde(flatten)]
+    pub operation: OperationStatus,
+    /// The attempt that this status describes.
+    pub attempt: u32,
+    pub steps: Vec<StepStatus>,
+}
+
+impl DataFlow {
+    /// The name of the operation for one run of a step.
+    pub fn operation_name(&self, step: &str, run: u32) -> String {
+        let name = format!("{}-{step}", self.metadata.name);
+        if run > 1 { format!("{name}-{run}") } else { name }
+    }
+
+    /// The operation for a step's first run, unless it depends on the results of other steps.
+    pub fn first_operation(&self, step: &FlowStep) -> Option<Value> {
+        let lookup = |reference: &str| Some(self.spec.parameters.get(reference.strip_prefix("parameters.")?)?.clone());
+        let spec = substitution::fill(&Value::Object(step.spec.0.clone()), &lookup).ok()?;
+        let name = self.operation_name(&step.name, 1);
+        Some(serde_json::json!({ "metadata": { "namespace": self.metadata.namespace, "name": name }, "spec": spec }))
+    }
+
+    /// A flow works on no dataset of its own.
+    fn no_dataset(&self) -> (&str, &str) {
+        (&self.metadata.namespace, "")
+    }
+
+    fn check_steps(&self, errors: &mut FieldErrors) {
+        let at = Path::root("spec").key("steps");
+        let steps = &self.spec.steps;
+        if steps.is_empty() {
+            errors.required(&at, "the steps to run");
+        }
+        if steps.len() > MAX_STEPS {
+            errors.push(&at, format!("too many items: {}, must have at most {MAX_STEPS}", steps.len()));
+            return;
+        }
+        let before = self.before();
+        for (number, step) in steps.iter().enumerate() {
+            let at = at.index(number);
+            let longest = NameRule::Dns1035Label.longest().saturating_sub(self.metadata.name.len() + 1 + RUN_SUFFIX);
+            if let Some(problem) = NameRule::Dns1035Label.problem(&step.name) {
+                errors.invalid(&at.key("name"), &step.name, problem);
+            } else if step.name.len() > longest {
+                let why = format!("must have at most {longest} characters, because operations are called FLOW-STEP");
+                errors.invalid(&at.key("name"), &step.name, why);
+            } else if steps[..number].iter().any(|other| other.name == step.name) {
+                errors.invalid(&at.key("name"), &step.name, "is the name of another step");
+            }
+            for (index, name) in step.depends_on.iter().enumerate() {
+                let at = at.key("dependsOn").index(index);
+                if !steps.iter().any(|other| other.name == *name) {
+                    errors.invalid(&at, name, "is not a step of this flow");
+                } else if before.get(step.name.as_str()).is_some_and(|before| before.contains(step.name.as_str())) {
+                    errors.invalid(&at, name, "itself depends on this step, forming a cycle");
+                }
+            }
+            for field in FLOW_CONTROLLED_FIELDS.iter().filter(|field| step.spec.0.contains_key(**field)) {
+                errors.push(&at.key("spec").key(field), "is not allowed in a step: the flow determines when it runs");
+            }
+            self.check_references(step, before.get(step.name.as_str()), &at, errors);
+        }
+    }
+
+    /// Checks the size of the steps after the parameters are substituted. The results of other steps are not known yet,
+    /// and are checked when a step starts.
+    fn check_expansion(&self, errors: &mut FieldErrors) {
+        let at = Path::root("spec").key("steps");
+        let lookup = |reference: &str| {
+            let value = reference.strip_prefix("parameters.").and_then(|name| self.spec.parameters.get(name));
+            Some(value.cloned().unwrap_or_default())
+        };
+        let mut total = 0;
+        for (number, step) in self.spec.steps.iter().enumerate() {
+            let conditions = step.conditions.iter().map(|condition| condition.value.as_str()).collect();
+            for (field, value) in [("spec", Value::Object(step.spec.0.clone())), ("conditions", conditions)] {
+                match substitution::filled_bytes(&value, &lookup) {
+                    Ok(bytes) => total += bytes,
+                    Err(error) => return errors.push(&at.index(number).key(field), error.to_string()),
+                }
+            }
+            if total > MAX_EXPANDED_BYTES {
+                let why =
+                    format!("their references expand to more than {MAX_EXPANDED_BYTES} bytes in all: split the flow");
+                return errors.push(&at, why);
+            }
+        }
+    }
+
+    /// The transitive dependencies of each step.
+    fn before(&self) -> BTreeMap<&str, BTreeSet<&str>> {
+        let is_step = |name: &&str| self.spec.steps.iter().any(|step| step.name == *name);
+        let mut before: BTreeMap<&str, BTreeSet<&str>> = self
+            .spec
+            .steps
+            .iter()
+            .map(|step| (step.name.as_str(), step.depends_on.iter().map(String::as_str).filter(is_step).collect()))
+            .collect();
+        for _ in 0..self.spec.steps.len() {
+            let known = before.clone();
+            for all in before.values_mut() {
+                let further = all.iter().filter_map(|name| known.get(name)).flatten().copied();
+                let further: Vec<&str> = further.collect();
+                all.extend(further);
+            }
+        }
+        before
+    }
+
+    fn check_references(&self, step: &FlowStep, before: Option<&BTreeSet<&str>>, at: &Path, errors: &mut FieldErrors) {
+        let mut found = references(&Value::Object(step.spec.0.clone()));
+        let conditions = step.conditions.iter().map(|condition| Value::String(condition.value.clone()));
+        found.extend(conditions.flat_map(|text| references(&text)));
+        let mut of_steps = false;
+        for reference in found {
+            let problem = match reference.split('.').collect::<Vec<_>>().as_slice() {
+                ["parameters", name] if self.spec.parameters.contains_key(*name) => continue,
+                ["parameters", ..] => "is not a parameter of this flow",
+                ["steps", name, _, ..] if before.is_some_and(|before| before.contains(name)) => {
+                    of_steps = true;
+                    continue;
+                }
+                ["steps", ..] => "must be a field of a step that this one depends on: steps.NAME.FIELD",
+                _ => "must begin with parameters or steps",
+            };
+            errors.invalid(&at.key("spec"), &format!("${{{reference}}}"), problem);
+        }
+        // Step outputs are not known yet, so such an operation is validated when it is created.
+        if of_steps || !errors.is_empty() {
+            return;
+        }
+        let Some(object) = self.first_operation(step) else { return };
+        match (step.kind.kind().validate)(&object, None) {
+            Err(error) => errors.push(&at.key("spec"), fluvial_base::causes::chain(&error)),
+            Ok(found) => {
+                let below = |error: FieldError| FieldError { field: format!("{at}.{}", error.field), ..error };
+                errors.0.extend(found.0.into_iter().map(below));
+            }
+        }
+    }
+}
+
+operation::operation!(DataFlow, DataFlow::no_dataset, no_run_after);
+
+impl Resource for DataFlow {
+    const INFO: KindInfo = KindInfo {
+        group: FLUVIAL_GROUP,
+        version: VERSION,
+        kind: "DataFlow",
+        plural: "dataflows",
+        singular: "dataflow",
+        short_names: &["flow"],
+        categories: &["fluvial"],
+        scope: Scope::Namespaced,
+        writers: Writers::Users,
+        status: true,
+        name_rule: NameRule::Dns1035Label,
+        columns: &[
+            PrinterColumn { name: "Phase", kind: "string", pointer: "/status/phase", priority: 0 },
+            PrinterColumn { name: "Message", kind: "string", pointer: "/status/message", priority: 0 },
+            PrinterColumn { name: "Duration", kind: "string", pointer: "/status/duration", priority: 0 },
+            PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
+        ],
+        secret: false,
+    };
+
+    common_methods!();
+    common_spec::unknown_flattened!(DataFlowSpec);
+
+    fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
+        // Only a new flow is checked. Its steps cannot change later, and a failed check must not block its
+        // cancellation.
+        if old.is_none() {
+            self.check_expansion(errors);
+        }
+        self.check_steps(errors);
+        let when =
+            (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
+        trigger::check(&self.metadata, when, false, errors);
+        let events = self.spec.common.trigger.iter().flat_map(|trigger| &trigger.events);
+        if events.into_iter().any(|rule| matches!(rule.event, EventKind::SourceChanged | EventKind::CacheBelow)) {
+            let at = Path::root("spec").key("trigger").key("events");
+            errors.push(
+                &at,
+                "SourceChanged and CacheBelow apply only to operations on a single dataset: use OperationEnded",
+            );
+        }
+        if let Some(old) = old {
+            operation::check_update! {
+                DataFlowSpec, old, self, errors;
+                fixed: steps, parameters;
+                editable: attempt;
+            }
+            if self.spec.attempt < old.spec.attempt {
+                errors.push(&Path::root("spec").key("attempt"), "can only be increased");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn errors_of(steps: &Value) -> String {
+        let spec = json!({ "parameters": { "set": "d" }, "steps": steps });
+        let mut errors = FieldErrors::default();
+        DataFlow::new("n", "flow", serde_json::from_value(spec).unwrap()).validate(None, &mut errors);
+        errors.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+    }
+
+    #[test]
+    fn invalid_flows_are_rejected_with_the_field_path() {
+        let load = |name: &str, dataset: &str, more: Value| {
+            let mut step = json!({ "name": name, "kind": "DataLoad", "spec": { "dataset": { "name": dataset } } });
+            step.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+            step
+        };
+        let first = || load("a", "${parameters.set}", json!({}));
+        assert_eq!(errors_of(&json!([first(), load("b", "${steps.a.message}", json!({ "dependsOn": ["a"] }))])), "");
+        for (steps, field) in [
+            (json!([]), "spec.steps:"),
+            (json!([first(), first()]), "spec.steps[1].name"),
+            (json!([load("a", "d", json!({ "dependsOn": ["b"] }))]), "spec.steps[0].dependsOn[0]"),
+            (json!([load("a", "d", json!({ "dependsOn": ["a"] }))]), "spec.steps[0].dependsOn[0]"),
+            (json!([load("a", "${parameters.other}", json!({}))]), "spec.steps[0].spec"),
+            (json!([first(), load("b", "${steps.a.message}", json!({}))]), "spec.steps[1].spec"),
+            (json!([load("a", "", json!({}))]), "spec.steps[0].spec.dataset.name"),
+            (json!([load("A", "d", json!({}))]), "spec.steps[0].name"),
+        ] {
+            let message = errors_of(&steps);
+            assert!(message.starts_with(field), "{field}: {message}");
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! ① Who may use what.
+
+pub mod binding;
+pub mod default_roles;
+pub mod shared_inputs;

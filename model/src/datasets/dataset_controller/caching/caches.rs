@@ -1,0 +1,391 @@
+//! ③⑧ The cache assignment and the CacheLocation of each cluster that holds a dataset.
+//!
+//! One assignment lists all versions that a cluster holds. When the current version changes, a pinned version therefore
+//! takes over the cached files in the same step, and they are not evicted in between.
+
+use jiff::Timestamp;
+
+use super::desired_caches::{self, DesiredCache, DesiredVersion, PENDING, placed_paths};
+use super::followed::{self, Followed};
+use super::pins::Pins;
+use super::routes::{Route, Routes};
+use super::writes::{self, WriteTargets};
+use super::{mountable, notices, runtimes, write_reach};
+use crate::datasets::dataset_controller::context::{Inputs, Limits, Plan, WorkById, key};
+use crate::datasets::unlisted;
+use crate::engines::{Access, NATIVE};
+use crate::file_report::Summary;
+use crate::kinds::cachelocation::{CacheLocationSpec, VersionCacheStatus};
+use crate::kinds::dataset::annotations;
+use crate::kinds::{CacheLocation, CacheLocationStatus, ClusterState};
+use crate::owner::Owner;
+use crate::protocol::desired::{CacheWork, ExternalCache, PinnedVersion, Work};
+use crate::protocol::features;
+use crate::protocol::report::{CachePhase, CacheReport, CacheVerification, Report, StoredReport};
+use crate::registration;
+use crate::routing::route;
+
+/// A longer request for a verification is ignored, because every report would repeat it.
+const MAX_REQUEST_BYTES: usize = 128;
+
+/// Plans a cache in every cluster that a Placement selected, that mounts the dataset, or whose own runtime serves it.
+pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>, next: &mut Plan) {
+    let dataset = &routes.dataset;
+    let sources = route::sources(dataset, inputs.storages);
+    for (cluster, mut desired) in desired_caches::collect(inputs, routes, pins, next) {
+        let known = inputs.clusters.get(&cluster);
+        // Pods on Kubernetes read through PersistentVolumeClaims instead of DatasetMounts.
+        let has_claims = known.is_some_and(|known| !mountable::can_mount(known));
+        let lost_tags = if has_claims { notices::settle_tags(&next.status, &mut desired) } else { Vec::new() };
+        let notices = if has_claims && known.is_some_and(|known| features::supports(known, features::RELEASED_CACHES)) {
+            notices::collect(&next.status, pins, &cluster, &desired)
+        } else {
+            Default::default()
+        };
+        // Find the version to serve as the current one, which is an older version if the cluster cannot get the current
+        // one. The lookup is also made for a cache that only pins the current version, but that cache ignores an older
+        // substitute and a failed lookup.
+        let is_wanted = desired.follows || desired.versions.contains_key(&next.status.version);
+        let objects = if is_wanted { objects_version(next, &cluster) } else { None };
+        let found =
+            if is_wanted && objects.is_none() { followed::find(inputs, routes, &sources, &cluster) } else { None };
+        let (followed, failure) = match found {
+            Some(Ok(followed)) if desired.follows || followed.outdated.is_none() => {
+                let failure = followed.outdated.clone();
+                (Some(followed), failure)
+            }
+            Some(Err(why)) if desired.follows => (None, Some(why)),
+            _ => (None, None),
+        };
+        // The route of the assignment's main version comes first.
+        let pinned = desired.versions.keys().rev().filter_map(|number| pins.route(&cluster, *number));
+        let used: Vec<&Route> = followed.iter().map(|followed| &followed.route).chain(pinned).collect();
+        next.assignments.extend(used.iter().filter_map(|route| route.serving.clone()));
+        let main = objects.or_else(|| followed.as_ref().map(followed_version)).or_else(|| newest_pin(&desired));
+        let work = main.map(|main| {
+            let probes = used.iter().filter_map(|route| route.probe.clone()).collect();
+            let outdated = notice(inputs, &cluster, failure.clone());
+            cache_work(inputs, next, &cluster, &desired, CacheWork { probes, outdated, notices, ..main })
+        });
+        let mut status = work.as_ref().map_or_else(pending, |work| location_status(inputs, &cluster, &desired, work));
+        if work.as_ref().is_some_and(|work| work.external.is_none() && !work.served_by_fluid) {
+            (status.route, status.relay) = explain_route(used.first().copied(), &mut status.phase, &mut status.message);
+        }
+        for held in &mut status.versions {
+            let route = held.version.and_then(|number| pins.route(&cluster, number));
+            (held.route, held.relay) = explain_route(route, &mut held.phase, &mut held.message);
+        }
+        // The status has room for one message, so the most fundamental problem takes precedence.
+        if next.status.root.is_none() {
+            status.message = unlisted::waiting_message(&next.status);
+        } else if let Some(why) = failure {
+            CachePhase::Failed.as_str().clone_into(&mut status.phase);
+            status.message = why;
+        } else if let (None, Some(refused)) = (&work, desired.refused.first()) {
+            status.phase = refused.phase.clone();
+            status.message = refused.message.clone();
+        }
+        if let Some(work) = work.as_ref().filter(|work| status.message.is_empty() && !work.read_only_reason.is_empty())
+        {
+            status.message = format!("pods can read the dataset, but not write: {}", work.read_only_reason);
+        }
+        if let Some(notice) = work.as_ref().and_then(|work| work.notices.get("")).filter(|_| status.message.is_empty())
+        {
+            status.message.clone_from(&notice.message);
+        }
+        status.claim_problems = lost_tags;
+        status.versions.extend(desired.refused);
+        status.verification = verification(inputs, &cluster, work.as_ref()).map(Box::new);
+        let meta = &dataset.metadata;
+        let spec = CacheLocationSpec { dataset: meta.name.clone(), cluster: cluster.clone() };
+        let location = CacheLocation::new(&meta.namespace, &format!("{}.{cluster}", meta.name), spec);
+        next.cache_locations.push(CacheLocation { status: Some(status), ..location });
+        next.assignments.extend(work.map(|work| (cluster, WorkById(Work::Cache(work)))));
+    }
+}
+
+/// Returns the description of a route, and the cluster of its relay. While the route does not work, a cache that lacks
+/// files is pending or has failed.
+fn explain_route(route: Option<&Route>, phase: &mut String, message: &mut String) -> (String, String) {
+    let Some(route) = route else { return Default::default() };
+    if let Some(obstacle) = &route.obstacle
+        && !matches!(CachePhase::parse(phase), Some(CachePhase::Ready | CachePhase::Partial))
+    {
+        let shown = if route.is_broken { CachePhase::Failed.as_str() } else { PENDING };
+        shown.clone_into(phase);
+        message.clone_from(obstacle);
+    }
+    (route.description.clone(), route.relayed.as_ref().map(|relayed| relayed.relay.cluster.clone()).unwrap_or_default())
+}
+
+/// Returns `text` for the status of a Kubernetes cluster's Dataset. Empty if the cluster's agent is too old to show it.
+fn notice(inputs: &Inputs<'_>, cluster: &str, text: Option<String>) -> String {
+    let shows_it =
+        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES));
+    if shows_it { text.unwrap_or_default() } else { String::new() }
+}
+
+/// A partial cache assignment for an engine that stores objects, and so reads no source.
+fn objects_version(next: &Plan, cluster: &str) -> Option<CacheWork> {
+    let (_, Access::Socket) = runtimes::assigned(next, cluster)? else { return None };
+    let root = next.status.root.clone()?;
+    Some(CacheWork { root, sources_may_change: next.status.digested, ..CacheWork::default() })
+}
+
+/// A partial cache assignment with the root and sources of the version that the cluster serves as the current one.
+fn followed_version(followed: &Followed) -> CacheWork {
+    let route = &followed.route;
+    let is_mirror = route.source.as_ref().is_some_and(|source| source.is_mirror);
+    CacheWork {
+        root: followed.root.clone(),
+        current_version: Some(followed.number),
+        sources: route.endpoints(),
+        relayed: route.relayed.clone(),
+        sources_may_change: route.may_change && (followed.is_digested || is_mirror || route.relayed.is_some()),
+        fallbacks: followed.fallbacks.clone(),
+        ..CacheWork::default()
+    }
+}
+
+/// A partial cache assignment with the root and sources of the newest pinned version, for a cache that does not hold
+/// the current version.
+fn newest_pin(desired: &DesiredCache<'_>) -> Option<CacheWork> {
+    let PinnedVersion { root, sources, relayed, sources_may_change, fallbacks, .. } =
+        desired.versions.last_key_value()?.1.pin.clone();
+    Some(CacheWork { root, sources, relayed, sources_may_change, fallbacks, only_pinned: true, ..CacheWork::default() })
+}
+
+/// Fills in the remaining fields of the cache assignment `main`, which has its root and sources already.
+fn cache_work(
+    inputs: &Inputs<'_>,
+    next: &Plan,
+    cluster: &str,
+    desired: &DesiredCache<'_>,
+    mut main: CacheWork,
+) -> CacheWork {
+    let mut placements = if main.only_pinned { Vec::new() } else { desired.placements.clone() };
+    // A Placement that pins the main version also decides what is prefetched of that version.
+    for version in desired.versions.values().rev().filter(|version| version.pin.root == main.root) {
+        placements.extend(&version.placements);
+    }
+    let versions = pinned_versions(desired, &main);
+    let is_last_copy = desired.versions.values().any(|version| version.is_last_copy && version.pin.root == main.root);
+    let paths = if is_last_copy { Some(Vec::new()) } else { placed_paths(&placements) };
+    let is_placed = paths.is_some() || versions.iter().any(|version| !version.on_demand);
+    let engine = runtimes::assigned(next, cluster);
+    let external = engine.filter(|(_, access)| *access != Access::Cached).map(|(work, _)| ExternalCache {
+        engine: work.engine.clone(),
+        workers: work.topology.clone().unwrap_or_default().workers,
+    });
+    // A placed dataset is cached in full on every node, and an external engine has its own limits.
+    let Limits { replicas, worker_nodes, quota_bytes } =
+        if is_placed || external.is_some() { Limits::default() } else { desired.limits.clone() };
+    // Pods get write targets only if this cluster can write to them. Otherwise the volume is read-only, with a reason.
+    let targets = writes::volume_write_targets(inputs.dataset, &next.status, engine.map(|(work, _)| work));
+    let reach = write_reach::find(inputs, &next.status, cluster, &targets.endpoints, &main);
+    main.probes.extend(reach.probe);
+    let unreached = if reach.is_cut_off { &targets.endpoints[..] } else { &[] };
+    let refusal = writes::refusal_in(cluster, &targets.endpoints, unreached);
+    let WriteTargets { endpoints: write_targets, read_only_paths } =
+        if refusal.is_some() { WriteTargets::default() } else { targets };
+    let has_pods = inputs.clusters.get(cluster).is_some_and(|known| !mountable::can_mount(known));
+    let is_writable = writes::access(&inputs.dataset.spec.access_modes) != writes::WriteAccess::None;
+    let refusal = refusal.or_else(|| {
+        (is_writable && write_targets.is_empty() && main.relayed.is_some())
+            .then(|| format!("the dataset is relayed from another cluster; {}", writes::ADVICE))
+    });
+    let hold = if engine.is_none() && !write_targets.is_empty() { next.status.write_hold.as_ref() } else { None };
+    let own = registration::cluster_of(inputs.dataset) == Some(cluster);
+    let shows_owners =
+        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::VOLUME_OWNERS));
+    let unreadable = next.status.report.as_ref().filter(|report| shows_owners && own && report.failed > 0);
+    CacheWork {
+        dataset: key(inputs.dataset),
+        verification: requested_verification(inputs)
+            .filter(|_| can_verify(inputs, cluster))
+            .cloned()
+            .unwrap_or_default(),
+        versions,
+        released: desired.is_released && !main.only_pinned,
+        on_demand: paths.is_none(),
+        paths: paths.unwrap_or_default(),
+        pinned: placements.iter().any(|placement| placement.spec.pinned),
+        own,
+        owner: if shows_owners { owner(inputs) } else { None },
+        unreadable: unreadable.map(Summary::line).unwrap_or_default(),
+        served_by_fluid: !is_placed && registration::is_served_by_fluid(inputs.dataset, cluster),
+        replicas,
+        worker_nodes,
+        quota_bytes,
+        load_first: if external.is_none() { annotations::load_first(&inputs.dataset.metadata) } else { None },
+        external,
+        write_targets,
+        read_only_reason: if has_pods { notice(inputs, cluster, refusal) } else { String::new() },
+        read_only_paths,
+        hold: hold.map(|hold| hold.id.clone()),
+        ..main
+    }
+}
+
+/// The pinned versions that the cache assignment `main` lists, newest first.
+fn pinned_versions(desired: &DesiredCache<'_>, main: &CacheWork) -> Vec<PinnedVersion> {
+    let mut versions = Vec::new();
+    for version in desired.versions.values().rev() {
+        let DesiredVersion { pin, references, is_mounted_by_alias, .. } = version;
+        if pin.root == main.root {
+            // A pin that adds no references or sources to the cache of the current version, as for most jobs, is left
+            // out so that the assignment does not change.
+            let has_same_route = pin.sources == main.sources && pin.relayed == main.relayed;
+            if !main.only_pinned && has_same_route && references.is_empty() && !is_mounted_by_alias {
+                continue;
+            }
+        }
+        let paths = version.paths();
+        let references = references.iter().cloned().collect();
+        versions.push(PinnedVersion {
+            on_demand: paths.is_none(),
+            paths: paths.unwrap_or_default(),
+            references,
+            released: version.is_released,
+            ..pin.clone()
+        });
+    }
+    versions
+}
+
+fn requested_verification<'a>(inputs: &Inputs<'a>) -> Option<&'a String> {
+    let request = inputs.dataset.metadata.annotations.get(annotations::VERIFY_CACHES_REQUESTED)?;
+    (1..=MAX_REQUEST_BYTES).contains(&request.len()).then_some(request)
+}
+
+fn can_verify(inputs: &Inputs<'_>, cluster: &str) -> bool {
+    inputs.clusters.get(cluster).is_some_and(|known| features::supports(known, features::CACHE_VERIFICATION))
+}
+
+/// The answer of a cluster's cache to the last request for a verification. `None` while it is still to come.
+fn verification(inputs: &Inputs<'_>, cluster: &str, work: Option<&CacheWork>) -> Option<CacheVerification> {
+    let request = requested_verification(inputs)?;
+    let reported = match work.and_then(|work| inputs.reports.get(&(cluster.to_owned(), work.dataset.cache_id()))) {
+        Some(StoredReport { report: Report::Cache(reported), .. }) => Some(reported),
+        _ => None,
+    };
+    if let Some(result) =
+        reported.and_then(|report| report.verification.as_deref()).filter(|result| result.request == *request)
+    {
+        return Some(result.clone());
+    }
+    let skipped = match work {
+        None => "it has no assignment",
+        Some(work) if work.external.is_some() || work.served_by_fluid => "an external engine keeps it",
+        Some(_) if inputs.clusters.get(cluster).is_none_or(|cluster| cluster.state() != ClusterState::Ready) => {
+            "its cluster is not Ready"
+        }
+        Some(_) if !can_verify(inputs, cluster) => "its agent is too old",
+        Some(_) => return None,
+    };
+    Some(CacheVerification { request: request.clone(), skipped: skipped.to_owned(), ..CacheVerification::default() })
+}
+
+/// The dataset's `owner`, if it has a valid user id or group id. A missing id defaults to that of root.
+fn owner(inputs: &Inputs<'_>) -> Option<Owner> {
+    let named = inputs.dataset.spec.owner.as_ref()?;
+    let [uid, gid] = [named.uid, named.gid].map(|id| u32::try_from(id?).ok().filter(|id| *id != u32::MAX));
+    if uid.is_none() && gid.is_none() {
+        return None;
+    }
+    Some(Owner { uid: uid.unwrap_or(0), gid: gid.unwrap_or(0) })
+}
+
+fn pending() -> CacheLocationStatus {
+    CacheLocationStatus { engine: NATIVE.to_owned(), phase: PENDING.to_owned(), ..Default::default() }
+}
+
+fn location_status(
+    inputs: &Inputs<'_>,
+    cluster: &str,
+    desired: &DesiredCache<'_>,
+    work: &CacheWork,
+) -> CacheLocationStatus {
+    let stored = inputs.reports.get(&(cluster.to_owned(), work.dataset.cache_id()));
+    let reported =
+        if let Some(Report::Cache(reported)) = stored.map(|stored| &stored.report) { Some(reported) } else { None };
+    let has_other_paths = reported.is_some_and(|reported| reported.describes_other_paths(&work.paths_digest()));
+    let describe = |held: Option<&CacheReport>, root: &str, on_demand: bool| {
+        let Some(held) = held else { return pending() };
+        let mut status = cache_status(held, inputs.now);
+        // The agent has not seen the new paths or the new version yet.
+        if has_other_paths || (held.phase == CachePhase::Ready && !held.root.is_empty() && held.root != root) {
+            let phase = if on_demand { CachePhase::OnDemand } else { CachePhase::Filling };
+            phase.as_str().clone_into(&mut status.phase);
+        }
+        status
+    };
+    let of_version = |version @ DesiredVersion { pin, placements, .. }: &DesiredVersion<'_>| {
+        // An external engine reports figures for its whole cache, and not for each version.
+        let unknown = CacheReport { phase: CachePhase::OnDemand, ..CacheReport::default() };
+        let held =
+            reported.and_then(|all| if work.external.is_some() { Some(&unknown) } else { all.of_root(&pin.root) });
+        VersionCacheStatus {
+            version: Some(pin.number),
+            root: Some(pin.root.clone()),
+            placements: placements.iter().map(|placement| placement.metadata.name.clone()).collect(),
+            ..version_status(&describe(held, &pin.root, version.paths().is_none()))
+        }
+    };
+    let mut status = describe(reported, &work.root, work.on_demand);
+    status.versions = desired.versions.values().map(of_version).collect();
+    // While the cache fills, the paths are left out, because a long list would be stored again with each progress
+    // report.
+    if status.phase != CachePhase::Filling.as_str() {
+        status.paths.clone_from(&work.paths);
+    }
+    status
+}
+
+fn version_status(held: &CacheLocationStatus) -> VersionCacheStatus {
+    let CacheLocationStatus { root, phase, cached_bytes, total_bytes, cached_files, total_files, message, .. } =
+        held.clone();
+    VersionCacheStatus {
+        root,
+        phase,
+        cached_bytes,
+        total_bytes,
+        cached_files,
+        total_files,
+        message,
+        ..Default::default()
+    }
+}
+
+/// Converts a cache report received at `now` to a CacheLocation status.
+pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStatus {
+    let problem = reported.problem.as_ref().or(reported.failed_read.as_ref().map(|read| &read.problem));
+    CacheLocationStatus {
+        engine: if reported.engine.is_empty() { NATIVE.to_owned() } else { reported.engine.clone() },
+        phase: reported.phase.as_str().to_owned(),
+        paths: Vec::new(),
+        route: String::new(),
+        relay: String::new(),
+        versions: reported.versions.iter().map(|held| version_status(&cache_status(held, now))).collect(),
+        claim_problems: Vec::new(),
+        verification: None,
+        cached_bytes: reported.cached_bytes,
+        total_bytes: reported.total_bytes,
+        cached_files: reported.cached_files,
+        total_files: reported.total_files,
+        cached_fraction: fraction(reported.cached_bytes, reported.total_bytes, reported.phase == CachePhase::Ready),
+        nodes: reported.nodes.clone(),
+        root: Some(reported.root.clone()).filter(|root| !root.is_empty()),
+        message: problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message)),
+        reported_time: Some(now),
+    }
+}
+
+#[allow(clippy::cast_precision_loss, reason = "the fraction is for display only")]
+pub(crate) fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
+    match whole {
+        // A dataset of empty files is fully cached once its cache reports that.
+        0 => f64::from(u8::from(complete)),
+        _ => (part as f64 / whole as f64).min(1.0),
+    }
+}

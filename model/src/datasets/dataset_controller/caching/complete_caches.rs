@@ -1,0 +1,113 @@
+//! ⑧ Records in each version which caches have all of it, and whether they are its last copies.
+//!
+//! Invariant: a cache counts from its first complete report for as long as its assignment keeps the whole version.
+//! Later reports do not withdraw that, because an agent that has just restarted reports an empty cache until its nodes
+//! are back, and the last copy would then be dropped.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::routes::Routes;
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById};
+use crate::kinds::DatasetStatus;
+use crate::kinds::dataset::history::Version;
+use crate::protocol::desired::{CacheWork, Work};
+use crate::protocol::features;
+use crate::routing::reads;
+
+/// How many caches are recorded for a version. A dataset may be placed in thousands of clusters.
+const MAX_RECORDED: usize = 3;
+
+/// The version numbers that Placements ask for.
+pub(crate) struct Placed<'a> {
+    /// The number for Placements that follow the dataset.
+    pub current: u64,
+    /// The numbers for the other Placements, by `UID@REFERENCE`.
+    pub pinned: &'a BTreeMap<String, u64>,
+}
+
+impl Placed<'_> {
+    /// Whether a Placement fetches and keeps every file of a version in a cluster.
+    pub(crate) fn has_whole(&self, inputs: &Inputs<'_>, number: u64, cluster: &str) -> bool {
+        inputs.placements.iter().any(|(placement, decision)| {
+            let spec = &placement.spec;
+            let id = format!("{}@{}", placement.metadata.uid, spec.version);
+            let placed = if spec.version.is_empty() { Some(&self.current) } else { self.pinned.get(&id) };
+            let has_all_paths =
+                spec.paths.is_empty() || spec.paths.iter().any(|path| path.trim_matches('/').is_empty());
+            placed == Some(&number)
+                && has_all_paths
+                && !spec.is_on_demand()
+                && decision.clusters.iter().any(|chosen| chosen == cluster)
+        })
+    }
+}
+
+/// Sets `only_cached` on each version that is in caches but in no source or copy. Call it before deciding which
+/// versions the caches keep.
+pub(crate) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
+    for version in &mut next.status.versions {
+        let has_other_place = || {
+            version.root.parse().is_ok_and(|root| !reads::sources(&routes.dataset, inputs.storages, root).is_empty())
+        };
+        version.only_cached = !version.cached_in.is_empty() && !has_other_place();
+    }
+}
+
+/// Requests a scan before a tagged version loses its last cache, if only the sources would have the version afterwards.
+/// The sources may have changed since they were listed, and the cache would then be the last copy.
+pub(crate) fn confirm_sources(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
+    let status = &mut next.status;
+    let placed = Placed { current: status.version, pinned: &status.placed_versions };
+    for version in &mut status.versions {
+        let is_at_stake = version.in_use && !version.tags.is_empty() && !version.cached_in.is_empty();
+        let has_copy = || {
+            let holders = version.root.parse().map(|root| reads::sources(&routes.dataset, inputs.storages, root));
+            holders.is_ok_and(|holders| holders.iter().any(|holder| holder.root.is_some()))
+        };
+        let is_placed = || version.cached_in.iter().any(|cluster| placed.has_whole(inputs, version.number, cluster));
+        if is_at_stake && !version.only_cached && !is_placed() && !has_copy() {
+            version.awaited_scan.get_or_insert_with(|| status.scan.request());
+        } else {
+            version.awaited_scan = None;
+        }
+    }
+}
+
+/// Whether a version stays in its cache until the scan that [`confirm_sources`] has requested has succeeded.
+pub(crate) fn awaits_scan(status: &DatasetStatus, version: &Version) -> bool {
+    let is_open = |request| !status.scan.has_answered(request) || status.source_problem().is_some();
+    version.awaited_scan.is_some_and(is_open)
+}
+
+/// Updates the caches of each version. The assignments must be final.
+pub(crate) fn record(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
+    let can_be_read = |cluster: &str| {
+        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CACHE_SOURCES))
+    };
+    for version in &mut next.status.versions {
+        let complete = routes.complete_caches(version);
+        if version.cached_in.is_empty() && complete.is_empty() {
+            continue;
+        }
+        let keeping = next.assignments.iter().filter_map(|(cluster, WorkById(work))| match work {
+            Work::Cache(work) if keeps_all(work, version) && can_be_read(cluster) => Some(cluster.as_str()),
+            _ => None,
+        });
+        let keeping: BTreeSet<&str> = keeping.collect();
+        version.cached_in.retain(|cluster| keeping.contains(cluster.as_str()));
+        for cluster in complete.iter().filter(|cluster| keeping.contains(**cluster)) {
+            if version.cached_in.len() < MAX_RECORDED && !version.cached_in.iter().any(|known| known == cluster) {
+                version.cached_in.push((*cluster).to_owned());
+            }
+        }
+    }
+    find_last_copies(inputs, routes, next);
+}
+
+/// Whether an assignment fetches and keeps every file of a version.
+fn keeps_all(work: &CacheWork, version: &Version) -> bool {
+    let is_whole =
+        |root: &str, on_demand: bool, paths: &[String]| version.has_root(root) && !on_demand && paths.is_empty();
+    is_whole(&work.root, work.on_demand, &work.paths)
+        || work.versions.iter().any(|pinned| is_whole(&pinned.root, pinned.on_demand, &pinned.paths))
+}

@@ -1,0 +1,181 @@
+//! ③ Collects what each cluster's cache should hold, from the runtimes, mounts, Placements and jobs of a dataset.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::pins::{self, Pins};
+use super::routes::Routes;
+use super::writes::{self, Refusal};
+use super::{mountable, runtimes};
+use crate::datasets::dataset_controller::context::{Inputs, Limits, Plan};
+use crate::engines::Access;
+use crate::kinds::cachelocation::VersionCacheStatus;
+use crate::kinds::{ClusterState, Placement};
+use crate::protocol::desired::PinnedVersion;
+use crate::protocol::report::CachePhase;
+use crate::registration;
+
+/// The phase of a cache until its agent has reported.
+pub(crate) const PENDING: &str = "Pending";
+
+/// What a cluster's cache should hold.
+#[derive(Default)]
+pub(crate) struct DesiredCache<'a> {
+    /// Whether the cache must hold the dataset's current version, whichever that is.
+    pub follows: bool,
+    /// Whether the current version is kept only for pods that may still be using it.
+    pub is_released: bool,
+    /// The Placements that ask for the current version.
+    pub placements: Vec<&'a Placement>,
+    pub limits: Limits,
+    pub versions: BTreeMap<u64, DesiredVersion<'a>>,
+    /// The Placements whose version cannot be served.
+    pub refused: Vec<VersionCacheStatus>,
+}
+
+#[derive(Default)]
+pub(crate) struct DesiredVersion<'a> {
+    pub pin: PinnedVersion,
+    pub placements: Vec<&'a Placement>,
+    pub references: BTreeSet<String>,
+    pub is_mounted_by_alias: bool,
+    /// No mount, Placement or job asks for the version any more.
+    pub is_released: bool,
+    /// No source and no copy has the version, so this cache must keep all of it.
+    pub is_last_copy: bool,
+}
+
+impl DesiredVersion<'_> {
+    /// The paths to prefetch and keep, as [`placed_paths`] gives them.
+    pub(crate) fn paths(&self) -> Option<Vec<String>> {
+        if self.is_last_copy { Some(Vec::new()) } else { placed_paths(&self.placements) }
+    }
+}
+
+impl<'a> DesiredCache<'a> {
+    /// Like [`Self::version`], but a new entry is marked as released: the cache keeps the version although no mount,
+    /// Placement or job asks for it.
+    fn kept_version(&mut self, pin: &PinnedVersion) -> &mut DesiredVersion<'a> {
+        let released = || DesiredVersion { pin: pin.clone(), is_released: true, ..DesiredVersion::default() };
+        self.versions.entry(pin.number).or_insert_with(released)
+    }
+
+    fn version(&mut self, pin: &PinnedVersion) -> &mut DesiredVersion<'a> {
+        self.versions
+            .entry(pin.number)
+            .or_insert_with(|| DesiredVersion { pin: pin.clone(), ..DesiredVersion::default() })
+    }
+}
+
+/// What each cluster's cache should hold, by the cluster's name.
+pub(crate) fn collect<'a>(
+    inputs: &Inputs<'a>,
+    routes: &Routes<'_>,
+    pins: &Pins<'a>,
+    next: &Plan,
+) -> BTreeMap<String, DesiredCache<'a>> {
+    let mut desired: BTreeMap<String, DesiredCache<'a>> = BTreeMap::new();
+    for engine in &next.status.engines {
+        desired.entry(engine.cluster.clone()).or_default().follows = true;
+    }
+    // A writable mount reads folders directly, but the unchanged objects of buckets from the cache.
+    let has_only_buckets = writes::has_only_buckets(inputs.dataset);
+    for mount in mountable::live(inputs).filter(|mount| has_only_buckets || !writes::wants_to_write(inputs, mount)) {
+        let cache = desired.entry(mount.spec.cluster.clone());
+        match pins.mounts.get(mount.metadata.name.as_str()) {
+            None => cache.or_default().follows = true,
+            Some(Ok(pin)) => {
+                cache.or_default().version(pin).is_mounted_by_alias |= *pins::mounted_root(mount, pin) != pin.root
+            }
+            Some(Err(_)) => {}
+        }
+    }
+    // A Kubernetes cluster that has registered the Dataset with a runtime caches it, within that runtime's limits.
+    if let Some(cluster) = registration::cluster_of(inputs.dataset)
+        && !inputs.dataset.spec.runtimes.is_empty()
+        && inputs.clusters.get(cluster).is_some_and(|known| known.state() != ClusterState::Leaving)
+    {
+        let cache = desired.entry(cluster.to_owned()).or_default();
+        cache.follows = true;
+        cache.limits = Limits::of(&inputs.dataset.spec);
+    }
+    for (placement, decision) in inputs.placements.iter().filter(|(placement, _)| placement.spec.version.is_empty()) {
+        for cluster in &decision.clusters {
+            let cache = desired.entry(cluster.clone()).or_default();
+            cache.follows = true;
+            cache.placements.push(placement);
+        }
+    }
+    add_pinned_placements(inputs, pins, next, &mut desired);
+    for (cluster, pin) in &pins.jobs {
+        desired.entry((*cluster).to_owned()).or_default().version(pin).references.insert(pin.number.to_string());
+    }
+    // This loop must run after the mounts, Placements and jobs were added, so that a version counts as released only if
+    // none of them asks for it.
+    for (cluster, pin) in &pins.claimed {
+        let version = desired.entry((*cluster).to_owned()).or_default().kept_version(pin);
+        if version.references.insert(pin.number.to_string()) {
+            version.is_released = true;
+        }
+    }
+    for (cluster, pin) in &pins.last_copies {
+        desired.entry(cluster.clone()).or_default().kept_version(pin).is_last_copy = true;
+    }
+    // Pods that may still use the current version keep it cached, even if nothing else asks for it any more.
+    for (cluster, _) in routes.claimed().filter(|(_, claimed)| claimed.current) {
+        let cache = desired.entry(cluster.to_owned()).or_default();
+        cache.is_released = !cache.follows;
+        cache.follows = true;
+    }
+    desired
+}
+
+/// Adds the versions that Placements name. A Placement whose version cannot be served is recorded as refused.
+fn add_pinned_placements<'a>(
+    inputs: &Inputs<'a>,
+    pins: &Pins<'a>,
+    next: &Plan,
+    desired: &mut BTreeMap<String, DesiredCache<'a>>,
+) {
+    for (placement, cluster, pin) in &pins.placements {
+        let cache = desired.entry((*cluster).to_owned()).or_default();
+        let refused = |phase: &str, message: &str| VersionCacheStatus {
+            placements: vec![placement.metadata.name.clone()],
+            phase: phase.to_owned(),
+            message: message.to_owned(),
+            ..VersionCacheStatus::default()
+        };
+        let is_external = runtimes::assigned(next, cluster).is_some_and(|(_, access)| access != Access::Cached);
+        match pin {
+            Ok(_) if is_external && !placement.spec.is_on_demand() => {
+                let why = "beside an external engine, a version is cached only as it is read: set onDemand";
+                cache.refused.push(refused(CachePhase::Failed.as_str(), why));
+            }
+            Ok(pin) => {
+                // A Kubernetes cluster also gets the PersistentVolumeClaim for the dataset's current version.
+                cache.follows |= inputs.clusters.get(*cluster).is_some_and(|known| !mountable::can_mount(known));
+                let version = cache.version(pin);
+                version.placements.push(placement);
+                version.references.extend([pin.number.to_string(), placement.spec.version.clone()]);
+            }
+            Err(Refusal::Waits(why)) => cache.refused.push(refused(PENDING, why)),
+            Err(Refusal::Fails(why)) => cache.refused.push(refused(CachePhase::Failed.as_str(), why)),
+            Err(Refusal::NoVersion(reason, why)) => {
+                let failed = refused(CachePhase::Failed.as_str(), why);
+                cache.refused.push(VersionCacheStatus { reason: reason.clone(), ..failed });
+            }
+        }
+    }
+}
+
+/// The paths that these Placements prefetch. An empty list means all paths, and `None` means that nothing is
+/// prefetched.
+pub(crate) fn placed_paths(placements: &[&Placement]) -> Option<Vec<String>> {
+    let mut paths = BTreeSet::new();
+    for placement in placements.iter().filter(|placement| !placement.spec.is_on_demand()) {
+        paths.extend(placement.spec.paths.iter().map(|path| path.trim_matches('/').to_owned()));
+        if placement.spec.paths.is_empty() || paths.contains("") {
+            return Some(Vec::new());
+        }
+    }
+    (!paths.is_empty()).then(|| paths.into_iter().collect())
+}

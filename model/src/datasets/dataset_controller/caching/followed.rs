@@ -1,0 +1,84 @@
+//! ③ The version that a cluster shows to the mounts and claims that follow a dataset: the current one if the cluster
+//! can get it, and otherwise the last one that it can.
+
+use super::routes::{Route, Routes};
+use crate::datasets::dataset_controller::context::Inputs;
+use crate::kinds::dataset::history::Version;
+use crate::protocol::desired::Fallback;
+use crate::protocol::features;
+use crate::routing::fallbacks;
+use crate::routing::route::{self, Source};
+
+/// The version that a cluster shows, and how it reads that version.
+#[derive(Debug, Clone)]
+pub(crate) struct Followed {
+    pub number: u64,
+    pub root: String,
+    pub is_digested: bool,
+    pub route: Route,
+    pub fallbacks: Vec<Fallback>,
+    /// Why this is not the current version, if it is not.
+    pub outdated: Option<String>,
+}
+
+/// Finds the version that a cluster shows. `sources` have the current version. `None` if there is no version yet.
+///
+/// # Errors
+/// Why the cluster can get no version at all.
+pub(crate) fn find(
+    inputs: &Inputs<'_>,
+    routes: &Routes<'_>,
+    sources: &[Source],
+    cluster: &str,
+) -> Option<Result<Followed, String>> {
+    let status = routes.dataset.status.as_ref()?;
+    let known = inputs.clusters.get(cluster);
+    let read = |root: &str, sources: &[Source]| {
+        let sources = route::lent_to(sources, known);
+        let route = routes.find(cluster, root, &sources, route::nearest(&sources, cluster))?;
+        let fallbacks =
+            route.source.as_ref().zip(known).map(|(first, cluster)| fallbacks::choose(first, &sources, cluster));
+        Ok::<_, String>((route, fallbacks.unwrap_or_default()))
+    };
+    let root = status.root.clone()?;
+    let why = match read(&root, sources) {
+        Ok((route, fallbacks)) => {
+            let is_digested = status.digested;
+            return Some(Ok(Followed { number: status.version, root, is_digested, route, fallbacks, outdated: None }));
+        }
+        Err(why) => format!("the cluster {why}"),
+    };
+    if status.engine_in(cluster).is_some()
+        || !known.is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES))
+    {
+        return Some(Err(why));
+    }
+    let reachable = |version: &Version| {
+        let copies = route::copies(status, inputs.storages, &version.root, true);
+        let cached = || routes.is_fully_cached(version, cluster).then(Default::default);
+        let (route, fallbacks) = read(&version.root, &copies).ok().or_else(cached)?;
+        let number = version.number;
+        let outdated = (number != status.version).then(|| {
+            let advice = "a sync to a Storage that the cluster reaches would bring it";
+            format!("version {number} is served instead of version {}, for which {why}; {advice}", status.version)
+        });
+        Some(Followed { number, root: version.root.clone(), is_digested: version.digested, route, fallbacks, outdated })
+    };
+    // After a rollback, the history has versions later than the current one. They must not be served.
+    let found = status.versions.iter().rev().filter(|version| version.number <= status.version).find_map(reachable);
+    // If the dataset has no sources left, or their cluster is leaving, pods that use the current version can still read
+    // the cached files, even if the cache is incomplete.
+    let is_leaving = |source: &Source| source.cluster.as_ref().is_some_and(|owner| !routes.stays(owner));
+    let in_pods = || {
+        let is_claimed = routes.claimed().any(|(name, claimed)| name == cluster && claimed.current);
+        (sources.iter().all(is_leaving) && is_claimed).then(|| Followed {
+            number: status.version,
+            root,
+            is_digested: status.digested,
+            route: Route::default(),
+            fallbacks: Vec::new(),
+            outdated: Some(format!("files that are not cached cannot be read: {why}")),
+        })
+    };
+    Some(found.or_else(in_pods).ok_or(why))
+}

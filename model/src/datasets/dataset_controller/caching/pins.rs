@@ -1,0 +1,269 @@
+//! ③ The versions that mounts, Placements and jobs pin, and where each cluster reads them.
+//!
+//! Invariants: a reference to a version is resolved only once; a new pin needs a place with all files of the
+//! version, but an existing pin stays when the last one is gone, because cached and unchanged files can still be read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::routes::{Route, Routes};
+use super::writes::Refusal;
+use super::{complete_caches, followed, mountable, runtimes};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, condition};
+use crate::datasets::unlisted;
+use crate::engines::Access;
+use crate::kinds::dataset::history::Version;
+use crate::kinds::{Cluster, DataProcess, DatasetMount, Placement};
+use crate::last_caches;
+use crate::meta::ConditionStatus;
+use crate::protocol::desired::{Fallback, PinnedVersion};
+use crate::protocol::features;
+use crate::reason::Reason;
+use crate::registration;
+use crate::resource::Resource as _;
+use crate::routing::fallbacks::{self, MAX_FALLBACKS};
+use crate::routing::reads;
+use crate::routing::route::{self, Source};
+
+/// The name of this module's condition, which appears in the dataset's status only while it is false.
+const CONDITION: &str = "VersionsPlaced";
+
+/// The version that a cluster is to serve, or why it cannot.
+pub(crate) type Pin = Result<PinnedVersion, Refusal>;
+
+/// The pins of all mounts, Placements and jobs that name a version of the dataset.
+#[derive(Default)]
+pub(crate) struct Pins<'a> {
+    /// The pin of each mount, by the mount's name.
+    pub mounts: BTreeMap<&'a str, Pin>,
+    /// One pin for each Placement and each of its clusters.
+    pub placements: Vec<(&'a Placement, &'a str, Pin)>,
+    /// The pins of jobs that run in pods, each with the job's cluster.
+    pub jobs: Vec<(&'a str, PinnedVersion)>,
+    /// The pins that pods may be using, each with their cluster.
+    pub claimed: Vec<(&'a str, PinnedVersion)>,
+    /// The versions that only caches have, each with the cluster that must keep it.
+    pub last_copies: Vec<(String, PinnedVersion)>,
+    routes: BTreeMap<(String, u64), Route>,
+}
+
+impl Pins<'_> {
+    /// How a cluster reads the pinned version with this number.
+    pub(crate) fn route(&self, cluster: &str, number: u64) -> Option<&Route> {
+        self.routes.get(&(cluster.to_owned(), number))
+    }
+}
+
+/// Resolves the version references of mounts, Placements and jobs, and marks those versions as in use.
+pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut Plan) -> Pins<'a> {
+    let mut resolver = Resolver { inputs, plan: next, routes, chosen: BTreeMap::new() };
+    let mut pins = Pins::default();
+    let mut placed = BTreeMap::new();
+    let mut in_use: BTreeSet<u64> = inputs.jobs.iter().map(|job| job.version).collect();
+    for mount in mountable::live(inputs).filter(|mount| !mount.spec.version.is_empty()) {
+        let pin = resolver.mount(mount);
+        // A mount keeps its version in use even while that version cannot be served.
+        in_use.extend(pin.as_ref().ok().map(|pin| pin.number).or_else(|| mount.status.as_ref()?.version));
+        pins.mounts.insert(&mount.metadata.name, pin);
+    }
+    for (placement, decision) in inputs.placements.iter().filter(|(placement, _)| !placement.spec.version.is_empty()) {
+        // The resolved number is remembered, so that the Placement stays at its version if a tag moves later. The key
+        // contains the reference, so that an edit of the Placement resolves it again.
+        let id = format!("{}@{}", placement.metadata.uid, placement.spec.version);
+        let known = next.status.placed_versions.get(&id).copied();
+        let version = resolver.version(&placement.spec.version, known);
+        let mut number = known;
+        for cluster in &decision.clusters {
+            let pin = version.clone().and_then(|version| resolver.serve(version, cluster, known.is_some()));
+            number = number.or(pin.as_ref().ok().map(|pin| pin.number));
+            in_use.extend(number);
+            pins.placements.push((placement, cluster, pin));
+        }
+        placed.extend(number.map(|number| (id, number)));
+    }
+    for job in inputs.jobs {
+        if let Some((cluster, version)) = job.pods_in.zip(next.status.version_numbered(job.version)) {
+            pins.jobs.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster, pin)));
+        }
+    }
+    for (cluster, claimed) in routes.claimed() {
+        // An agent's report can keep a version pinned for its pods, but cannot pin a version that was not in use.
+        let versions = claimed.pinned.iter().filter_map(|number| next.status.version_numbered(*number));
+        for version in versions.filter(|version| version.in_use) {
+            in_use.insert(version.number);
+            pins.claimed.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster, pin)));
+        }
+    }
+    // If caches may be the last places that have a version, one of them is made to keep it.
+    let may_be_last = |version: &&Version| {
+        last_caches::outlives_placement(&next.status, version) || complete_caches::awaits_scan(&next.status, version)
+    };
+    let wanted = complete_caches::Placed { current: next.status.version, pinned: &placed };
+    for version in next.status.versions.iter().filter(may_be_last) {
+        // Prefer a cache that a Placement keeps filled with this version anyway, so that no other cache has to keep it.
+        let staying = version.cached_in.iter().filter(|cluster| routes.stays(cluster));
+        if let Some(cluster) = staying.min_by_key(|cluster| !wanted.has_whole(inputs, version.number, cluster)) {
+            in_use.insert(version.number);
+            pins.last_copies.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster.clone(), pin)));
+        }
+    }
+    pins.routes = resolver.chosen;
+    next.status.placed_versions = placed;
+    for version in &mut next.status.versions {
+        version.in_use = in_use.contains(&version.number);
+    }
+    let refused = pins.placements.iter().find_map(|(placement, _, pin)| match pin {
+        Err(Refusal::Fails(why) | Refusal::NoVersion(_, why)) => {
+            Some(format!("placement \"{}\": {why}", placement.metadata.name))
+        }
+        _ => None,
+    });
+    match refused {
+        Some(why) => condition(inputs, &mut next.status, CONDITION, ConditionStatus::False, "Refused", &why),
+        None => next.status.conditions.retain(|condition| condition.kind != CONDITION),
+    }
+    pins
+}
+
+/// The manifest root that a mount shows. A mount keeps the root that it started with, because another manifest of the
+/// same version would give its files new inodes.
+pub(crate) fn mounted_root<'a>(mount: &'a DatasetMount, pin: &'a PinnedVersion) -> &'a String {
+    mount
+        .status
+        .as_ref()
+        .and_then(|status| status.root.as_ref())
+        .filter(|root| pin.aliases.contains(root))
+        .unwrap_or(&pin.root)
+}
+
+fn no_version(reason: Reason, why: &str) -> Refusal {
+    let message = format!("{reason}: {why}");
+    Refusal::NoVersion(reason, message)
+}
+
+struct Resolver<'a> {
+    inputs: &'a Inputs<'a>,
+    plan: &'a Plan,
+    routes: &'a Routes<'a>,
+    /// The route of each pin so far, by cluster and version number.
+    chosen: BTreeMap<(String, u64), Route>,
+}
+
+impl<'a> Resolver<'a> {
+    fn mount(&mut self, mount: &DatasetMount) -> Pin {
+        let status = mount.status.clone().unwrap_or_default();
+        if let reason @ (Reason::NoSuchVersion | Reason::VersionGone) = status.effective_reason() {
+            return Err(Refusal::NoVersion(reason, status.message));
+        }
+        let version = self.version(&mount.spec.version, status.version)?;
+        // A job's version counts as already pinned if it was current when the mount was created. The dataset may have
+        // changed before the mount was first planned.
+        let is_of_job = mount.metadata.owner_references.iter().any(|owner| owner.kind == DataProcess::INFO.kind);
+        let was_current = is_of_job && version.replaced_time >= mount.metadata.creation_timestamp;
+        self.serve(version, &mount.spec.cluster, status.version.is_some() || was_current)
+    }
+
+    /// The version with the `known` number, or else the one that the reference names now.
+    fn version(&self, reference: &str, known: Option<u64>) -> Result<&'a Version, Refusal> {
+        if self.plan.status.versions.is_empty() {
+            return Err(Refusal::Waits(unlisted::waiting_message(&self.plan.status)));
+        }
+        let reference = known.map_or_else(|| reference.to_owned(), |number| number.to_string());
+        let found = self.plan.status.resolve_at(&reference, self.inputs.now);
+        let name = &self.inputs.dataset.metadata.name;
+        found.map_err(|unknown| no_version(Reason::NoSuchVersion, &format!("dataset \"{name}\" {unknown}")))
+    }
+
+    /// Pins a version in a cluster, and records the route by which the cluster reads it. With `is_existing`, the
+    /// version was pinned before, and stays pinned even if the cluster reaches no place that has all of it.
+    fn serve(&mut self, version: &Version, cluster: &str, is_existing: bool) -> Pin {
+        let Inputs { storages, clusters, .. } = *self.inputs;
+        let needed = [features::VERSIONS.to_owned()];
+        if let Some(why) = clusters.get(cluster).and_then(|known| features::cluster_too_old(known, &needed)) {
+            return Err(Refusal::Waits(why));
+        }
+        let dataset = &self.routes.dataset;
+        let tags = if version.tags.is_empty() { String::new() } else { format!(" ({})", version.tags.join(", ")) };
+        let name = format!("version {}{tags} of dataset \"{}\"", version.number, dataset.metadata.name);
+        let holders = version.root.parse().map(|root| reads::sources(dataset, storages, root)).unwrap_or_default();
+        let holders = route::lent_to(&holders, clusters.get(cluster));
+        // A copy is preferred to the sources, because it still has the version after the sources change.
+        let holder = nearest_preferring(&holders, cluster, |source| source.root.is_some() && !source.has_outage);
+        // A cached version counts only while it is pinned or still served. Otherwise the cache is about to drop it.
+        let is_served = || {
+            let followed = followed::find(self.inputs, self.routes, &route::sources(dataset, storages), cluster);
+            matches!(followed, Some(Ok(followed)) if followed.number == version.number)
+        };
+        let is_cached = self.routes.is_fully_cached(version, cluster) && (version.in_use || is_served());
+        let is_at_sources = holders.is_empty() && self.plan.status.has_all_files_at_sources(version);
+        let (route, fallbacks) = match self.routes.find(cluster, &version.root, &holders, holder.as_ref()) {
+            Ok(route) => {
+                let fallbacks = route.source.as_ref().zip(clusters.get(cluster)).map(|(holder, cluster)| {
+                    fallbacks_of(holder, &holders, route::own_sources(dataset, storages), cluster)
+                });
+                (route, fallbacks.unwrap_or_default())
+            }
+            Err(_) if is_existing || is_cached || is_at_sources => (self.unchanged_files(version, cluster), Vec::new()),
+            Err(_) if holders.is_empty() && !self.routes.is_cached_anywhere(version) => {
+                return Err(no_version(Reason::VersionGone, &reads::version_gone(dataset, version)));
+            }
+            Err(why) => {
+                return Err(Refusal::Fails(format!(
+                    "cluster \"{cluster}\" reaches no copy of {name}: migrate it to a Storage that the cluster reaches \
+                     (it {why})"
+                )));
+            }
+        };
+        let sources = route.endpoints();
+        let needs_engine = sources.iter().any(|source| source.uri.is_engine());
+        // An engine that stands between the cluster and the files knows nothing of versions, so it cannot serve a pin.
+        let engine = runtimes::assigned(self.plan, cluster)
+            .filter(|(_, access)| *access == Access::Socket || (*access != Access::Cached && needs_engine));
+        let fluid = registration::is_served_by_fluid(dataset, cluster).then_some("Fluid");
+        if let Some(engine) = engine.map(|(work, _)| work.engine.as_str()).or(fluid) {
+            return Err(Refusal::Fails(format!(
+                "cluster \"{cluster}\" cannot serve {name}: it reads through {engine}, which has only the newest data"
+            )));
+        }
+        let pin = PinnedVersion {
+            number: version.number,
+            root: version.root.clone(),
+            aliases: version.aliases.clone(),
+            sources,
+            relayed: route.relayed.clone(),
+            sources_may_change: route.may_change,
+            fallbacks,
+            ..PinnedVersion::default()
+        };
+        self.chosen.insert((cluster.to_owned(), version.number), route);
+        Ok(pin)
+    }
+
+    /// The route to the places of the current version, which still have the files of `version` that have not changed.
+    fn unchanged_files(&self, version: &Version, cluster: &str) -> Route {
+        let mut sources = route::sources(&self.routes.dataset, self.inputs.storages);
+        sources.sort_by_key(|source| source.root.is_some());
+        let nearest = nearest_preferring(&sources, cluster, |source| source.root.is_none());
+        let route = self.routes.find(cluster, &version.root, &sources, nearest.as_ref());
+        let route =
+            route.map(|route| Route { description: format!("unchanged files only: {}", route.description), ..route });
+        Route { may_change: true, ..route.unwrap_or_default() }
+    }
+}
+
+/// The fallbacks of a pinned version: its other holders, and then the dataset's `own` sources, which can supply the
+/// files that have not changed.
+fn fallbacks_of(first: &Source, holders: &[Source], mut own: Vec<Source>, cluster: &Cluster) -> Vec<Fallback> {
+    own.retain(|own| {
+        !holders.iter().any(|holder| holder == own || fallbacks::confuses_secrets(&holder.endpoints, &own.endpoints))
+    });
+    let mut all = fallbacks::choose(first, holders, cluster);
+    all.extend(fallbacks::choose(first, &own, cluster));
+    all.truncate(MAX_FALLBACKS);
+    all
+}
+
+fn nearest_preferring(sources: &[Source], cluster: &str, is_preferred: fn(&Source) -> bool) -> Option<Source> {
+    let preferred: Vec<Source> =
+        sources.iter().filter(|source| is_preferred(source) && source.reached_by(cluster)).cloned().collect();
+    route::nearest(&preferred, cluster).or_else(|| route::nearest(sources, cluster)).cloned()
+}

@@ -1,0 +1,54 @@
+//! ⑧ Records in each CacheLocation which of the claims that Placements ask for cannot be mounted by pods.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key};
+use crate::kinds::cachelocation::ClaimProblem;
+use crate::protocol::desired::Work;
+use crate::protocol::features;
+use crate::protocol::report::{CacheReport, Problem, Report, numbered_claim};
+use crate::reason::Reason;
+
+pub(crate) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
+    let caches = next.assignments.iter().filter_map(|(cluster, WorkById(work))| match work {
+        Work::Cache(work) => Some((cluster, work)),
+        _ => None,
+    });
+    let assigned: BTreeMap<_, _> = caches.collect();
+    for location in &mut next.cache_locations {
+        let cluster = &location.spec.cluster;
+        let stored = inputs.reports.get(&(cluster.clone(), key(inputs.dataset).cache_id()));
+        if let Some(Report::Cache(CacheReport { claims: Some(claims), .. })) = stored.map(|stored| &stored.report)
+            && let Some(status) = &mut location.status
+        {
+            let placed = inputs.placements.iter().filter(|(_, decision)| decision.clusters.contains(cluster));
+            let mut versions: BTreeSet<&str> = placed.map(|(placement, _)| placement.spec.version.as_str()).collect();
+            // The empty reference stands for the claim of the current version, which is always included. A new
+            // Placement for that claim would otherwise look ready until this status is written again.
+            versions.insert("");
+            // If a tag has moved, the report may still describe the previous version's claim. So look the claim up
+            // together with its version number, if the agent is new enough to report that.
+            let is_numbered = inputs
+                .clusters
+                .get(cluster)
+                .is_some_and(|cluster| features::supports(cluster, features::RELEASED_CACHES));
+            let work = assigned.get(cluster).filter(|_| is_numbered);
+            for version in versions {
+                let pinned = work.and_then(|work| work.version(version));
+                let key = pinned.map_or_else(|| version.to_owned(), |pinned| numbered_claim(version, pinned.number));
+                status.claim_problems.extend(problem(claims.get(&key), version));
+            }
+        }
+    }
+}
+
+fn problem(state: Option<&Option<Problem>>, version: &str) -> Option<ClaimProblem> {
+    let version = version.to_owned();
+    let Some(checked) = state else {
+        let message = "its claim is being created".to_owned();
+        return Some(ClaimProblem { version, reason: Reason::ClaimPending, message, ..ClaimProblem::default() });
+    };
+    let problem = checked.clone()?;
+    let stalled = !problem.retrying;
+    Some(ClaimProblem { version, placements: Vec::new(), reason: problem.reason, message: problem.message, stalled })
+}

@@ -1,0 +1,248 @@
+//! ③⑧ The route of each cached version: both ends of its relay, and what the cache is waiting for.
+//!
+//! Nobody knows beforehand whether a cluster reaches another cluster's store, so its agent probes the store. While the
+//! probe fails, the other cluster is asked to serve the store, and the cache uses that relay once it is known to work.
+//! A store that is down for everybody therefore changes no route.
+
+use std::collections::BTreeMap;
+
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::{ClusterState, Dataset};
+use crate::manifest::short_hash;
+use crate::protocol::desired::{
+    Endpoint, RelayedSource, RelayedSources, SHARED_CONNECTIONS, ServeWork, ServedCache, Work, place_id,
+};
+use crate::protocol::preconditions::FolderCheck;
+use crate::protocol::report::{CachePhase, CacheReport, ClaimedVersions, Reach, Report, ServeReport};
+use crate::registration;
+use crate::routing::cache_routes::{CacheRoute, Relayed, Search};
+use crate::routing::route::Source;
+
+/// How one cluster reads one version. With the default value, the cluster can read only the files that it has cached.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Route {
+    /// The place that the cluster may open itself.
+    pub source: Option<Source>,
+    /// The id of `source`, if the agent is to probe it.
+    pub probe: Option<String>,
+    /// The relay that the cache uses instead of `source`.
+    pub relayed: Option<Box<RelayedSources>>,
+    /// The assignment of the relay's other end, with its cluster.
+    pub serving: Option<(String, WorkById)>,
+    /// Whether the files that are read may have changed since the version was recorded.
+    pub may_change: bool,
+    pub description: String,
+    /// Why files that are not cached cannot be read yet.
+    pub obstacle: Option<String>,
+    /// The obstacle will not go away unless somebody mends the source.
+    pub is_broken: bool,
+}
+
+impl Route {
+    pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
+        self.source.as_ref().map(|source| source.endpoints.clone()).unwrap_or_default()
+    }
+}
+
+/// Finds the routes of one dataset.
+pub(crate) struct Routes<'a> {
+    inputs: &'a Inputs<'a>,
+    /// The dataset with its next status.
+    pub dataset: Dataset,
+    /// The clusters whose native caches have a whole version on every node, by the version's root.
+    complete: BTreeMap<&'a str, Vec<&'a str>>,
+}
+
+impl<'a> Routes<'a> {
+    pub(crate) fn new(inputs: &'a Inputs<'a>, next: &Plan) -> Self {
+        let id = key(inputs.dataset).cache_id();
+        let mut complete: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for ((cluster, _), stored) in inputs.reports.iter().filter(|((_, reported), _)| *reported == id) {
+            let Report::Cache(report) = &stored.report else { continue };
+            if !report.engine.is_empty() || registration::is_served_by_fluid(inputs.dataset, cluster) {
+                continue;
+            }
+            for held in
+                std::iter::once(report).chain(&report.versions).filter(|cached| cached.phase == CachePhase::Ready)
+            {
+                // A version that is neither current nor pinned is about to be dropped.
+                let stays = |version: &&Version| version.in_use || version.number == next.status.version;
+                if next
+                    .status
+                    .version_of(&held.root)
+                    .filter(stays)
+                    .is_some_and(|version| version.files == held.cached_files)
+                {
+                    complete.entry(&held.root).or_default().push(cluster);
+                }
+            }
+        }
+        Self { inputs, dataset: Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() }, complete }
+    }
+
+    /// The route of a cluster to the version `root`, which `sources` have. `nearest` is the one among them that the
+    /// cluster would open itself.
+    ///
+    /// # Errors
+    /// Why there is no route, as a phrase whose subject is the cluster.
+    pub(crate) fn find(
+        &self,
+        reader: &str,
+        root: &str,
+        sources: &[Source],
+        nearest: Option<&Source>,
+    ) -> Result<Route, String> {
+        let search = Search {
+            dataset: &self.dataset,
+            clusters: self.inputs.clusters,
+            scope: self.inputs.scope(),
+            reader,
+            sources,
+            caches: self.complete.get(root).map_or(&[], Vec::as_slice),
+        };
+        let mut route = match search.choose(nearest)? {
+            CacheRoute::Direct(source) => self.direct(&search, root, source),
+            CacheRoute::Relayed(relay) => self.relayed(reader, root, &relay),
+        };
+        route.obstacle.take_if(|_| search.caches.binary_search(&reader).is_ok());
+        Ok(route)
+    }
+
+    /// Whether any cluster's cache could serve this version to others.
+    pub(crate) fn is_cached_anywhere(&self, version: &Version) -> bool {
+        self.complete.contains_key(version.root.as_str())
+    }
+
+    /// The clusters that report a version as complete on every node.
+    pub(crate) fn complete_caches(&self, version: &Version) -> &[&'a str] {
+        self.complete.get(version.root.as_str()).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether some node of the cluster has all files of a version, or had them before its agent restarted.
+    pub(crate) fn is_fully_cached(&self, version: &Version, cluster: &str) -> bool {
+        let held = self.cache_report(cluster).and_then(|report| report.of_root(&version.root));
+        held.is_some_and(|held| held.cached_files == version.files)
+            || version.cached_in.iter().any(|holder| holder == cluster)
+    }
+
+    /// The versions that the pods of each cluster may be using. A cluster that is leaving keeps none.
+    pub(crate) fn claimed(&self) -> impl Iterator<Item = (&'a str, &'a ClaimedVersions)> {
+        let id = key(&self.dataset).cache_id();
+        self.inputs.reports.iter().filter_map(move |((cluster, reported), stored)| match &stored.report {
+            Report::Cache(report) if *reported == id && self.stays(cluster) => Some((&**cluster, &report.claimed)),
+            _ => None,
+        })
+    }
+
+    /// Whether a cluster is registered, and is not being removed.
+    pub(crate) fn stays(&self, cluster: &str) -> bool {
+        let known = self.inputs.clusters.get(cluster);
+        known.is_some_and(|known| known.state() != ClusterState::Leaving && known.metadata.deletion_timestamp.is_none())
+    }
+
+    fn direct(&self, search: &Search<'_>, root: &str, source: &Source) -> Route {
+        let direct = Route {
+            source: Some(source.clone()),
+            probe: search.is_in_doubt(source).then(|| place_id(&source.endpoints)),
+            may_change: may_change(source),
+            description: format!("read from {}", source.what),
+            ..Route::default()
+        };
+        let Some(probe) = &direct.probe else { return direct };
+        let report = self.cache_report(search.reader);
+        let why = match report.map_or(Some(&Reach::Probing), |report| report.reach.get(probe)) {
+            None | Some(Reach::Reached) => return direct,
+            Some(Reach::Probing) => {
+                let obstacle = Some(format!("finding out whether the cluster reaches {}", source.what));
+                return Route { obstacle, ..direct };
+            }
+            Some(Reach::Failed(why)) => format!("the cluster cannot read {} itself ({why})", source.what),
+        };
+        let relay = match search.relay() {
+            Ok(relay) => relay,
+            Err(refusal) => {
+                let refusal = refusal.map(|refusal| format!(", and {refusal}")).unwrap_or_default();
+                return Route { obstacle: Some(format!("{why}{refusal}")), ..direct };
+            }
+        };
+        let relayed = self.relayed(search.reader, root, &relay);
+        match relayed.serving.as_ref().and_then(|(owner, work)| self.serve_report(owner, &work.0)) {
+            Some(ServeReport { problem: None, .. }) => {
+                let description = format!("{}; {why}", relayed.description);
+                Route { source: direct.source, probe: direct.probe, description, ..relayed }
+            }
+            Some(_) => Route { serving: relayed.serving, ..direct },
+            None => {
+                let obstacle = relayed.obstacle.map(|obstacle| format!("{why}; {obstacle}"));
+                Route { serving: relayed.serving, obstacle, ..direct }
+            }
+        }
+    }
+
+    fn relayed(&self, reader: &str, root: &str, relay: &Relayed<'_>) -> Route {
+        let owner = relay.owner;
+        let endpoints = relay.source.map(|source| source.endpoints.clone()).unwrap_or_default();
+        let path = serde_json::json!([relay.path.relay(), relay.path.peer_address]);
+        let connections = format!("{SHARED_CONNECTIONS}{}", short_hash(&path.to_string(), 16));
+        let served =
+            ServedCache { connections: connections.clone(), root: relay.source.is_none().then(|| root.to_owned()) };
+        // The relay's name is a hash of what it serves, so its two ends can never mean different data by the same name.
+        let identity = serde_json::json!([self.dataset.metadata.uid, owner, reader, served.root, endpoints]);
+        let operation = format!("cache-{}", short_hash(&identity.to_string(), 32));
+        let describe = |endpoint: &Endpoint| RelayedSource {
+            path: endpoint.path.clone(),
+            scheme: endpoint.uri.scheme().to_owned(),
+            name: format!("{} through the agent of {owner}", endpoint.uri),
+        };
+        let sources = if relay.source.is_some() {
+            endpoints.iter().map(describe).collect()
+        } else {
+            vec![RelayedSource { path: String::new(), scheme: String::new(), name: format!("the cache of {owner}") }]
+        };
+        let work = Work::Serve(ServeWork {
+            dataset: key(&self.dataset),
+            operation: operation.clone(),
+            peer: reader.to_owned(),
+            peer_address: relay.path.peer_address.clone(),
+            through_hub: relay.path.through_hub,
+            sources: endpoints,
+            for_mirror: false,
+            folders: FolderCheck::default(),
+            cache: Some(served),
+        });
+        let problem = self.serve_report(owner, &work).and_then(|report| report.problem.as_ref());
+        let obstacle = match (problem, self.cache_report(reader).and_then(|report| report.reach.get(&operation))) {
+            (Some(it), _) => Some(format!("cluster {owner} cannot serve the dataset: {}: {}", it.reason, it.message)),
+            (None, Some(Reach::Reached)) => None,
+            (None, Some(Reach::Failed(why))) => Some(format!("waiting for the relay from cluster {owner}: {why}")),
+            (None, _) => Some(format!("waiting for the relay from cluster {owner}")),
+        };
+        Route {
+            relayed: Some(Box::new(RelayedSources { relay: relay.path.relay(), connections, operation, sources })),
+            serving: Some((owner.to_owned(), WorkById(work))),
+            may_change: relay.source.is_some_and(may_change),
+            description: relay.describe(),
+            is_broken: relay.away.is_none() && problem.is_some_and(|problem| !problem.retrying),
+            obstacle: relay.absence().or(obstacle),
+            ..Route::default()
+        }
+    }
+
+    fn cache_report(&self, cluster: &str) -> Option<&'a CacheReport> {
+        let stored = self.inputs.reports.get(&(cluster.to_owned(), key(&self.dataset).cache_id()))?;
+        if let Report::Cache(report) = &stored.report { Some(report) } else { None }
+    }
+
+    fn serve_report(&self, owner: &str, work: &Work) -> Option<&'a ServeReport> {
+        if let Report::Serve(report) = crate::datasets::dataset_controller::context::report(self.inputs, owner, work)? {
+            Some(report)
+        } else {
+            None
+        }
+    }
+}
+
+const fn may_change(source: &Source) -> bool {
+    source.is_mirror || source.root.is_none()
+}

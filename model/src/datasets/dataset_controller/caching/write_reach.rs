@@ -1,0 +1,49 @@
+//! ③ Whether a cluster reaches the buckets that its pods would write to. Reading does not show that, because the
+//! cluster may read a copy.
+
+use crate::datasets::dataset_controller::context::{Inputs, key};
+use crate::endpoint::is_service_name;
+use crate::kinds::DatasetStatus;
+use crate::protocol::desired::{CacheWork, Endpoint, place_id, write_probe_id};
+use crate::protocol::features;
+use crate::protocol::report::{Reach, Report};
+
+#[derive(Debug, Default)]
+pub(crate) struct WriteReach {
+    /// The id under which the cluster's agent is to probe the buckets.
+    pub probe: Option<String>,
+    /// Another cluster reaches the buckets, and this one does not.
+    pub is_cut_off: bool,
+}
+
+/// Finds out whether `cluster` reaches the write `targets`. `cache` is the cluster's assignment, which has its sources,
+/// relay and fallbacks already.
+pub(crate) fn find(
+    inputs: &Inputs<'_>,
+    status: &DatasetStatus,
+    cluster: &str,
+    targets: &[Endpoint],
+    cache: &CacheWork,
+) -> WriteReach {
+    let is_own = status.source_cluster.as_deref().is_none_or(|owner| owner == cluster);
+    if is_own || !targets.iter().any(|target| target.uri.is_object_store()) {
+        return WriteReach::default();
+    }
+    let is_target = |place: &[Endpoint]| place_id(place) == place_id(targets);
+    let is_relayed = cache.relayed.is_some() && is_target(&cache.sources);
+    if is_relayed || targets.iter().any(|target| is_service_name(target.server())) {
+        return WriteReach { probe: None, is_cut_off: true };
+    }
+    let can_probe =
+        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES));
+    // A cache without fallbacks needs no separate probe, because its probe for reading tries the same buckets.
+    if !can_probe || cache.fallbacks.is_empty() || !cache.places().any(is_target) {
+        return WriteReach::default();
+    }
+    let probe = write_probe_id(targets);
+    let stored = inputs.reports.get(&(cluster.to_owned(), key(inputs.dataset).cache_id()));
+    let has_failed = stored.is_some_and(|stored| {
+        matches!(&stored.report, Report::Cache(report) if matches!(report.reach.get(&probe), Some(Reach::Failed(_))))
+    });
+    WriteReach { probe: Some(probe), is_cut_off: has_failed && status.source_outage.is_none() }
+}

@@ -1,0 +1,301 @@
+//! ③⑧ Maintains the *area* of each copy: the directory in which replaced files are set aside for kept versions.
+//!
+//! Maintenance removes the files that no version needs any more. It also moves the kept versions of a replaced copy to
+//! its successor, before the replaced copy is removed.
+
+use super::{candidates, ownership};
+use crate::copies::claims::Hold;
+use crate::copies::versions::{Keeping, keeping};
+use crate::copies::{copy_state, kept};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
+use crate::kinds::dataset::{Maintenance, MaintenanceFailure};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus, Storage};
+use crate::manifest::short_hash;
+use crate::meta::ConditionStatus;
+use crate::protocol::desired::{Endpoint, KeepWork, Work};
+use crate::protocol::features;
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::report::{Inventory, KeepReport, Report};
+use crate::routing::route;
+
+/// The names of this module's conditions. Each appears in the dataset's status only while it is false.
+const VERSIONS_KEPT: &str = "VersionsKept";
+const AREAS_MAINTAINED: &str = "KeptFilesMaintained";
+const ATTRIBUTES_KEPT: &str = "AttributesKept";
+
+pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
+    let mut problems = Vec::new();
+    for at in 0..next.status.homes.len() {
+        let mut copy = next.status.homes[at].clone();
+        let Some(storage) = inputs.storages.get(&copy.storage) else { continue };
+        let has_area = kept::area(&copy, storage).is_some();
+        copy.keeping.fills_storage = copy.mirror && !has_area;
+        copy.keeping.needs_cleanup &= has_area;
+        copy.keeping.pass.take_if(|operation| !inputs.syncs.contains(operation));
+        // Until a user's take-over is written to the claim, the agent would refuse maintenance because of the old
+        // claim.
+        let is_taking_over = copy.claim.taken_over && copy.claim.writing.is_some();
+        if copy.state == CopyState::Removing || copy.claim.conflict.is_some() {
+            copy.keeping.maintenance = None;
+        } else if copy.keeping.pass.is_none() && Hold::of(&copy).is_none() && !is_taking_over {
+            let problem = maintain(inputs, next, &mut copy, storage).err();
+            problems.extend(problem.map(|why| format!("{}: {why}", copy.uri)));
+        }
+        next.status.homes[at] = copy;
+    }
+    problems.extend(release_replaced(inputs, &mut next.status));
+    show(inputs, &mut next.status, AREAS_MAINTAINED, "Blocked", &problems);
+    let unkept = unkept(inputs, &next.status);
+    show(inputs, &mut next.status, VERSIONS_KEPT, "NoCopy", &unkept);
+    let advice = |copy: &DatasetCopy| {
+        format!(
+            "objects in {} lack their content types, metadata and tags: a sync from the source to Storage {} adds them",
+            copy.uri, copy.storage
+        )
+    };
+    let bare =
+        next.status.homes.iter().filter(|copy| copy.keeping.lacks_attributes && !inputs.dataset.has_source_in(copy));
+    let bare: Vec<String> = bare.map(advice).collect();
+    show(inputs, &mut next.status, ATTRIBUTES_KEPT, "CopiedFromFolder", &bare);
+}
+
+fn show(inputs: &Inputs<'_>, status: &mut DatasetStatus, kind: &str, reason: &str, problems: &[String]) {
+    const NAMED: usize = 5;
+    if problems.is_empty() {
+        status.conditions.retain(|condition| condition.kind != kind);
+    } else {
+        condition(
+            inputs,
+            status,
+            kind,
+            ConditionStatus::False,
+            reason,
+            &problems[..problems.len().min(NAMED)].join("; "),
+        );
+    }
+}
+
+/// One message for each tagged version that no copy keeps, newest first.
+fn unkept(inputs: &Inputs<'_>, status: &DatasetStatus) -> Vec<String> {
+    let dataset = std::cell::LazyCell::new(|| Dataset { status: Some(status.clone()), ..inputs.dataset.clone() });
+    let tagged = status.versions.iter().rev().filter(|version| !version.tags.is_empty());
+    let unkept = tagged.filter_map(|version| match keeping(&dataset, version) {
+        Keeping::NotKept(why) => Some(format!("{}: {why}", kept::label(version))),
+        _ => None,
+    });
+    unkept.collect()
+}
+
+/// Records the result of a copy's maintenance task, and assigns the next task if one is due. The error says what blocks
+/// the maintenance.
+fn maintain(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy, storage: &Storage) -> Result<(), String> {
+    if let Some(task) = copy.keeping.maintenance.take()
+        && let Some(work) = work(inputs, &next.status, copy, storage, &task)
+    {
+        let nothing = KeepReport::default();
+        let reported = if let Some(Report::Keep(it)) = report(inputs, &task.cluster, &work) { it } else { &nothing };
+        let message = reported.problem.as_ref().map(|problem| format!("{}: {}", problem.reason, problem.message));
+        let has_failed = reported.problem.as_ref().is_some_and(|problem| !problem.retrying);
+        if reported.inventory.is_none() && !has_failed {
+            next.assignments.insert((task.cluster.clone(), WorkById(work)));
+            copy.keeping.maintenance = Some(task);
+            return message.map_or(Ok(()), Err);
+        }
+        let failure = if !task.candidates.is_empty() {
+            candidates::record(&mut next.status.versions, copy, &task.candidates, &reported.covered);
+            None
+        } else if let Some(inventory) = &reported.inventory {
+            finish(&next.status, copy, &task, inventory)
+        } else {
+            message
+        };
+        let attempt = fingerprint(copy, storage, &task);
+        copy.keeping.failure = failure.map(|message| MaintenanceFailure { attempt, message });
+    }
+    if inputs.clusters.get(&copy.cluster).is_some_and(|cluster| !features::supports(cluster, features::KEPT_IMPORTS)) {
+        // An older agent cannot compare manifests. The candidates are recorded as not found, so that their tags do not
+        // stay pending.
+        let candidates = candidates::due(inputs.dataset, &next.status, copy);
+        candidates::record(&mut next.status.versions, copy, &candidates, &[]);
+    }
+    let Some(task) = due(inputs, &next.status, copy) else {
+        copy.keeping.failure = None;
+        return Ok(());
+    };
+    if let Some(failure) =
+        copy.keeping.failure.as_ref().filter(|failure| failure.attempt == fingerprint(copy, storage, &task))
+    {
+        return Err(format!("{}; it is tried again after the next sync or verification", failure.message));
+    }
+    // Syncs wait for maintenance, so a task is started only if its cluster is connected and supports it.
+    let cluster = inputs.clusters.get(&task.cluster).filter(|cluster| route::is_available(cluster));
+    let cluster = cluster.ok_or_else(|| format!("cluster {} is not connected", task.cluster))?;
+    features::cluster_too_old(cluster, &[features::KEPT_VERSIONS.to_owned()]).map_or(Ok(()), Err)?;
+    if copy.outage.is_some() {
+        return Err(format!("it is {}", copy.state_name().to_lowercase()));
+    }
+    if let Some(work) = work(inputs, &next.status, copy, storage, &task) {
+        if task.candidates.is_empty() {
+            kept::retain(copy, &task.roots);
+        }
+        task.imports.iter().for_each(|root| kept::add(&mut copy.keeping.written_for, root));
+        next.assignments.insert((task.cluster.clone(), WorkById(work)));
+        copy.keeping.maintenance = Some(task);
+    }
+    Ok(())
+}
+
+/// A hash of a task's circumstances. A failed task is tried again only when this hash changes.
+fn fingerprint(copy: &DatasetCopy, storage: &Storage, task: &Maintenance) -> String {
+    let mut roots = task.roots.clone();
+    roots.sort();
+    let recovered = storage.status.as_ref().and_then(|status| status.recovered_time);
+    // A task that only deletes files is cheap, so it is also retried whenever the copy's `seen_time` advances.
+    let seen = copy.seen_time.filter(|_| task.imports.is_empty() && task.candidates.is_empty());
+    let verified = copy.verified_time;
+    let generation = storage.metadata.generation;
+    short_hash(&format!("{roots:?} {} {verified} {generation} {recovered:?} {seen:?}", task.from), 16)
+}
+
+/// Records the result of a finished task. Returns a message if a version could not be imported from the replaced copy.
+fn finish(status: &DatasetStatus, copy: &mut DatasetCopy, task: &Maintenance, inventory: &Inventory) -> Option<String> {
+    copy.kept_bytes = inventory.bytes;
+    copy.keeping.written_for.clone_from(&task.roots);
+    copy.keeping.needs_cleanup = false;
+    let mut failure = None;
+    for (root, missing) in &inventory.versions {
+        if let Some(path) = missing {
+            let version = kept::describe(status, std::slice::from_ref(root));
+            failure = Some(format!("the previous copy lacks {path:?} of {version}, and stays while that is kept"));
+        } else {
+            kept::add(&mut copy.kept, root);
+            copy.keeping.damaged.remove(root);
+        }
+    }
+    failure
+}
+
+/// The next maintenance task for a copy: importing versions from a copy that it replaces, removing files that no
+/// version needs, or else searching its files for tagged versions.
+fn due(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy) -> Option<Maintenance> {
+    let mut roots = copy.keeping.written_for.clone();
+    roots.retain(|root| (copy.root == *root || copy.kept.contains(root)) && kept::is_wanted(status, copy, root));
+    let mut replaced =
+        status.homes.iter().filter(|old| old.keeping.replaced_by.as_ref().is_some_and(|id| *id == copy.id()));
+    let handover = replaced.find_map(|old| {
+        let imports = outstanding(status, old, copy);
+        if copy.state != CopyState::Ready || old.state == CopyState::Removing || imports.is_empty() {
+            return None;
+        }
+        Some((executor(inputs, old, copy)?, old.id(), imports))
+    });
+    let (cluster, from, imports) = match handover {
+        Some(handover) => handover,
+        None if roots != copy.keeping.written_for || copy.keeping.needs_cleanup => {
+            (copy.cluster.clone(), String::new(), Vec::new())
+        }
+        None => return comparison(inputs, status, copy),
+    };
+    imports.iter().for_each(|root| kept::add(&mut roots, root));
+    let id = short_hash(&format!("{} {roots:?} {from} {}", copy.id(), inputs.now), 16);
+    Some(Maintenance { id, cluster, roots, from, imports, candidates: Vec::new() })
+}
+
+/// The task that searches a copy's files for tagged versions. It does not change the area.
+fn comparison(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy) -> Option<Maintenance> {
+    let candidates = candidates::due(inputs.dataset, status, copy);
+    let cluster = inputs.clusters.get(&copy.cluster)?;
+    if candidates.is_empty() || !route::is_available(cluster) {
+        return None;
+    }
+    let id = short_hash(&format!("{} {candidates:?} {}", copy.id(), inputs.now), 16);
+    let cluster = copy.cluster.clone();
+    let roots = copy.keeping.written_for.clone();
+    Some(Maintenance { id, cluster, roots, candidates, ..Maintenance::default() })
+}
+
+/// The roots of the versions for which the replaced copy `old` must stay. A version does not count if it was migrated
+/// to the successor's Storage as a separate copy.
+fn outstanding(status: &DatasetStatus, old: &DatasetCopy, new: &DatasetCopy) -> Vec<String> {
+    let stays_beside =
+        |copy: &&DatasetCopy| copy.storage == new.storage && !copy.mirror && copy.keeping.replaced_by.is_none();
+    let mut roots = kept::to_hand_over(status, old, new);
+    roots.retain(|root| !status.homes.iter().filter(stays_beside).any(|copy| copy.is_ready_with(root)));
+    roots
+}
+
+/// A cluster whose agent can reach both copies.
+fn executor(inputs: &Inputs<'_>, old: &DatasetCopy, new: &DatasetCopy) -> Option<String> {
+    let ends = [route::copy_source(old, inputs.storages)?, route::copy_source(new, inputs.storages)?];
+    // A folder is reachable only from its own cluster. If both copies are in buckets, only a granted cluster is used.
+    let scope = inputs.scope();
+    let has_folder = ends.iter().any(|end| end.endpoints.iter().any(|endpoint| endpoint.uri.is_local()));
+    let mut names = vec![&new.cluster, &old.cluster];
+    if !scope.may_choose(&new.cluster) {
+        names.extend(inputs.clusters.iter().filter(|(_, cluster)| route::is_available(cluster)).map(|(name, _)| name));
+    }
+    names
+        .into_iter()
+        .filter(|name| has_folder || scope.may_choose(name))
+        .find(|name| ends.iter().all(|end| end.opened_by(name, inputs.clusters)))
+        .cloned()
+}
+
+/// The assignment for a maintenance task. `None` if the task's cluster, or the copy that it imports from, no longer
+/// exists.
+fn work(
+    inputs: &Inputs<'_>,
+    status: &DatasetStatus,
+    copy: &DatasetCopy,
+    storage: &Storage,
+    task: &Maintenance,
+) -> Option<Work> {
+    inputs.clusters.get(&task.cluster)?;
+    let origin = status.homes.iter().find(|old| old.id() == task.from && old.state != CopyState::Removing);
+    let import = |root: &String| route::version_source(origin?, inputs.storages, root)?.endpoints.pop();
+    Some(Work::Keep(KeepWork {
+        dataset: key(inputs.dataset),
+        request: task.id.clone(),
+        area: route::storage_endpoint(storage, kept::area(copy, storage)?),
+        root: copy.root.clone(),
+        roots: task.roots.clone(),
+        imports: task.imports.iter().map(import).collect::<Option<Vec<Endpoint>>>()?,
+        candidates: task.candidates.clone(),
+        preconditions: Some(Box::new(ownership::preconditions(inputs, status, copy, Preconditions::default()))),
+    }))
+}
+
+/// Marks replaced copies for removal once their successors have all their kept versions. Returns a message for each
+/// copy whose versions no agent can move.
+fn release_replaced(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Vec<String> {
+    let mut problems = Vec::new();
+    for at in 0..status.homes.len() {
+        let old = &status.homes[at];
+        if old.state == CopyState::Removing {
+            continue;
+        }
+        let Some(id) = &old.keeping.replaced_by else { continue };
+        let successor = status.homes.iter().find(|new| new.id() == *id && new.state != CopyState::Removing);
+        let new = match successor {
+            Some(new) if !inputs.dataset.has_source_in(old) => new,
+            _ => {
+                status.homes[at].keeping.replaced_by = None;
+                continue;
+            }
+        };
+        let roots = outstanding(status, old, new);
+        if !roots.is_empty() && executor(inputs, old, new).is_none() {
+            problems.push(format!(
+                "{} stays for {}, because no agent reaches both it and Storage {storage}: run `fluvial migrate {}@VERSION --to {storage}`",
+                old.uri,
+                kept::describe(status, &roots),
+                inputs.dataset.metadata.name,
+                storage = new.storage,
+            ));
+        } else if roots.is_empty() && new.state == CopyState::Ready && inputs.migrations.is_empty() {
+            // The copy is retired only while no migration runs, because a migration may be reading it.
+            copy_state::retired(&mut status.homes[at]);
+        }
+    }
+    problems
+}

@@ -1,0 +1,49 @@
+//! ③ Finds tagged versions that were never synced to a copy, but whose files the copy has anyway because the dataset
+//! has only grown since.
+//!
+//! An agent finds this out by comparing manifests, without any request to the Storage.
+
+use crate::copies::{kept, versions};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
+use crate::protocol::report::{self, Inventory};
+
+/// The roots of the versions to compare with a copy now.
+pub(crate) fn due(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCopy) -> Vec<String> {
+    if copy.state != CopyState::Ready || dataset.has_source_in(copy) {
+        return Vec::new();
+    }
+    let tagged = status.versions.iter().filter(|version| !version.tags.is_empty());
+    let candidates = tagged.filter(|version| versions::may_have_files_of(status, copy, version));
+    candidates.map(|version| version.root.clone()).collect()
+}
+
+/// Records the result of a comparison. `covered` lists the candidates whose files are all in the copy, each with a
+/// manifest that has digests.
+pub(crate) fn record(
+    versions: &mut [Version],
+    copy: &mut DatasetCopy,
+    candidates: &[String],
+    covered: &[(String, report::Version)],
+) {
+    for candidate in candidates {
+        let manifest = covered.iter().find(|(root, _)| root == candidate).map(|(_, manifest)| manifest);
+        // The manifest is not used if its root already belongs to another version, because a root must name one version
+        // only.
+        let is_free = |root: &str| versions.iter().all(|version| version.root == *candidate || !version.has_root(root));
+        let Some(manifest) = manifest.filter(|manifest| is_free(&manifest.root)) else {
+            copy.keeping.lacking.entry(candidate.clone()).or_default().push(copy.root.clone());
+            continue;
+        };
+        for version in versions.iter_mut().filter(|version| version.root == *candidate && version.root != manifest.root)
+        {
+            version.aliases.retain(|alias| *alias != manifest.root);
+            version.aliases.push(std::mem::replace(&mut version.root, manifest.root.clone()));
+            version.digested = true;
+        }
+        kept::record(copy, &Inventory { bytes: copy.kept_bytes, versions: vec![(manifest.root.clone(), None)] });
+    }
+    copy.keeping
+        .lacking
+        .retain(|root, _| versions.iter().any(|version| version.root == *root && !version.tags.is_empty()));
+}

@@ -1,0 +1,210 @@
+//! ③⑧ Has an agent write a copy's description to its Storage whenever a pass, a tag or an edit has changed the
+//! description.
+//!
+//! Invariants: a write does not raise the claim's counter, and blocks no other work; an assigned write is not changed
+//! until it ends, so frequent changes cannot keep a long write from finishing; after a write whose outcome is unknown,
+//! a new series of entries begins.
+
+use fluvial_kinds::locations::is_registered;
+use jiff::{SignedDuration, Timestamp};
+
+use super::ownership;
+use crate::copies::claims::{self, Hold};
+use crate::copies::description::Description;
+use crate::copies::kept;
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key};
+use crate::kinds::dataset::{DescriptionEntry, DescriptionFailure, DescriptionStatus, DescriptionWrite};
+use crate::kinds::{CopyState, DatasetCopy, DatasetStatus, Storage};
+use crate::manifest::short_hash;
+use crate::meta::ConditionStatus;
+use crate::protocol::desired::{ClaimWork, DescribeWork, Work};
+use crate::protocol::features;
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::report::Report;
+use crate::routing::route;
+use crate::uri::Uri;
+
+/// The name of this module's condition, which appears in the dataset's status only while it is false.
+const CONDITION: &str = "CopiesDescribed";
+/// A description is stored as a series of entries, one for each write. This limits the length of a series, because an
+/// adoption has to read all of its entries.
+const SERIES_LENGTH: u32 = 64;
+const WRITE_TIMEOUT: SignedDuration = SignedDuration::from_hours(6);
+/// The pause after a failed write. It doubles with each further failure.
+const FIRST_RETRY: SignedDuration = SignedDuration::from_secs(15);
+const MAX_RETRY: SignedDuration = SignedDuration::from_hours(6);
+
+fn all(status: &DatasetStatus) -> impl Iterator<Item = &DescriptionStatus> {
+    status.homes.iter().filter_map(|copy| copy.claim.description.as_deref())
+}
+
+/// The cluster and assignment id of each description that is being written. These assignments must be kept, although
+/// later plans do not list them.
+pub fn being_written(status: &DatasetStatus) -> impl Iterator<Item = (&str, String)> {
+    all(status)
+        .filter_map(|description| description.writing.as_ref())
+        .map(|write| (write.cluster.as_str(), write.assignment.clone()))
+}
+
+/// When the dataset must next be reconciled because a write times out or is to be retried.
+pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
+    all(status).filter_map(DescriptionStatus::due).min()
+}
+
+pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
+    let mut problems = Vec::new();
+    for at in 0..next.status.homes.len() {
+        let copy = &next.status.homes[at];
+        let mut known = copy.claim.description.as_deref().cloned().unwrap_or_default();
+        let storage = inputs.storages.get(&copy.storage).filter(|storage| may_describe(copy, storage));
+        if let Some(storage) = storage {
+            follow(inputs, copy, storage, &mut known);
+            next.assignments.extend(begin(inputs, &next.status, copy, storage, &mut known));
+        } else {
+            known.written = None;
+            known.writing = None;
+            known.failure = None;
+        }
+        problems.extend(
+            known
+                .failure
+                .as_ref()
+                .map(|failure| format!("{} cannot be adopted as it is now: {}", copy.uri, failure.message)),
+        );
+        next.status.homes[at].claim.description = (known != DescriptionStatus::default()).then(|| Box::new(known));
+    }
+    problems.truncate(5);
+    if problems.is_empty() {
+        next.status.conditions.retain(|condition| condition.kind != CONDITION);
+    } else {
+        condition(inputs, &mut next.status, CONDITION, ConditionStatus::False, "NotWritten", &problems.join("; "));
+    }
+}
+
+/// Whether a description may be written for a copy. A mirror that takes up its whole Storage leaves no place for one.
+fn may_describe(copy: &DatasetCopy, storage: &Storage) -> bool {
+    !copy.root.is_empty()
+        && copy.state != CopyState::Removing
+        && Hold::of(copy).is_none()
+        && !copy.claim.taken_over
+        && kept::area(copy, storage).is_some()
+}
+
+/// A hash of what all entries of a series have in common. A verification changes the hash and so begins a new series,
+/// which replaces a description that was lost or damaged in the Storage.
+fn basis(inputs: &Inputs<'_>, copy: &DatasetCopy) -> String {
+    let fleet = &inputs.registry.fleet;
+    let uid = &inputs.dataset.metadata.uid;
+    let privacy = if may_be_public(inputs, copy) { " public" } else { "" };
+    short_hash(&format!("{} {} {uid} {:?}{privacy}", fleet.id, fleet.epoch, copy.keeping.verified_time), 16)
+}
+
+/// Whether the copy's Storage may be readable by the public. That is assumed if the hub created the dataset or the
+/// Storage for a folder or URI in a command, because nobody has then chosen the Storage for private records.
+fn may_be_public(inputs: &Inputs<'_>, copy: &DatasetCopy) -> bool {
+    is_registered(&inputs.dataset.metadata)
+        || inputs.storages.get(&copy.storage).is_some_and(|storage| is_registered(&storage.metadata))
+}
+
+fn attempt(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage) -> String {
+    short_hash(&format!("{} {}", basis(inputs, copy), storage.metadata.generation), 16)
+}
+
+fn is_able(inputs: &Inputs<'_>, cluster: &str) -> bool {
+    inputs
+        .clusters
+        .get(cluster)
+        .is_some_and(|cluster| route::is_available(cluster) && features::supports(cluster, features::DESCRIPTIONS))
+}
+
+/// Records the result of the running write, and ends the pause after a failure when a retry is due.
+fn follow(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage, known: &mut DescriptionStatus) {
+    if let Some(failure) = &mut known.failure {
+        let has_changed = failure.attempt != attempt(inputs, copy, storage);
+        failure.retry_time.take_if(|time| has_changed || *time <= inputs.now);
+    }
+    let Some(write) = known.writing.take() else { return };
+    let report = inputs.reports.get(&(write.cluster.clone(), write.assignment.clone())).map(|stored| &stored.report);
+    let message = match report {
+        Some(Report::Claim(report)) => match &report.problem {
+            Some(problem) => format!("{}: {}", problem.reason, problem.message),
+            // Entries of the series are gone from the Storage, so a new one begins.
+            None if report.is_behind && write.entry.number > 0 => return known.written = None,
+            None if report.is_missing => "its claim and its files are gone".to_owned(),
+            None => return (known.written, known.failure) = (Some(write.entry), None),
+        },
+        _ if write.deadline <= inputs.now => {
+            format!("cluster {} has not written it in {WRITE_TIMEOUT:#}", write.cluster)
+        }
+        _ if write.entry.basis == basis(inputs, copy) && is_able(inputs, &write.cluster) => {
+            return known.writing = Some(write);
+        }
+        _ => return known.written = None,
+    };
+    let count = known.failure.as_ref().map_or(0, |failure| failure.count);
+    let pause = (FIRST_RETRY * (1 << count.min(16))).min(MAX_RETRY);
+    let attempt = attempt(inputs, copy, storage);
+    let retry_time = inputs.now.checked_add(pause).ok();
+    let message = format!("its description was not written: {message}");
+    known.failure = Some(DescriptionFailure { message, count: count.saturating_add(1), attempt, retry_time });
+    known.written = None;
+}
+
+/// The work that writes the next entry, if one is needed and can be written now.
+fn begin(
+    inputs: &Inputs<'_>,
+    status: &DatasetStatus,
+    copy: &DatasetCopy,
+    storage: &Storage,
+    known: &mut DescriptionStatus,
+) -> Option<(String, WorkById)> {
+    let is_changing = copy.keeping.pass.is_some() || copy.keeping.maintenance.is_some();
+    if known.due().is_some() || is_changing || copy.outage.is_some() {
+        return None;
+    }
+    let claim = claims::wanted(inputs.dataset, status, copy, inputs.registry);
+    let (base, mut token) = claims::token(copy, storage, claim, None)?;
+    let mut description = Description::of(inputs.dataset, status, copy, &token.claim.path, inputs.now);
+    let hash = description.fingerprint(copy.claim.changed_at);
+    let basis = basis(inputs, copy);
+    let last = known.written.as_ref().filter(|entry| entry.basis == basis);
+    if last.is_some_and(|entry| entry.hash == hash) {
+        return None;
+    }
+    let cluster =
+        Some(ownership::executor(inputs, copy, features::DESCRIPTIONS)).filter(|cluster| is_able(inputs, cluster))?;
+    let last = last.filter(|entry| entry.number + 1 < SERIES_LENGTH);
+    if last.is_none() {
+        // A series is numbered by the time, so that it sorts after the earlier series even if the copy has left the
+        // catalog and was adopted again.
+        known.series = (known.series + 1).max(inputs.now.as_millisecond().unsigned_abs());
+    }
+    description.versions.clone_from(&status.versions);
+    if may_be_public(inputs, copy) {
+        description.withhold_private_names();
+    }
+    let describe = DescribeWork {
+        text: serde_json::to_string(&description).ok()?,
+        series: known.series,
+        number: last.map_or(0, |entry| entry.number + 1),
+        roots: description.roots(),
+        written_roots: last.map(|entry| entry.roots.clone()).unwrap_or_default(),
+    };
+    let entry =
+        DescriptionEntry { hash, basis, number: describe.number, roots: describe.roots.clone(), time: inputs.now };
+    let request = format!("{} {} describe {} {}", inputs.dataset.metadata.uid, copy.id(), known.series, entry.number);
+    // Passes and tags may raise the claim's counter during the write. Any counter is therefore accepted, and only a
+    // claim with another owner stops the write.
+    token.known = u64::MAX;
+    let work = Work::Claim(ClaimWork {
+        dataset: key(inputs.dataset),
+        request: short_hash(&request, 16),
+        target: route::storage_endpoint(storage, Uri::parse(&copy.uri).ok()?),
+        preconditions: Preconditions { claim: Some((base, token)), ..Preconditions::default() },
+        checks_removal: false,
+        describe: Some(Box::new(describe)),
+    });
+    let deadline = inputs.now.checked_add(WRITE_TIMEOUT).ok()?;
+    known.writing = Some(DescriptionWrite { entry, cluster: cluster.clone(), assignment: work.id(), deadline });
+    Some((cluster, WorkById(work)))
+}

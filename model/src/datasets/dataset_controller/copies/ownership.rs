@@ -1,0 +1,215 @@
+//! ③⑧ Maintains the claims of a dataset's copies. It has them compared with the hub's records after a hub restore or an
+//! outage, and has each copy's role and tags written to its claim.
+
+use crate::claim::Claim;
+use crate::copies::{claims, copy_state};
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key, report};
+use crate::kinds::dataset::ClaimWrite;
+use crate::kinds::{CopyState, DatasetCopy, DatasetStatus};
+use crate::manifest::short_hash;
+use crate::meta::ConditionStatus;
+use crate::protocol::desired::{ClaimWork, Work};
+use crate::protocol::features;
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::report::{ClaimReport, Report};
+use crate::reason::Reason;
+use crate::routing::route;
+
+/// The name of this module's condition, which appears in the dataset's status only while it is false.
+const CONDITION: &str = "CopiesOwned";
+
+pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
+    let mut problems = Vec::new();
+    for at in 0..next.status.homes.len() {
+        let mut copy = next.status.homes[at].clone();
+        let waits_for = if copy.claim.unconfirmed {
+            compare(inputs, next, &mut copy)
+        } else if copy.claim.has_returned {
+            compare_after_return(inputs, next, &mut copy);
+            None
+        } else {
+            record(inputs, next, &mut copy);
+            None
+        };
+        problems.extend(waits_for.map(|why| ("Unconfirmed", why)));
+        problems.extend(copy.claim.conflict.clone().map(|why| (Reason::NotOwner.as_str(), why)));
+        next.status.homes[at] = copy;
+    }
+    problems.sort();
+    match problems.first() {
+        Some((reason, _)) => {
+            let messages: Vec<&str> = problems.iter().take(5).map(|(_, why)| why.as_str()).collect();
+            condition(inputs, &mut next.status, CONDITION, ConditionStatus::False, reason, &messages.join("; "));
+        }
+        None => next.status.conditions.retain(|condition| condition.kind != CONDITION),
+    }
+}
+
+fn wanted(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy) -> Claim {
+    claims::wanted(inputs.dataset, status, copy, inputs.registry)
+}
+
+/// Adds a copy's claim token to `preconditions`, for work that checks the claim but does not write it.
+pub(crate) fn preconditions(
+    inputs: &Inputs<'_>,
+    status: &DatasetStatus,
+    copy: &DatasetCopy,
+    preconditions: Preconditions,
+) -> Preconditions {
+    let storage = inputs.storages.get(&copy.storage);
+    Preconditions {
+        claim: storage.and_then(|storage| claims::token(copy, storage, wanted(inputs, status, copy), None)),
+        ..preconditions
+    }
+}
+
+pub(crate) fn knows_claims(inputs: &Inputs<'_>, cluster: &str) -> bool {
+    inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CLAIMS))
+}
+
+/// The cluster whose agent works on a copy's claim. This is the copy's own cluster, unless that is disconnected, not
+/// granted or lacks `feature`, and another cluster can reach the copy.
+pub(crate) fn executor(inputs: &Inputs<'_>, copy: &DatasetCopy, feature: &str) -> String {
+    let source = route::copy_source(copy, inputs.storages);
+    let is_able = |name: &&String| {
+        inputs
+            .clusters
+            .get(*name)
+            .is_some_and(|cluster| route::is_available(cluster) && features::supports(cluster, feature))
+            && source.as_ref().is_some_and(|source| source.is_granted_to(name, inputs.clusters, inputs.scope()))
+    };
+    std::iter::once(&copy.cluster).chain(inputs.clusters.keys()).find(is_able).unwrap_or(&copy.cluster).clone()
+}
+
+/// A request to an agent about a copy's claim.
+#[derive(Clone, Copy)]
+pub(crate) struct ClaimRequest<'a> {
+    /// Distinguishes the request from others for the same copy, so that an old report does not answer it.
+    pub(crate) id: &'a str,
+    /// Whether the agent is to check that the copy could be removed, instead of comparing or writing the claim.
+    pub(crate) checks_removal: bool,
+}
+
+/// Assigns a request about a copy's claim, and returns the agent's report if there is one. The work stays assigned
+/// until the report is final.
+pub(crate) fn ask<'a>(
+    inputs: &Inputs<'a>,
+    next: &mut Plan,
+    cluster: &str,
+    copy: &DatasetCopy,
+    ClaimRequest { id, checks_removal }: ClaimRequest<'_>,
+    preconditions: Preconditions,
+) -> Option<&'a ClaimReport> {
+    let target = route::storage_endpoint(inputs.storages.get(&copy.storage)?, copy.uri.clone().try_into().ok()?);
+    let request = short_hash(&format!("{} {} {id}", inputs.dataset.metadata.uid, copy.id()), 16);
+    let work = Work::Claim(ClaimWork {
+        dataset: key(inputs.dataset),
+        request,
+        target,
+        preconditions,
+        checks_removal,
+        describe: None,
+    });
+    let reported = if let Some(Report::Claim(report)) = report(inputs, cluster, &work) { Some(report) } else { None };
+    // A removal check stays assigned after its report, because the decision needs the reports on all copies at once.
+    let is_final = reported
+        .is_some_and(|report| !checks_removal && !report.problem.as_ref().is_some_and(|problem| problem.retrying));
+    if !is_final && inputs.clusters.contains_key(cluster) {
+        next.assignments.insert((cluster.to_owned(), WorkById(work)));
+    }
+    reported
+}
+
+/// After a hub restore, has an agent compare a copy's claim with the hub's record. Returns a message while the
+/// comparison is outstanding.
+fn compare(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) -> Option<String> {
+    let cluster = executor(inputs, copy, features::CLAIMS);
+    let preconditions = preconditions(inputs, &next.status, copy, Preconditions::default());
+    let id = format!("compare {}", inputs.registry.fleet.epoch);
+    let request = ClaimRequest { id: &id, checks_removal: false };
+    let waiting = format!("nothing is written to {} until cluster {cluster} has compared its claim", copy.uri);
+    let Some(reported) = ask(inputs, next, &cluster, copy, request, preconditions) else {
+        return Some(waiting);
+    };
+    match &reported.problem {
+        Some(problem) if problem.reason == Reason::NotOwner => {
+            claims::lose(copy, &problem.message, reported.has_known_files);
+        }
+        Some(problem) => return Some(format!("{waiting}: {}: {}", problem.reason, problem.message)),
+        None => {
+            copy.claim.unconfirmed = false;
+            if reported.is_behind || (reported.is_missing && copy.files > 0 && copy.state != CopyState::Incomplete) {
+                copy_state::distrusted(copy);
+            }
+        }
+    }
+    None
+}
+
+/// Has an agent compare a copy's claim after an outage of its Storage. If the Storage has come back with older
+/// contents, the copy counts as damaged until it is repaired.
+fn compare_after_return(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
+    let cluster = executor(inputs, copy, features::CLAIMS);
+    // A running pass makes the comparison needless, because the pass lists the copy and writes the claim itself.
+    let is_needless = copy.keeping.pass.is_some() || copy.claim.conflict.is_some() || copy.state != CopyState::Ready;
+    if is_needless || copy.outage.is_some() || !knows_claims(inputs, &cluster) {
+        copy.claim.has_returned = false;
+        return;
+    }
+    let returned = inputs.storages.get(&copy.storage).and_then(|storage| storage.status.as_ref()?.recovered_time);
+    let id = format!("return {returned:?}");
+    let request = ClaimRequest { id: &id, checks_removal: false };
+    let preconditions = preconditions(inputs, &next.status, copy, Preconditions::default());
+    let Some(reported) = ask(inputs, next, &cluster, copy, request, preconditions) else { return };
+    match &reported.problem {
+        Some(problem) if problem.reason == Reason::NotOwner => {
+            claims::lose(copy, &problem.message, reported.has_known_files);
+        }
+        Some(_) => return,
+        None if reported.is_behind => {
+            copy_state::distrusted(copy);
+            claims::outdate(copy);
+            copy.keeping.needs_cleanup = true;
+            copy.claim.description.iter_mut().for_each(|description| description.written = None);
+        }
+        None => {}
+    }
+    copy.claim.has_returned = false;
+}
+
+/// Has an agent write a copy's changed role or tags to its claim. A pass that begins meanwhile replaces this work.
+fn record(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
+    let claim = wanted(inputs, &next.status, copy);
+    let hash = claims::hash(&claim);
+    let is_busy = copy.keeping.pass.is_some() || copy.state == CopyState::Removing;
+    if is_busy || copy.claim.conflict.is_some() || (hash == copy.claim.recorded && copy.claim.writing.is_none()) {
+        return;
+    }
+    let cluster = executor(inputs, copy, features::CLAIMS);
+    if copy.claim.writing.as_ref().is_none_or(|write| write.hash != hash) {
+        // The counter must not rise now: running maintenance, and a pass that continues a new copy, rely on the value
+        // that they were given.
+        let is_continued = !copy.mirror && copy.state == CopyState::Incomplete;
+        if copy.keeping.maintenance.is_some() || is_continued || !knows_claims(inputs, &cluster) {
+            return;
+        }
+        copy.claim.counter += 1;
+        copy.claim.writing = Some(ClaimWrite { hash, id: format!("{} {}", copy.claim.counter, inputs.now) });
+    }
+    let Some((write, storage)) = copy.claim.writing.clone().zip(inputs.storages.get(&copy.storage)) else { return };
+    let preconditions =
+        Preconditions { claim: claims::token(copy, storage, claim, Some(&write.id)), ..Preconditions::default() };
+    let request = ClaimRequest { id: &write.id, checks_removal: false };
+    let Some(reported) = ask(inputs, next, &cluster, copy, request, preconditions) else { return };
+    match &reported.problem {
+        Some(problem) if problem.reason == Reason::NotOwner => {
+            claims::lose(copy, &problem.message, reported.has_known_files);
+        }
+        Some(_) => {}
+        None => {
+            copy.claim.recorded = write.hash;
+            copy.claim.writing = None;
+            copy.claim.taken_over = false;
+        }
+    }
+}

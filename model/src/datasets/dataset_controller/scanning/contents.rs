@@ -1,0 +1,151 @@
+//! ③⑧ Has the cluster that scans a dataset describe the version at the sources and, on request, compute its digests.
+//!
+//! Invariants: no other work waits for this work; a description that has begun is finished before that of a later
+//! version begins, so a dataset that keeps changing is described too.
+
+use fluvial_kinds::locations::reads_contents;
+
+use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key, report};
+use crate::datasets::dataset_controller::rescan;
+use crate::kinds::DatasetStatus;
+use crate::kinds::dataset::annotations::DIGESTS_REQUESTED;
+use crate::kinds::dataset::history::{KnownDigests, Version};
+use crate::protocol::desired::{ContentsTask, ContentsWork, Work};
+use crate::protocol::features;
+use crate::protocol::report::{ContentsReport, Report};
+use crate::routing::route;
+use crate::text::count;
+
+pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
+    if reads_contents(&inputs.dataset.metadata) {
+        // If one version has just been described, a newer version may already be waiting for its description.
+        if describe(inputs, next) {
+            describe(inputs, next);
+        }
+    } else {
+        next.status.versions.iter_mut().for_each(|version| version.contents_root = None);
+        next.status.contents.describing = None;
+        next.status.contents.problem.clear();
+    }
+    add_digests(inputs, next);
+}
+
+/// The field of the status that says why a task cannot be done.
+pub(crate) const fn problem(status: &mut DatasetStatus, task: ContentsTask) -> &mut String {
+    match task {
+        ContentsTask::Describe => &mut status.contents.problem,
+        ContentsTask::Digests => &mut status.contents.digests_problem,
+    }
+}
+
+/// The version that the sources of the current spec have, if its files are known.
+fn at_sources<'a>(inputs: &Inputs<'_>, status: &'a DatasetStatus) -> Option<&'a Version> {
+    let is_current_spec = status.observed_generation == inputs.dataset.metadata.generation;
+    status.version_at_sources().filter(|version| is_current_spec && !version.lacks_manifest)
+}
+
+/// Assigns the reading of a version's tables and README if that is due. Returns whether such work has just ended.
+fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
+    let status = &next.status;
+    // A user's rescan also repeats the description, which tries the skipped files again and restores lost blocks.
+    let is_by_user = rescan::is_by_user(&status.scan.rescan_handled);
+    let request = if is_by_user { &status.scan.rescan_handled } else { &status.contents.rescan_handled }.clone();
+    let is_due = |version: &&Version| version.contents_root.is_none() || request != status.contents.rescan_handled;
+    let latest = at_sources(inputs, status);
+    // Work that has begun continues with its version. After a failure it switches to the latest version, whose files
+    // the sources are more likely to have.
+    let begun = status.contents.describing.filter(|_| latest.is_some() && status.contents.problem.is_empty());
+    let Some(version) = begun.and_then(|number| status.version_numbered(number)).or(latest.filter(is_due)) else {
+        next.status.contents.describing = None;
+        next.status.contents.problem.clear();
+        return false;
+    };
+    let number = version.number;
+    let work = work(inputs, ContentsTask::Describe, version, &version.root, &request);
+    let Some(report) = run(inputs, next, work) else {
+        next.status.contents.describing = Some(number);
+        return false;
+    };
+    for version in next.status.versions.iter_mut().filter(|version| version.number == number) {
+        version.contents_root.clone_from(&report.result_root);
+    }
+    next.status.contents.describing = None;
+    next.status.contents.rescan_handled = request;
+    true
+}
+
+fn add_digests(inputs: &Inputs<'_>, next: &mut Plan) {
+    let status = &next.status;
+    let Some(request) = inputs.dataset.metadata.annotations.get(DIGESTS_REQUESTED) else { return };
+    // A request for digests comes together with a request for a scan. Wait for that scan, because the user means the
+    // files that it finds.
+    if *request == status.contents.digests_handled || rescan::is_requested_by_user_of(inputs.dataset, status) {
+        return;
+    }
+    let Some(version) = at_sources(inputs, status) else { return };
+    let number = version.number;
+    let known = status.digests().filter(|_| number == status.version).unwrap_or_else(|| version.digests());
+    if known.missing == 0 {
+        next.status.contents.digests_problem.clear();
+    } else {
+        let work = work(inputs, ContentsTask::Digests, version, &known.root, request);
+        let Some(ContentsReport { result_root, missing, example, .. }) = run(inputs, next, work) else { return };
+        for version in next.status.versions.iter_mut().filter(|version| version.number == number) {
+            version.known_digests = result_root.clone().map(|root| KnownDigests { root, missing: *missing });
+        }
+        let left_out = |example| format!("{} no digest, such as {example}", count(*missing, "file has", "files have"));
+        next.status.contents.digests_problem = example.as_ref().map(left_out).unwrap_or_default();
+    }
+    next.status.contents.digests_handled.clone_from(request);
+}
+
+fn work(inputs: &Inputs<'_>, task: ContentsTask, version: &Version, root: &str, request: &str) -> ContentsWork {
+    let sources = route::mount_endpoints(inputs.dataset);
+    let places: Vec<String> = sources.iter().map(|source| format!("{} {}", source.path, source.uri)).collect();
+    ContentsWork {
+        dataset: key(inputs.dataset),
+        task,
+        root: root.to_owned(),
+        sources,
+        request: request.to_owned(),
+        basis: crate::manifest::short_hash(&format!("{places:?} {:?}", version.rewrites), 16),
+    }
+}
+
+/// Assigns the work, and returns its report once it has succeeded. Until then the status has its problem, if any.
+fn run<'a>(inputs: &Inputs<'a>, next: &mut Plan, work: ContentsWork) -> Option<&'a ContentsReport> {
+    let task = work.task;
+    let cluster = match executor(inputs, &next.status, &work) {
+        Ok(cluster) => cluster,
+        Err(why) => {
+            *problem(&mut next.status, task) = why;
+            return None;
+        }
+    };
+    let assignment = Work::Contents(work.clone());
+    let report = match report(inputs, &cluster, &assignment) {
+        Some(Report::Contents(report)) if report.root == work.root && report.request == work.request => Some(report),
+        _ => None,
+    };
+    let failure = report.and_then(|report| report.problem.as_ref());
+    *problem(&mut next.status, task) =
+        failure.map(|problem| format!("{cluster}: {}", problem.message)).unwrap_or_default();
+    let done = report.filter(|report| report.result_root.is_some());
+    if done.is_none() {
+        next.assignments.insert((cluster, WorkById(assignment)));
+    }
+    done
+}
+
+/// The cluster that reads the files, or why none can.
+fn executor(inputs: &Inputs<'_>, status: &DatasetStatus, work: &ContentsWork) -> Result<String, String> {
+    if work.sources.is_empty() || status.engines.iter().any(|engine| engine.source) {
+        return Err("its files are read through an external engine".to_owned());
+    }
+    let name = status.source_cluster.clone().ok_or("no cluster has listed its sources")?;
+    match inputs.clusters.get(&name).filter(|cluster| route::is_available(cluster)) {
+        None => Err(format!("cluster {name}, which reads its sources, is not connected")),
+        Some(cluster) if features::supports(cluster, features::CONTENTS) => Ok(name),
+        Some(_) => Err(format!("the agent of cluster {name} is too old: upgrade it")),
+    }
+}

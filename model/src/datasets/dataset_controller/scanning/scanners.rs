@@ -1,0 +1,73 @@
+//! ③ Which clusters may scan a dataset's sources, and in which order they are tried.
+
+use std::collections::BTreeSet;
+
+use super::eligible;
+use crate::datasets::dataset_controller::context::Inputs;
+use crate::datasets::dataset_controller::old_agents;
+use crate::kinds::{Cluster, ClusterState};
+use crate::protocol::desired::Endpoint;
+use crate::reason::Reason;
+use crate::registration;
+use crate::routing::route;
+use crate::tenancy::lending::{self, Access};
+use crate::tenancy::{detached, folders};
+
+/// The clusters that may be able to scan the sources, most likely first.
+///
+/// # Errors
+/// If no cluster is granted, if the sources need an identity that no cluster lends, or if the cluster with their folder
+/// or claim was removed.
+pub(crate) fn in_order(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, String> {
+    let mut order = candidates(inputs, sources)?;
+    eligible::keep_granted(inputs, sources, &mut order)?;
+    let refusal = |name: &String| lending::refusal(inputs.clusters, name, sources, Access::Read);
+    let first_refusal = order.first().and_then(refusal);
+    order.retain(|name| refusal(name).is_none());
+    if order.is_empty()
+        && let Some(why) = first_refusal
+    {
+        return Err(format!("{}: {why}", Reason::IdentityNotLent));
+    }
+    eligible::avoid_tainted(inputs, sources, &mut order);
+    let mut seen = BTreeSet::new();
+    order.retain(|name| {
+        let state = inputs.clusters.get(name).map(Cluster::state);
+        matches!(state, Some(ClusterState::Ready | ClusterState::Suspect)) && seen.insert(name.clone())
+    });
+    old_agents::try_last(inputs, &mut order);
+    Ok(order)
+}
+
+/// The clusters that can have the files, whatever their state and grants.
+///
+/// Only a Storage's own cluster scans files in it, since the same path on another machine is different data. A folder
+/// that has been listed stays with its cluster, and a registered dataset is scanned by the cluster that registered it.
+fn candidates(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, String> {
+    let dataset = inputs.dataset;
+    let is_cut_over = dataset.cutover().is_some();
+    if !is_cut_over && let Some(registered_by) = registration::cluster_of(dataset) {
+        return Ok(vec![registered_by.to_owned()]);
+    }
+    if let Some(why) = detached::refusal(dataset) {
+        return Err(why);
+    }
+    let last_scanner = dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
+    let owners = route::owners(sources, inputs.storages);
+    let mut with_folder = folders::clusters(dataset, inputs.clusters, &owners);
+    if with_folder.is_none() && is_cut_over && sources.iter().any(|source| source.uri.is_local()) {
+        with_folder = last_scanner.clone().map(|cluster| vec![cluster]);
+    }
+    match with_folder {
+        Some(names) if names.iter().any(|name| inputs.clusters.contains_key(name)) => Ok(names),
+        Some(gone) => Err(format!(
+            "the folder is in cluster {}, which does not exist; if another has the same files, name it with `fluvial dataset \
+             set-source --cluster`",
+            gone.join(", ")
+        )),
+        None if owners.is_empty() => Ok(last_scanner.into_iter().chain(inputs.clusters.keys().cloned()).collect()),
+        None => {
+            Ok(last_scanner.filter(|name| owners.contains(name)).into_iter().chain(owners.iter().cloned()).collect())
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! ③ Finds the changes that an undo would abandon: those that were made in the new source since the cutover.
+//!
+//! The new source is scanned first. The pass that lists the old sources then also compares the scanned version with the
+//! one that was cut over. If they differ, the undo needs `abandonChanges`, unless a sync has brought the old source to the
+//! current version.
+
+use fluvial_base::problem::SKIPPING_ADVICE;
+
+use super::old_sources;
+use crate::copies::cutover::is_mirror;
+use crate::datasets::dataset_controller::rescan;
+use crate::kinds::dataset::Cutover;
+use crate::kinds::{Dataset, DatasetCopy, OperationPhase};
+use crate::operations::migration::context::{Next, State};
+use crate::protocol::desired::MigrateWork;
+use crate::protocol::report::{MigrateReport, PassResult};
+use crate::reason::Reason;
+use crate::transfer::Changes;
+
+/// The root of the version that was cut over. If the cutover has no record of it, that is the mirror's last manifest.
+fn cut_over_root<'a>(state: &'a State<'_>, cutover: &'a Cutover) -> Option<&'a String> {
+    let of_mirror = || state.known.homes.iter().find(|copy| is_mirror(cutover, copy)).map(|copy| &copy.root);
+    cutover.old_sources.as_ref().map(|old| &old.root).or_else(of_mirror).filter(|root| !root.is_empty())
+}
+
+/// The roots of the version that was cut over and of the current one, if these are two versions.
+fn roots(state: &State<'_>, cutover: &Cutover) -> Option<[String; 2]> {
+    let before = cut_over_root(state, cutover)?;
+    let current = state.known.current_version().filter(|current| !current.has_root(before))?;
+    let with_digests = current.known_digests.as_ref().filter(|_| !current.digested);
+    Some([before.clone(), with_digests.map_or(&current.root, |known| &known.root).clone()])
+}
+
+/// Returns `Ok` once the changes have been counted, and the undo may go ahead.
+pub(crate) fn count(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover) -> Result<(), Next> {
+    let inputs = state.inputs;
+    let has_consent = state.action.cutover().abandon_changes;
+    if state.status.passes.ended > 0 {
+        // Wait for a pending scan, because Fluvial's own mounts or jobs may have written since the changes were
+        // counted.
+        if !has_consent && let Some(why) = rescan::pending_scan(&state.known, inputs.clusters) {
+            return Err(state.wait(why));
+        }
+        if has_consent || state.status.root == state.known.root {
+            return Ok(());
+        }
+    }
+    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+        return Err(state.wait(why));
+    }
+    state.status.root.clone_from(&state.known.root);
+    let mut next = old_sources::begin(state, dataset);
+    if let Next::Assign(_, work) = &mut next
+        && let Some(pass) = &mut work.pass
+    {
+        pass.compared_versions = roots(state, cutover);
+    }
+    Err(next)
+}
+
+/// Handles the pass that has listed the old sources, and found them fit to go back to.
+pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    let inputs = state.inputs;
+    let Some((cutover, result)) = inputs.dataset.and_then(Dataset::cutover).zip(report.result.as_deref()) else {
+        return Next::Continue;
+    };
+    let source = &cutover.source.mount_point;
+    let problem = rescan::problem(&state.known, inputs.clusters);
+    // A source whose scan has stopped at an unsupported entry still exists. That entry is itself a change since the
+    // cutover, and may hide further changes.
+    let has_odd_entry = problem.as_ref().is_some_and(|why| why.contains(SKIPPING_ADVICE));
+    let unlisted = problem.map(|why| {
+        let time = rescan::version_time(&state.known);
+        format!("; warning: changes in {source} since {time} could not be counted, because it cannot be listed ({why})")
+    });
+    state.status.passes.remark = unlisted.or_else(|| uncounted(state, source)).unwrap_or_default();
+    let odd_entry = || format!("at least one entry was added that no version can hold{}", state.status.passes.remark);
+    let odd_entry = (has_odd_entry && !state.action.cutover().abandon_changes).then(odd_entry);
+    let Some(what) = odd_entry.or_else(|| describe(state, cutover, work, result)) else { return Next::Continue };
+    if state.action.cutover().abandon_changes {
+        state.status.passes.remark += &format!(
+            "; the changes in {source} since the cutover were not copied back ({what}): the next sync there overwrites \
+             the files that both have, and new files stay for the next cutover"
+        );
+        return Next::Continue;
+    }
+    let why = format!(
+        "going back would abandon the changes in {source} since the cutover ({what}); to keep them, first sync the \
+         dataset to a Storage at the old source with --path / --delete-foreign; to go back without them, add \
+         --abandon-changes"
+    );
+    if inputs.operation.spec.common.dry_run {
+        let clause = state.record_dry_run_refusal(Reason::SourceChanged, why);
+        return state.finish(OperationPhase::Complete, Reason::DryRun, &format!("planned only{clause}"));
+    }
+    state.fail(Reason::SourceChanged, &format!("nothing was changed, because {why}"))
+}
+
+/// A warning if the scan of the new source has left entries out, since no version shows their changes.
+fn uncounted(state: &State<'_>, source: &str) -> Option<String> {
+    let left_out = state.known.report.as_ref()?.unsupported()?;
+    Some(format!(
+        "; warning: changes to the entries of {source} that no version holds were not counted ({} in all); `fluvial verify` \
+         with both locations compares them",
+        left_out.left_out
+    ))
+}
+
+/// Describes the changes that the old sources lack, and records them in the status. `None` if there are none.
+fn describe(state: &mut State<'_>, cutover: &Cutover, work: &MigrateWork, result: &PassResult) -> Option<String> {
+    work.pass.as_ref()?.compared_versions.as_ref()?;
+    let current = state.known.current_version()?.clone();
+    let is_synced_back = |copy: &DatasetCopy| {
+        matches!(&work.sources[..], [only] if only.place(&copy.cluster) == copy.place())
+            && copy.is_ready_with(&current.root)
+    };
+    if state.known.homes.iter().any(is_synced_back) {
+        // The user has synced the changes back to the old source. Without `deleteForeign`, that sync has left the files
+        // there that were deleted from the new source.
+        let deleted = result.changes.at_source().saturating_sub(current.files);
+        return (deleted > 0).then(|| format!("{deleted} removed, which the old source still has"));
+    }
+    let before = cut_over_root(state, cutover).and_then(|root| state.known.version_of(root));
+    let has_rewrites = before.is_some_and(|before| before.rewrites != current.rewrites);
+    match result.version_changes.as_deref() {
+        Some((changes, files)) if !changes.is_empty() => {
+            state.status.changes = Some(*changes);
+            state.status.operation.report = Some(files.clone());
+            let Changes { added, changed, removed, .. } = changes;
+            Some(format!("{added} added, {changed} changed, {removed} removed"))
+        }
+        Some(_) if !has_rewrites => None,
+        // The agent is of an earlier release, or the manifests cannot show the change.
+        _ => Some(format!("they have led to version {}, which has {} files", current.number, current.files)),
+    }
+}

@@ -1,0 +1,374 @@
+//! ③ Checks copies against their manifests, and repairs damaged copies by trying each available source in turn.
+
+use fluvial_kinds::locations::is_registered;
+
+use crate::copies::claims::{self, Hold};
+use crate::copies::{copy_state, kept};
+use crate::file_report::FileReason;
+use crate::kinds::datamigrate::{CheckResult, CheckedCopy, Ends};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, MigrateMode, MigrateVerify, OperationPhase, Storage};
+use crate::operations::migration::context::{Inputs, Next, State, failure};
+use crate::operations::migration::routes::outage::name;
+use crate::operations::migration::routes::{cheapest, private_stores};
+use crate::operations::migration::start::{self, Request};
+use crate::operations::migration::{location, preconditions};
+use crate::protocol::desired::{Keep, MigrateWork, Task};
+use crate::protocol::report::MigrateReport;
+use crate::reason::Reason;
+use crate::routing::route::{self, Route, Source};
+use crate::tenancy::budget::{self};
+use crate::text::number;
+use crate::transfer::{Payload, Traffic};
+use crate::uri::Uri;
+
+/// Mode `verify`: checks the selected copies one after another.
+pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> Next {
+    let operation = state.inputs.operation;
+    let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
+    let named_copy = named_copy(state, dataset);
+    let is_chosen = |dataset_copy: &&DatasetCopy| {
+        let is_in = state.storage().is_none_or(|storage| dataset_copy.is_in(storage));
+        let is_named = match &named_copy {
+            Some(uri) => dataset_copy.uri == *uri,
+            None => path.is_empty() || dataset_copy.uri.ends_with(&format!("/{path}")),
+        };
+        // A mirror that has become the dataset's source is expected to change, so it is skipped once the dataset has a
+        // newer version.
+        let has_moved_on = dataset_copy.mirror
+            && dataset.has_source_in(dataset_copy)
+            && state.known.root.as_ref() != Some(&dataset_copy.root);
+        is_in
+            && is_named
+            && dataset_copy.state != CopyState::Removing
+            && !has_moved_on
+            && (!dataset_copy.keeping.is_former_source || operation.target().is_some())
+    };
+    let mut homes: Vec<DatasetCopy> = state.known.homes.iter().filter(is_chosen).cloned().collect();
+    // `homes` holds clones, so each copy that is taken over is also written back to the dataset's status.
+    if preconditions::takes_over(state) {
+        for dataset_copy in homes.iter_mut().filter(|dataset_copy| Hold::of(dataset_copy).is_some()) {
+            claims::take_over(dataset_copy, state.inputs.now);
+            state
+                .known
+                .homes
+                .iter_mut()
+                .filter(|known| known.id() == dataset_copy.id())
+                .for_each(|known| known.clone_from(dataset_copy));
+        }
+        state.status.passes.took_over = true;
+    }
+    if homes.is_empty() {
+        let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
+        return state.fail(Reason::NoCopy, &format!("the dataset has no copy in {place}"));
+    }
+    // `check` returns at once for a copy that is done, so each reconcile gets as far as the first unfinished copy.
+    for dataset_copy in &homes {
+        if let Err(next) = check(state, dataset, dataset_copy, MigrateVerify::ReadBack, repair) {
+            return next;
+        }
+    }
+    let copies = &state.status.copies;
+    let mut faults_first: Vec<&CheckedCopy> = copies.iter().collect();
+    faults_first.sort_by_key(|copy| (copy.result == CheckResult::Intact, copy.result == CheckResult::NotChecked));
+    // After a cutover, programs write to the mirror, so its differences need not be damage, and no repair touches them.
+    let is_changed_source = |copy: &CheckedCopy| {
+        let is_source = |dataset_copy: &DatasetCopy| {
+            dataset_copy.uri == copy.uri && dataset_copy.storage == copy.storage && dataset.has_source_in(dataset_copy)
+        };
+        copy.result == CheckResult::Damaged && homes.iter().any(is_source)
+    };
+    let line = |copy: &CheckedCopy| {
+        if is_changed_source(copy) { describe_source(copy, dataset) } else { describe(state, copy) }
+    };
+    let mut message = faults_first.into_iter().map(line).collect::<Vec<_>>().join("; ");
+    let losses: Vec<String> =
+        homes.iter().filter_map(|dataset_copy| describe_loss(state, dataset, dataset_copy)).collect();
+    message.extend(losses.iter().map(|loss| format!("; {loss}")));
+    state.status.operation.notes = homes
+        .iter()
+        .flat_map(|dataset_copy| [describe_lack(dataset_copy), describe_unchecked(dataset_copy)])
+        .flatten()
+        .collect();
+    let has = |result| copies.iter().any(|copy| copy.result == result);
+    // The worst finding decides the result: damage, then lost files of kept versions, then copies that were not
+    // checked.
+    if has(CheckResult::Damaged) {
+        let is_damaged = copies.iter().any(|copy| copy.result == CheckResult::Damaged && !is_changed_source(copy));
+        if is_damaged && !repair {
+            message += "; run again with --repair";
+        }
+        state.fail(if is_damaged || !losses.is_empty() { Reason::Damaged } else { Reason::SourceChanged }, &message)
+    } else if !losses.is_empty() {
+        state.fail(Reason::Damaged, &message)
+    } else if has(CheckResult::NotChecked) {
+        state.fail(Reason::NotChecked, &message)
+    } else {
+        state.finish(OperationPhase::Complete, Reason::Verified, &message)
+    }
+}
+
+/// The URI of the copy that lies exactly at the operation's path. `None` if there is no such copy; the path may then
+/// still select a copy by matching the end of its URI.
+fn named_copy(state: &State<'_>, dataset: &Dataset) -> Option<String> {
+    let operation = state.inputs.operation;
+    operation.spec.to.storage.as_ref().filter(|to| !to.path.is_empty())?;
+    let uri = location::target_uri(operation, dataset, state.storage()?).ok()?.to_string();
+    state.known.homes.iter().any(|copy| copy.uri == uri).then_some(uri)
+}
+
+/// What the last pass could not put into a copy. A check compares the copy only with what that pass has recorded.
+fn describe_lack(copy: &DatasetCopy) -> Option<String> {
+    let counts = copy.account.as_ref()?.counts;
+    let lacks = [(counts.left_out, "left out"), (counts.lost_attributes, "without some of their metadata")];
+    let lacks = lacks.iter().filter(|(entries, _)| *entries > 0);
+    let lacks: Vec<String> = lacks.map(|(entries, what)| format!("{} {what}", number(*entries))).collect();
+    (!lacks.is_empty()).then(|| format!("the last sync to {} ended with {}", copy.uri, lacks.join(" and ")))
+}
+
+/// A note on the keys that the last pass copied although no version can hold them. A check reads only the version's
+/// files, so it misses these keys.
+fn describe_unchecked(copy: &DatasetCopy) -> Option<String> {
+    let counts = copy.account.as_ref()?.counts;
+    let keys = (counts.equal + counts.copied).checked_sub(copy.files).filter(|keys| *keys > 0)?;
+    Some(format!(
+        "{} was checked without {keys} of its keys, since no version holds markers or keys such as a//b: `fluvial verify` \
+         with source and copy compares them",
+        copy.uri
+    ))
+}
+
+/// A message that names the kept versions of a copy that have lost files. `None` if there are none.
+fn describe_loss(state: &State<'_>, dataset: &Dataset, copy: &DatasetCopy) -> Option<String> {
+    let path = copy.keeping.damaged.values().next()?;
+    let roots = Vec::from_iter(copy.keeping.damaged.keys().cloned());
+    Some(format!(
+        "{storage} has lost files of {}, such as {path:?}: if another copy has them, run `fluvial {} {}@VERSION --to {storage}`",
+        kept::describe(&state.known, &roots),
+        if copy.mirror { "sync" } else { "migrate" },
+        dataset.metadata.name,
+        storage = copy.storage,
+    ))
+}
+
+/// Describes a mirror that has become the dataset's source, and differs from the version that was last seen there.
+fn describe_source(copy: &CheckedCopy, dataset: &Dataset) -> String {
+    let files = copy.report.as_ref().map(|report| format!(" ({})", report.line())).unwrap_or_default();
+    format!(
+        "{} is the dataset's source, which is never overwritten, and has changed since it was last listed{files}: if \
+         your programs have made these changes, `fluvial dataset rescan {}` accepts them",
+        copy.uri, dataset.metadata.name
+    )
+}
+
+pub(crate) fn describe(state: &State<'_>, copy: &CheckedCopy) -> String {
+    // Leave out the name of a Storage that the hub has registered for a folder or URI, because the user has never seen
+    // that name.
+    let is_unnamed = state.inputs.storages.get(&copy.storage).is_some_and(|storage| is_registered(&storage.metadata));
+    let mut text = if is_unnamed { format!("{} ", copy.uri) } else { format!("{} in {} ", copy.uri, copy.storage) };
+    text += match copy.result {
+        CheckResult::Intact => "is intact",
+        CheckResult::Damaged => "is damaged",
+        CheckResult::NotChecked => "was not checked",
+    };
+    if copy.repaired > 0 {
+        text += &format!(", {} repaired", copy.repaired);
+    }
+    text.extend(copy.report.iter().filter(|report| report.failed > 0).map(|report| format!(", {}", report.line())));
+    text.extend(copy.message.iter().map(|why| format!(": {why}")));
+    text
+}
+
+/// Returns the result of checking one copy, or as `Err` the next action, such as a pass that must run first. The last
+/// entry of `status.copies` is the copy that is currently being checked.
+pub(crate) fn check(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    dataset_copy: &DatasetCopy,
+    verify: MigrateVerify,
+    repair: bool,
+) -> Result<CheckedCopy, Next> {
+    let private = private_stores::found(state);
+    let inputs = state.inputs;
+    let copies = &mut state.status.copies;
+    let at = copies
+        .iter()
+        .position(|copy| copy.uri == dataset_copy.uri && copy.storage == dataset_copy.storage)
+        .unwrap_or_else(|| {
+            copies.push(CheckedCopy {
+                storage: dataset_copy.storage.clone(),
+                uri: dataset_copy.uri.clone(),
+                ..CheckedCopy::default()
+            });
+            copies.len() - 1
+        });
+    let is_last = at + 1 == copies.len();
+    let copy = &mut copies[at];
+    let Some((target, uri)) = inputs.storages.get(&dataset_copy.storage).zip(Uri::parse(&dataset_copy.uri).ok()) else {
+        return Ok(copy.clone());
+    };
+    let route = match copy.result {
+        CheckResult::NotChecked if is_last && copy.report.is_none() && copy.message.is_none() => {
+            reader(&inputs, dataset_copy)
+        }
+        CheckResult::Damaged if is_last && repair => {
+            repair_route(&inputs, dataset, dataset_copy, target, &copy.repaired_from, private)
+        }
+        _ => return Ok(copy.clone()),
+    };
+    let route = match route {
+        Ok(route) => route,
+        Err(why) => {
+            copy.message.get_or_insert(why);
+            return Ok(copy.clone());
+        }
+    };
+    let request = Request { dataset, target, uri, task: Task::Check, verify };
+    let damaged = copy.report.as_ref().map_or(0, |report| report.failed);
+    let prices = cheapest::prices(state, dataset, verify);
+    let mut plan = start::plan(&request, &route);
+    let traffic = if route.source.endpoints.is_empty() && verify == MigrateVerify::ReadBack {
+        Traffic { compared: Payload::of_totals(dataset_copy.bytes, dataset_copy.files), ..Traffic::default() }
+    } else {
+        // The report has no file sizes, so each damaged file is assumed to have the average size.
+        let repaired =
+            Payload::of_totals((dataset_copy.bytes / dataset_copy.files.max(1)).saturating_mul(damaged), damaged);
+        prices.through_agent(&route, repaired, repaired)
+    };
+    prices.fill(&mut plan, &route, target, &traffic, dataset_copy.files);
+    if let Some(why) = budget::over_limit(state.status.plan.insert(plan), inputs.operation.spec.max_cost) {
+        return Err(state.fail(Reason::OverBudget, &why));
+    }
+    let mut work = MigrateWork { root: Some(dataset_copy.root.clone()), ..start::work(state, &request, &route) };
+    let reads_kept =
+        inputs.operation.spec.mode == MigrateMode::Verify && work.sources.is_empty() && !dataset_copy.kept.is_empty();
+    if reads_kept && let Some(pass) = &mut work.pass {
+        pass.keep = kept::area(dataset_copy, target).map(|area| Keep { area, roots: dataset_copy.kept.clone() });
+    }
+    Err(start::assign(state, &route, work))
+}
+
+/// Chooses the agent that reads a copy: preferably the agent of the copy's cluster, and for a bucket any other agent.
+fn reader(inputs: &Inputs<'_>, copy: &DatasetCopy) -> Result<Route, String> {
+    if copy.state == CopyState::Incomplete && !inputs.operation.spec.action().replaces_lost_source() {
+        return Err(format!("it is incomplete; {} to its Storage again", if copy.mirror { "sync" } else { "migrate" }));
+    }
+    let source = route::copy_source(copy, inputs.storages).ok_or("its Storage is gone")?;
+    let can_read = |name: &&String| {
+        inputs.clusters.get(*name).is_some_and(route::is_available)
+            && source.is_granted_to(name, inputs.clusters, inputs.scope())
+    };
+    let executor = std::iter::once(&copy.cluster).chain(inputs.clusters.keys()).find(can_read);
+    if executor.is_none() && !inputs.scope().may_use(&copy.cluster, true) {
+        return Err(inputs.scope().refusal(Some(&copy.cluster)));
+    }
+    let executor = executor.ok_or_else(|| format!("cluster {} is not connected", copy.cluster))?.clone();
+    Ok(Route {
+        name: "check",
+        executor,
+        source: Source { endpoints: Vec::new(), ..source },
+        relay: None,
+        reasons: Vec::new(),
+    })
+}
+
+/// The route from the next source to try for a repair. A copy of any version may supply a file, because each file is
+/// checked by its digest.
+fn repair_route(
+    inputs: &Inputs<'_>,
+    dataset: &Dataset,
+    copy: &DatasetCopy,
+    target: &Storage,
+    tried: &[String],
+    private: Ends,
+) -> Result<Route, String> {
+    if let Some(hold) = Hold::of(copy) {
+        return Err(hold.into_message());
+    }
+    if !inputs.scope().is_exempt()
+        && let Some(why) = inputs.scope().copy_refusal(target, true)
+    {
+        return Err(why);
+    }
+    if dataset.has_source_in(copy) {
+        return Err(
+            "it is the dataset's source, which is never overwritten; `fluvial dataset rescan` accepts its files"
+                .to_owned(),
+        );
+    }
+    let homes = dataset.status.iter().flat_map(|status| &status.homes);
+    let others = homes.filter(|other| *other != copy && other.state != CopyState::Removing);
+    let mut sources: Vec<Source> = others.filter_map(|other| route::copy_source(other, inputs.storages)).collect();
+    if inputs.operation.spec.action().replaces_lost_source() && copy.kept.contains(&copy.root) {
+        // An interrupted pass has set aside the files that it replaced, so the mirror itself can supply them.
+        sources.extend(route::version_source(copy, inputs.storages, &copy.root));
+    }
+    sources.extend(route::own_sources(dataset, inputs.storages));
+    if let Ok(uri) = Uri::parse(&copy.uri) {
+        route::prefer_objects(&mut sources, &uri);
+    }
+    sources.retain(|source| {
+        !source.has_outage && !tried.contains(&name(&source.endpoints, source.cluster.as_deref().unwrap_or_default()))
+    });
+    let route = sources
+        .chunks(1)
+        .find_map(|source| route::choose_around(private, source, target, inputs.clusters, inputs.scope()).ok());
+    route.ok_or_else(|| "no other copy or source that can be reached has these files in this version".to_owned())
+}
+
+/// Records the result of a check or a repair.
+pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    let source_lost = state.action.replaces_lost_source();
+    if source_lost && let Some(result) = &report.result {
+        state.status.excluded = Some([&result.foreign[..], &result.different].concat());
+    }
+    let Some(copy) = state.status.copies.last_mut() else { return Next::Continue };
+    if !work.sources.is_empty()
+        && let Some(plan) = &state.status.plan
+    {
+        copy.repaired_from.push(name(&work.sources, &plan.from_cluster));
+    }
+    let Some(files) = report.result.as_ref().map(|result| &result.files) else {
+        let (reason, message) = failure(report);
+        copy.message = Some(format!("{reason}: {message}"));
+        return Next::Continue;
+    };
+    copy.repaired += files.count(FileReason::Repaired);
+    copy.report = files.clone().non_empty();
+    copy.message = None;
+    copy.result = match files.failed {
+        0 => CheckResult::Intact,
+        // Archived files cannot be read, so they count as neither intact nor damaged.
+        failed if failed == files.count(FileReason::Archived) => CheckResult::NotChecked,
+        _ => CheckResult::Damaged,
+    };
+    let is_checked = |dataset_copy: &&mut DatasetCopy| {
+        (&dataset_copy.uri, &dataset_copy.storage, Some(&dataset_copy.root))
+            == (&copy.uri, &copy.storage, work.root.as_ref())
+            && (matches!(dataset_copy.state, CopyState::Ready | CopyState::Damaged) || source_lost)
+    };
+    if let Some(dataset_copy) = state.known.homes.iter_mut().find(is_checked) {
+        let checked =
+            report.result.iter().flat_map(|result| &result.inventory).flat_map(|inventory| &inventory.versions);
+        for (root, missing) in checked.filter(|(root, _)| dataset_copy.kept.contains(root)) {
+            match missing {
+                Some(path) => dataset_copy.keeping.damaged.insert(root.clone(), path.clone()),
+                None => dataset_copy.keeping.damaged.remove(root),
+            };
+        }
+        match (copy.result, work.verify) {
+            (CheckResult::Intact, MigrateVerify::ReadBack) => {
+                copy_state::found_intact(dataset_copy, state.inputs.now);
+                if dataset_copy.kept.is_empty() || work.keep().is_some() {
+                    dataset_copy.keeping.verified_time = Some(state.inputs.now);
+                }
+            }
+            (CheckResult::Damaged, _) => copy_state::distrusted(dataset_copy),
+            _ => {}
+        }
+        // A copy that was made before claims existed gets its claim written now.
+        if dataset_copy.claim.counter == 0 {
+            claims::outdate(dataset_copy);
+        }
+    }
+    Next::Continue
+}

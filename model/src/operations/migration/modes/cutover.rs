@@ -1,0 +1,460 @@
+//! ③ Mode `cutover`: passes until one finds source and mirror equal, then the mirror becomes the dataset's source.
+//!
+//! That last pass is the proof of equality: it lists both ends, and finds that no file at either end has changed since
+//! its digest was verified. Fluvial's own writers are paused from before that pass until the transaction that switches
+//! the source. The user must stop any other writers. If the source keeps changing, the cutover fails at its deadline.
+//!
+//! The first pass never proves equality, however old the upload times of a bucket are. They show neither a deletion, nor a
+//! write to a key that the listing has already passed.
+
+use std::collections::BTreeSet;
+
+use jiff::SignedDuration;
+
+use super::{abandoned, going_back, mirror, relocation};
+use crate::copies::copy_state;
+use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, reserved_in};
+use crate::datasets::dataset_controller::{hold, rescan};
+use crate::display::first_paths;
+use crate::file_report::FileReason;
+use crate::kinds::dataset::{Cutover, LeftOutEntries, OldSources, Patterns, WriteHold};
+use crate::kinds::{Dataset, DatasetStatus, Mount, OperationPhase, Storage};
+use crate::locations::has_given_patterns;
+use crate::operations::migration::context::{Next, State};
+use crate::operations::migration::{accounts, buckets, follow, location, protection, readers, rules};
+use crate::own_names::RAW_KEYS;
+use crate::place::is_within;
+use crate::protocol::desired::{MigrateWork, Task};
+use crate::protocol::report::{MigrateReport, PassResult};
+use crate::reason::Reason;
+use crate::source_filter::literal_pattern;
+use crate::text::count;
+use crate::uri::Uri;
+
+/// The pause before each pass that may prove equality.
+const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(QUIET_SECONDS.cast_signed());
+/// How long a small source may keep changing after the first pass. A large one gets the time of three listings.
+const DEFAULT_DEADLINE_SECONDS: u32 = 30;
+
+pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
+        let message = format!("{} holds the dataset's files: sync, then create a dataset on the copy", engine.name);
+        return state.fail(Reason::Unsupported, &message);
+    }
+    let operation = state.inputs.operation;
+    if let Some(alarm) = state.known.protection.as_ref().and_then(|protection| protection.alarm.clone())
+        && operation.spec.max_delete.is_none()
+        && state.status.passes.ended == 0
+    {
+        return state.fail(
+            Reason::HeldByRule,
+            &format!("a cutover would copy a change that the dataset's rule holds back: {alarm}"),
+        );
+    }
+    if let Some((cutover, storage)) = dataset.cutover().zip(state.storage())
+        && state.action.cutover().relocate_tables
+        && !operation.spec.common.dry_run
+        && cutover.storage == storage.metadata.name
+        && location::target_uri(operation, dataset, storage)
+            .is_ok_and(|uri| uri.to_string() == cutover.source.mount_point)
+    {
+        let mut result = format!("the dataset has read from {} since {:.0}", cutover.source.mount_point, cutover.time);
+        result.extend(buckets::too_late_for_locks(&operation.spec, dataset).map(|why| format!("; warning: {why}")));
+        state.status.passes.result = Some(result);
+        return await_scan(state);
+    }
+    if let Some(storage) = state.storage()
+        && let Ok(uri) = location::target_uri(state.inputs.operation, dataset, storage)
+        && let Err(next) = check_mounts(state, dataset, &switched(state, dataset, storage, &uri, &[]))
+    {
+        return next;
+    }
+    if state.status.passes.deadline.is_some()
+        && follow::is_due(state)
+        && let Err(next) = hold_writers(state, dataset)
+    {
+        return next;
+    }
+    mirror::begin(state, dataset)
+}
+
+/// Fails the operation if a running mount or pod volume would stop working once the dataset has `status`.
+pub(crate) fn check_mounts(state: &mut State<'_>, dataset: &Dataset, status: &DatasetStatus) -> Result<(), Next> {
+    let inputs = state.inputs;
+    let after = Dataset { status: Some(status.clone()), ..dataset.clone() };
+    for mount in inputs.mounts {
+        if let Some(why) = hold::breakage(mount, dataset, &after, inputs.clusters, inputs.storages) {
+            let directory = &mount.spec.directory;
+            let cluster = &mount.spec.cluster;
+            let message = format!("the mount at {directory} in cluster {cluster} would stop working: {why}");
+            return Err(state.fail(Reason::BreaksMount, &message));
+        }
+    }
+    for cluster in inputs.volumes {
+        if let Some(why) = hold::volume_breakage(cluster, dataset, &after, inputs.clusters, inputs.storages) {
+            return Err(state.fail(
+                Reason::BreaksMount,
+                &format!("the pod volumes in cluster {cluster} would stop working: {why}"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn deadline_seconds(state: &State<'_>) -> u32 {
+    let three_passes =
+        u32::try_from(state.status.passes.comparing_seconds.unwrap_or(0)).unwrap_or(u32::MAX).saturating_mul(3);
+    state.action.cutover().deadline_seconds.unwrap_or(DEFAULT_DEADLINE_SECONDS.max(three_passes))
+}
+
+fn start_deadline(state: &mut State<'_>) {
+    let deadline = state.inputs.now.checked_add(SignedDuration::from_secs(deadline_seconds(state).into()));
+    state.status.passes.deadline = state.status.passes.deadline.or(deadline.ok());
+}
+
+fn is_late(state: &State<'_>) -> bool {
+    state.status.passes.deadline.is_some_and(|deadline| state.inputs.now >= deadline)
+}
+
+fn own_hold<'a>(state: &'a State<'_>) -> Option<&'a WriteHold> {
+    state.known.write_hold.as_deref().filter(|hold| hold.operation == state.inputs.operation.metadata.uid)
+}
+
+/// Asks Fluvial's writers to pause. Returns `Ok` once every writer has confirmed, or if there are no writers to pause.
+fn hold_writers(state: &mut State<'_>, dataset: &Dataset) -> Result<(), Next> {
+    if !hold::is_needed(dataset, state.inputs.mounts) {
+        return Ok(());
+    }
+    let writers = match own_hold(state) {
+        Some(hold) if hold.confirmed_time.is_some() && !(hold.has_writers && is_late(state)) => return Ok(()),
+        _ if is_late(state) => return Err(give_up(state)),
+        Some(hold) => hold.waiting_for.join("; "),
+        None => {
+            let operation = state.inputs.operation.metadata.uid.clone();
+            let id = format!("{operation}/{}", state.inputs.now);
+            state.known.write_hold = Some(Box::new(WriteHold { operation, id, ..WriteHold::default() }));
+            String::new()
+        }
+    };
+    Err(state.wait(format!("waiting for {}", if writers.is_empty() { "the writers to stand still" } else { &writers })))
+}
+
+fn give_up(state: &mut State<'_>) -> Next {
+    let (reason, why) = match own_hold(state).filter(|hold| !hold.waiting_for.is_empty()) {
+        Some(hold) => (Reason::WritersActive, format!("it still waited for {}", hold.waiting_for.join("; "))),
+        None => (
+            Reason::DeadlineExceeded,
+            "no pass had found both ends equal; stop any writers outside Fluvial, or allow more time with --deadline"
+                .to_owned(),
+        ),
+    };
+    let seconds = deadline_seconds(state);
+    state.fail(reason, &format!("the dataset is read and written as before, because after {seconds} s {why}"))
+}
+
+/// Lets the writers resume when the operation ends, and also at the deadline, even if a pass is still running.
+pub(crate) fn release_writers(state: &mut State<'_>) {
+    if own_hold(state)
+        .is_some_and(|hold| state.status.operation.phase.is_final() || (hold.has_writers && is_late(state)))
+    {
+        state.known.write_hold = None;
+    }
+}
+
+/// Whether Fluvial's writers were paused from the start of a pass until now, or there were none to pause.
+fn was_held(state: &State<'_>, work: &MigrateWork) -> bool {
+    let since = own_hold(state).and_then(|hold| hold.confirmed_time);
+    since.zip(work.pass.as_ref()).is_some_and(|(since, pass)| since <= pass.assigned)
+        || state.inputs.dataset.is_some_and(|dataset| !hold::is_needed(dataset, state.inputs.mounts))
+}
+
+/// Handles a completed pass: switches the source if the pass has proved both ends equal, and otherwise waits or fails.
+pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    let now = state.inputs.now;
+    let result = report.result.as_deref().cloned().unwrap_or_default();
+    let seconds = deadline_seconds(state);
+    let was_equal = matches!(work.task(), Task::Mirror { previous_root, .. } if *previous_root == state.status.root)
+        && result.changes.is_empty()
+        && state.status.passes.deadline.is_some();
+    let is_equal = was_equal && state.known.root == state.status.root && result.files.count(FileReason::Vanished) == 0;
+    let done = result.changes.counts();
+    if !state.action.cutover().allow_left_out
+        && let Some(why) = left_out(state, work, &result)
+    {
+        let message = format!(
+            "the dataset is read and written as before, because {why}; rename or move them at the source, or cut over \
+             without them with --allow-left-out"
+        );
+        return state.fail(Reason::LeftOut, &message);
+    }
+    if let Some((reason, why)) =
+        readers::refusal(state, &result.changes, &result.foreign_in_tables).or_else(|| rules::table_refusal(state))
+    {
+        return state.fail(reason, &format!("the dataset is read and written as before, because {why}"));
+    }
+    match state.status.passes.deadline {
+        _ if is_equal && was_held(state, work) => return switch(state, work, &result),
+        Some(deadline) if now >= deadline && !was_held(state, work) => return give_up(state),
+        Some(deadline) if now >= deadline => {
+            let end = if result.changes.replaced_foreign > 0 { "the copy" } else { "the source" };
+            let message = format!(
+                "{end} still changes after {seconds} s (last pass: {done}), so the dataset reads from the source as before; \
+                 stop its writers and try again"
+            );
+            return state.fail(Reason::SourceChanging, &message);
+        }
+        Some(_) => {}
+        None => start_deadline(state),
+    }
+    state.status.passes.next_time = now.checked_add(QUIET_PERIOD).ok();
+    state.wait(format!("waiting to see that the source stands still (last pass: {done})"))
+}
+
+/// Describes the source's entries that are not copied. They would be lost when the old source is deleted.
+fn left_out(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Option<String> {
+    // An entry that vanished during the pass does not count. It only shows that a program is still writing, and the
+    // next pass waits for that to end.
+    if result.account().lacking() > result.files.count(FileReason::Vanished) {
+        return Some(format!("the source has entries that are not copied ({})", result.files.line()));
+    }
+    let names = reserved_names(state, work, result);
+    (!names.is_empty()).then(|| {
+        format!("the source has entries whose names are reserved at the top of a Storage ({})", first_paths(&names))
+    })
+}
+
+/// The source's entries that cannot belong to the dataset in this mirror, because the Storage reserves their names.
+fn reserved_names(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Vec<String> {
+    let reserved =
+        state.storage().map(|storage| reserved_in(storage, &work.target.uri.to_string())).unwrap_or_default();
+    result.reserved.iter().filter(|name| reserved.contains(&name.as_str())).cloned().collect()
+}
+
+/// The paths in a mirror that Fluvial did not write.
+struct ForeignPaths {
+    /// Other people's files, which the cutover leaves out of the dataset.
+    excluded: Vec<String>,
+    /// Files that were written while the mirror was the source earlier. They become part of the dataset again.
+    included: Vec<String>,
+}
+
+/// Divides the mirror's paths that Fluvial did not write into other people's and the dataset's. `earlier` are the paths
+/// that were excluded when the mirror was last the source. `None` if there are too many paths to exclude.
+fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<ForeignPaths> {
+    let is_whole = result.files.count(FileReason::Foreign) <= result.foreign.len() as u64;
+    // Directory markers and keys such as `a//b` never enter a version, so they need no exclude pattern.
+    let foreign = result.foreign.iter().filter(|path| !is_within(path, RAW_KEYS)).cloned();
+    let Some(earlier) = earlier else {
+        return is_whole.then(|| ForeignPaths { excluded: foreign.collect(), included: Vec::new() });
+    };
+    let (mut excluded, included): (Vec<String>, Vec<String>) =
+        foreign.partition(|path| earlier.iter().any(|directory| is_within(path, directory)));
+    let may_remain = |path: &&String| !is_whole || included.iter().any(|directory| is_within(path, directory));
+    if !is_whole {
+        excluded.clear();
+    }
+    excluded.extend(earlier.iter().filter(may_remain).cloned());
+    Some(ForeignPaths { excluded, included })
+}
+
+/// The dataset's status with the mirror as its source.
+pub(crate) fn switched(
+    state: &State<'_>,
+    dataset: &Dataset,
+    storage: &Storage,
+    uri: &Uri,
+    foreign: &[String],
+) -> DatasetStatus {
+    let excluded: BTreeSet<&str> = foreign.iter().map(String::as_str).collect();
+    let mut status = state.known.clone();
+    let mut source = Mount {
+        mount_point: uri.to_string(),
+        path: "/".to_owned(),
+        options: storage.spec.options.clone(),
+        encrypt_options: storage.spec.encrypt_options.clone(),
+        read_only: dataset.sources().iter().any(|source| source.read_only),
+        exclude: excluded.into_iter().map(literal_pattern).collect(),
+        ..Mount::default()
+    };
+    exclude_reserved(&mut source, storage);
+    let patterns = |mount: &Mount| Patterns { include: mount.include.clone(), exclude: mount.exclude.clone() };
+    let old_sources = OldSources {
+        root: state.status.root.clone().unwrap_or_default(),
+        files: state
+            .status
+            .version
+            .and_then(|number| state.known.version_numbered(number))
+            .map_or(state.known.files, |version| version.files),
+        executor: state.status.plan.as_ref().map(|plan| plan.reader().to_owned()).unwrap_or_default(),
+        patterns: dataset.spec.mounts.iter().map(patterns).collect(),
+        left_out: state.status.operation.report.as_ref().map(LeftOutEntries::of).unwrap_or_default(),
+    };
+    let reader = status.source_cluster.replace(storage.spec.cluster.clone());
+    status.cutover = Some(Box::new(Cutover {
+        storage: storage.metadata.name.clone(),
+        source,
+        replaces: dataset.spec.locations(),
+        previous_cluster: dataset.cutover().map_or(reader, |earlier| earlier.previous_cluster.clone()),
+        time: state.inputs.now,
+        old_sources: dataset.cutover().map_or(Some(old_sources), |earlier| earlier.old_sources.clone()),
+    }));
+    status
+}
+
+fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Next {
+    let Some((dataset, storage)) = state.inputs.dataset.zip(state.storage()) else { return Next::Continue };
+    let earlier = state.home_of(work).and_then(|copy| copy.keeping.excluded_as_source.clone());
+    let Some(ForeignPaths { mut excluded, included }) = divide(result, earlier.as_deref()) else {
+        let message = "the copy has too many other files to leave out of the dataset; move them away";
+        return state.fail(Reason::ForeignFiles, message);
+    };
+    let status = switched(state, dataset, storage, &work.target.uri, &excluded);
+    let source = status.cutover.as_ref().map(|cutover| cutover.filtered_source(&dataset.spec.mounts));
+    if let Some(Err(error)) = source.map(|source| source.filter().compile()) {
+        let message = format!("the dataset's patterns and the other files in the copy are too many together: {error}");
+        return state.fail(Reason::ForeignFiles, &message);
+    }
+    if let Err(next) = check_mounts(state, dataset, &status) {
+        return next;
+    }
+    state.known = status;
+    if let Some(copy) = state.home_of(work) {
+        copy.keeping.excluded_as_source = None;
+    }
+    let reserved = reserved_names(state, work, result);
+    let is_another_version = !included.is_empty() || !reserved.is_empty() || state.action.cutover().relocate_tables;
+    excluded.extend(reserved);
+    excluded.sort();
+    let message = describe(state, dataset, work, &excluded, &included);
+    state.status.excluded = Some(excluded);
+    state.status.passes.took_back = !included.is_empty();
+    if !is_another_version {
+        return state.finish(OperationPhase::Complete, Reason::CutOver, &message);
+    }
+    state.status.passes.result = Some(message);
+    state.status.operation.scan = None;
+    state.known.write_hold = None;
+    await_scan(state)
+}
+
+/// Returns the result message of a cutover, and replaces the notes of the last pass with notes about the cutover.
+fn describe(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    work: &MigrateWork,
+    excluded: &[String],
+    included: &[String],
+) -> String {
+    let name = &dataset.metadata.name;
+    state.status.operation.notes.clear();
+    protection::note_unkept_version(state, work);
+    if !excluded.is_empty() {
+        let paths = count(excluded.len() as u64, "path in the copy is", "paths in the copy are");
+        state.note(format!("{paths} left out of the dataset: {}", first_paths(excluded)));
+    }
+    if !included.is_empty() {
+        let paths = first_paths(included);
+        state.note(format!("what was written to the copy as the source is in the dataset again: {paths}"));
+    }
+    if dataset.spec.mounts.iter().any(has_given_patterns) {
+        state.note("files that the dataset's patterns leave out were not copied, and the patterns still apply");
+    }
+    if dataset.cutover().is_none() {
+        state.note(format!("before you delete the old source, run `fluvial verify {name} --old-source`"));
+    }
+    state.note(format!("to go back, run `fluvial cutover {name} --undo`"));
+    let verdict = accounts::verdict(state, "source and copy are equal");
+    format!("the dataset now reads from {}: {verdict}", work.target.uri)
+}
+
+/// Ends a cutover that has switched the source, once a scan of the new source has updated the dataset's version. At
+/// this point, cancelling no longer reverts the switch.
+pub(crate) fn await_scan(state: &mut State<'_>) -> Next {
+    let inputs = state.inputs;
+    if state.action.cutover().relocate_tables && !state.status.passes.relocated {
+        return relocation::begin(state);
+    }
+    if !state.is_stopping()
+        && let Some(why) =
+            rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
+    {
+        return state.wait(why);
+    }
+    let message = state.status.passes.result.take().unwrap_or_default();
+    if state.status.passes.relocated {
+        return relocation::finish(state, message);
+    }
+    state.finish(OperationPhase::Complete, Reason::CutOver, &message)
+}
+
+/// Undoes a cutover: checks the sources in the dataset's spec and what they lack, switches back to them, and waits for
+/// their scan.
+pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let inputs = state.inputs;
+    if let Some(cutover) = dataset.cutover() {
+        let mut status = DatasetStatus { write_hold: None, ..state.known.clone() };
+        end(&mut status);
+        if let Err(next) = check_mounts(state, dataset, &status) {
+            return next;
+        }
+        if let Err(next) = abandoned::count(state, dataset, cutover) {
+            return next;
+        }
+        let kept = keep_written_version(state, &mut status, cutover);
+        if inputs.operation.spec.common.dry_run {
+            let lost = &state.status.passes.remark;
+            let message =
+                format!("planned only: the dataset would read from the sources in its spec again{lost}{kept}");
+            return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
+        }
+        start_deadline(state);
+        if let Err(next) = hold_writers(state, dataset) {
+            return next;
+        }
+        state.status.passes.remark += &kept;
+        // Forget the operation's scan, because it has listed the source that the dataset now leaves.
+        state.status.operation.scan = None;
+        let had_writers = own_hold(state).is_some_and(|hold| hold.has_writers) || state.known.scan.has_pending_change();
+        state.known = status;
+        // The mirror's files may have changed while it was the source. If so, the next sync must compare them.
+        let root = state.known.root.clone();
+        for copy in state.known.homes.iter_mut().filter(|copy| is_mirror(cutover, copy)) {
+            if had_writers || root.as_ref() != Some(&copy.root) {
+                copy_state::may_have_changed(copy);
+            }
+        }
+    } else if state.status.operation.scan.is_none() {
+        return state.fail(Reason::NotCutOver, "the dataset reads from the sources in its spec already");
+    }
+    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+        return state.wait(why);
+    }
+    let message = format!("the dataset reads from the sources in its spec again{}", state.status.passes.remark);
+    state.finish(OperationPhase::Complete, Reason::Undone, &message)
+}
+
+/// Protects the changes that were made while the mirror was the source. Detaches the mirror from its CopyRule, so that
+/// the rule does not remove it. If the dataset has a rule and has changed since the cutover, also tags the current
+/// version. Returns a remark for the result message.
+fn keep_written_version(state: &State<'_>, status: &mut DatasetStatus, cutover: &Cutover) -> String {
+    let has_rule = status.protection.as_ref().is_some_and(|protection| protection.wanted().is_some());
+    let mut text = String::new();
+    for copy in status.homes.iter_mut().filter(|copy| is_mirror(cutover, copy) && !copy.rule.is_empty()) {
+        copy.rule.clear();
+        text = format!("; {} stays, and no rule removes it", copy.uri);
+    }
+    if !has_rule {
+        return text;
+    }
+    let Some(current) = state.known.current_version() else { return text };
+    if cutover.old_sources.as_ref().is_some_and(|old| current.has_root(&old.root)) {
+        return text;
+    }
+    let number = current.number;
+    let is_copied = status.homes.iter().any(|copy| !is_mirror(cutover, copy) && copy.supplies(current));
+    text + &match going_back::add_tag(status, number, "before-undo") {
+        Ok(tag) if is_copied => format!("; version {number} is kept with the tag {tag}"),
+        Ok(tag) => format!("; version {number} has the tag {tag}, but no other copy has it yet"),
+        Err(why) => format!("; version {number} could not be tagged: {why}"),
+    }
+}

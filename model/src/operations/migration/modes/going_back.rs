@@ -1,0 +1,90 @@
+//! ③ Takes a mirror back to an earlier version, for a cutover from a lost or damaged source. That version is the one
+//! that the cutover names, or the last one that the mirror had completely.
+//!
+//! Invariant: the version that the mirror had before is set aside, as a restore point or with a tag.
+
+use super::mirror;
+use crate::copies::{kept, versions};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus, MigrateVerify, Storage};
+use crate::operations::chosen_version;
+use crate::operations::migration::context::{Next, State};
+use crate::operations::migration::protection;
+use crate::operations::migration::routes::cheapest;
+use crate::operations::migration::start::{self, Request};
+use crate::protocol::desired::Task;
+use crate::reason::Reason;
+use crate::transfer::{MirrorRules, UNLIMITED};
+use crate::uri::Uri;
+
+/// Begins the pass. It reads the other copies if they have the version, and otherwise the files that the mirror has set
+/// aside.
+pub(crate) fn begin(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    dataset_copy: &DatasetCopy,
+    target: &Storage,
+    version: &Version,
+) -> Next {
+    let uri = match Uri::parse(&dataset_copy.uri) {
+        Ok(uri) if dataset_copy.mirror => uri,
+        _ => {
+            let message =
+                format!("{} has another version, and only a mirror can go back: sync it first", dataset_copy.uri);
+            return state.fail(Reason::NoCopy, &message);
+        }
+    };
+    if let Some(task) = &dataset_copy.keeping.maintenance {
+        return state.wait(format!("waiting until {} has maintained the kept files", task.cluster));
+    }
+    let number = version.number.to_string();
+    let mut chosen = match chosen_version::choose(dataset, state.inputs.storages, &number, None, state.inputs.now) {
+        Ok(Some(chosen)) => chosen,
+        Ok(None) => return state.fail(Reason::NoCopy, &format!("no copy has {}", kept::label(version))),
+        Err((reason, message)) => return state.fail(reason, &message),
+    };
+    chosen.sources.retain(|source| state.is_copy(source));
+    cheapest::prefer_attributes(state, &mut chosen.sources, target);
+    let sources = mirror::others_first(&chosen.sources, &uri);
+    state.chosen = Some(chosen);
+    if let Some(own) = state.known.version_of(&dataset_copy.root).cloned() {
+        // A failure is ignored here. When the cutover ends, it tries the tag again and reports a failure then.
+        let _ = keep(&mut state.known, &own, "before-cutover");
+    }
+    let rules =
+        MirrorRules { max_delete: Some(UNLIMITED), allow_empty: true, reports_lost: true, ..MirrorRules::default() };
+    let task = Task::Mirror { previous_root: Some(dataset_copy.root.clone()).filter(|root| !root.is_empty()), rules };
+    let verify =
+        if dataset_copy.state == CopyState::Damaged { MigrateVerify::ReadBack } else { MigrateVerify::Checksum };
+    let mut next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);
+    if let Next::Assign(_, work) = &mut next
+        && !work.is_dry_run()
+    {
+        protection::begin(state, work);
+    }
+    next
+}
+
+/// Ensures that no sync destroys a version that the dataset is leaving: tags the version, unless it is a restore point
+/// already. Returns a phrase that says how the version is kept.
+///
+/// # Errors
+/// If the version needs a tag, and cannot get it.
+pub(crate) fn keep(status: &mut DatasetStatus, version: &Version, occasion: &str) -> Result<String, String> {
+    if version.restore_point.is_some_and(|point| point.keep_seconds > 0) {
+        return Ok("as a restore point".to_owned());
+    }
+    add_tag(status, version.number, occasion).map(|tag| format!("with the tag {tag}"))
+}
+
+/// Gives the version with this number the tag `OCCASION-NUMBER`, and returns that tag.
+///
+/// # Errors
+/// Why the version cannot get the tag.
+pub(crate) fn add_tag(status: &mut DatasetStatus, number: u64, occasion: &str) -> Result<String, String> {
+    let tag = format!("{occasion}-{number}");
+    match versions::requests::tag(status, &tag, Some(&number.to_string()), false) {
+        Ok(_) => Ok(tag),
+        Err(why) => Err(why.to_string()),
+    }
+}

@@ -1,0 +1,390 @@
+//! ③ Mode `sync`: passes that update a mirror. A pass lists the sources itself, so it needs no scan, and counts as a
+//! scan.
+
+use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
+
+use crate::copies::copy_state;
+use crate::datasets::dataset_controller::rescan;
+use crate::kinds::operation::RequestedScan;
+use crate::kinds::{CopyState, Dataset, MigrateMode, MigrateVerify, OperationPhase, Storage};
+use crate::operations::migration::context::{Next, State, failure};
+use crate::operations::migration::routes::cheapest;
+use crate::operations::migration::running::interrupt_mirror;
+use crate::operations::migration::start::{self, Request};
+use crate::operations::migration::{
+    accounts, buckets, follow, location, location_sync, preconditions, protection, rules, selection,
+};
+use crate::protocol::desired::{Endpoint, MigrateWork, Task};
+use crate::protocol::report::{MigratePhase, MigrateReport};
+use crate::reason::Reason;
+use crate::routing::route::{self, Source};
+use crate::text::count;
+use crate::transfer::{Limit, Refusal};
+use crate::uri::Uri;
+
+/// Begins a pass that updates the mirror, unless the operation must wait or cannot write there.
+pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let inputs = state.inputs;
+    let spec = &state.inputs.operation.spec;
+    let Some(target) = state.storage() else {
+        return state.fail(Reason::StorageNotFound, "the operation names no Storage");
+    };
+    let uri = match location::target_uri(inputs.operation, dataset, target) {
+        Ok(uri) => uri,
+        Err(why) => return state.fail(Reason::Invalid, &why),
+    };
+    if let Some(cutover) = dataset
+        .cutover()
+        .filter(|cutover| cutover.storage == target.metadata.name && cutover.source.mount_point == uri.to_string())
+    {
+        let message =
+            format!("{uri} has been the dataset's source since {:.0}, so nothing is copied to it", cutover.time);
+        if spec.mode == MigrateMode::Cutover
+            && let Some(why) = buckets::too_late_for_locks(spec, dataset)
+        {
+            return state.fail(Reason::CutOver, &format!("{message}; {why}"));
+        }
+        // The target is already the dataset's source. A cutover is then complete, and so is a follower that has ended a
+        // pass before. Any other sync fails, because it would overwrite the source.
+        let has_arrived = spec.mode == MigrateMode::Cutover || (spec.follow.is_some() && state.status.passes.ended > 0);
+        return state.finish(
+            if has_arrived { OperationPhase::Complete } else { OperationPhase::Failed },
+            Reason::CutOver,
+            &message,
+        );
+    }
+    if spec.copy.keep_owners && uri.is_folder() && inputs.operation.metadata.trusted() != Some(true) {
+        let message = format!("only an administrator may sync to the folder {uri} with --keep-owners (keepOwners)");
+        return state.fail(Reason::AccessDenied, &message);
+    }
+    if !follow::is_due(state) {
+        return Next::Idle;
+    }
+    let mut peers = inputs.peers.iter().map(|peer| peer.migration);
+    if let Some(peer) = peers.find(|peer| peer.spec.action().replaces_lost_source() && !peer.spec.common.dry_run) {
+        return state.wait(format!("waits for {}, which replaces the dataset's source", peer.metadata.name));
+    }
+    let dataset_copy = state
+        .known
+        .homes
+        .iter()
+        .find(|dataset_copy| dataset_copy.is_in(target) && dataset_copy.uri == uri.to_string())
+        .cloned();
+    if let Err(next) = preconditions::check_place(state, dataset, target, &uri).and_then(|()| {
+        dataset_copy.as_ref().map_or(Ok(()), |dataset_copy| preconditions::check_claim(state, dataset_copy))
+    }) {
+        return next;
+    }
+    let verify = match dataset_copy.as_ref().map(|dataset_copy| dataset_copy.state) {
+        Some(CopyState::Removing) => {
+            return state.wait(format!("waiting until the previous copy at {uri} is removed"));
+        }
+        // Damaged files may have the right size and time, so only reading them back finds them.
+        Some(CopyState::Damaged) => MigrateVerify::ReadBack,
+        _ => spec.verify,
+    };
+    if let Some(task) = dataset_copy.as_ref().and_then(|dataset_copy| dataset_copy.keeping.maintenance.as_ref()) {
+        return state
+            .wait(format!("waiting until {} has removed the files that no version needs any more", task.cluster));
+    }
+    let sources = match sources(state, dataset, target, &uri) {
+        Ok(sources) => sources,
+        Err(next) => return next,
+    };
+    let previous_root =
+        dataset_copy.as_ref().map(|dataset_copy| dataset_copy.root.clone()).filter(|root| !root.is_empty());
+    let task = Task::Mirror { previous_root, rules: rules::of(state) };
+    let mut next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);
+    if let Next::Assign(_, work) = &mut next
+        && !work.is_dry_run()
+    {
+        if dataset_copy.is_none() {
+            // Record the mirror before any file is written, so that the catalog knows which dataset owns this path.
+            state.known.homes.push(state.new_copy_record(target, work));
+        }
+        state.home_of(work).into_iter().for_each(copy_state::refilling);
+        protection::begin(state, work);
+    }
+    next
+}
+
+/// The places that a pass over a mirror could read.
+struct Candidates {
+    /// The dataset's own sources.
+    own: Vec<Source>,
+    /// The copies of the current version, other than the mirror itself.
+    copies: Vec<Source>,
+}
+
+/// Whether a sync that keeps owners must not read this source. Nothing shows whether the owners of a copy in a folder
+/// are the original ones, or those of the agent that wrote it.
+fn lacks_owners(state: &State<'_>, source: &Source) -> bool {
+    state.inputs.operation.spec.copy.keep_owners && source.endpoints.iter().any(|endpoint| endpoint.is_home)
+}
+
+fn candidates(state: &State<'_>, dataset: &Dataset, uri: &Uri) -> Candidates {
+    let is_target = |source: &Source| source.is_mirror && source.endpoints.iter().any(|endpoint| endpoint.uri == *uri);
+    let all = route::sources(dataset, state.inputs.storages).into_iter();
+    let (own, copies) = all
+        .filter(|source| !is_target(source) && !lacks_owners(state, source))
+        .partition(|source| source.root.is_none());
+    Candidates { own, copies }
+}
+
+/// Whether a pass may read a copy instead of the sources. Followers and cutovers may not, because a follower's lag and
+/// a cutover's proof must refer to the sources themselves.
+fn may_read_copies(state: &State<'_>) -> bool {
+    let spec = &state.inputs.operation.spec;
+    spec.mode == MigrateMode::Sync && spec.follow.is_none()
+}
+
+/// Orders the sources of a chosen version. The mirror at `uri` comes last if it should already have the version, or is
+/// damaged, because it cannot supply the files that it lacks.
+pub(crate) fn others_first(sources: &[Source], uri: &Uri) -> Vec<Source> {
+    let is_itself = |endpoint: &Endpoint| {
+        endpoint.uri == *uri && endpoint.version.as_ref().is_none_or(|version| version.is_present || version.is_damaged)
+    };
+    let mut sources = sources.to_vec();
+    sources.sort_by_key(|source| source.endpoints.iter().any(is_itself));
+    sources
+}
+
+/// Chooses what the pass reads: the dataset's sources, or a copy if the sources are unreachable or more expensive. A
+/// copy may replace the sources only if a scan has just confirmed that it is current, or with `allowStale`.
+pub(crate) fn sources(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    target: &Storage,
+    uri: &Uri,
+) -> Result<Vec<Source>, Next> {
+    if let Some(chosen) = &state.chosen {
+        let mut sources = chosen.sources.clone();
+        cheapest::prefer_attributes(state, &mut sources, target);
+        let mut sources = others_first(&sources, uri);
+        sources.retain(|source| !lacks_owners(state, source));
+        if sources.is_empty() && !chosen.sources.is_empty() {
+            let message =
+                "only copies in folders have this version, and owners are read from the source or from a bucket";
+            return Err(state.fail(Reason::Invalid, message));
+        }
+        return Ok(sources);
+    }
+    let inputs = state.inputs;
+    let Candidates { own, copies } = candidates(state, dataset, uri);
+    let may_fall_back = state.action.sync().allow_stale && !copies.is_empty();
+    if may_fall_back
+        && may_read_copies(state)
+        && let Some(outage) = &state.known.source_outage
+    {
+        state.status.passes.source_problem.get_or_insert_with(|| outage.message.clone());
+    }
+    // The sources are known to be unreadable, so only a copy can be read, and only with `allowStale`.
+    if let Some(why) = state.status.passes.source_problem.as_deref() {
+        if !may_fall_back {
+            let advice = match inputs.operation.spec.mode {
+                MigrateMode::Cutover => "; if they are gone for good, cut over with --source-lost".to_owned(),
+                _ if copies.is_empty() => String::new(),
+                _ => advice(state),
+            };
+            let message = format!("the sources could not be listed: {why}{advice}");
+            return Err(state.fail(Reason::SourceUnreadable, &message));
+        }
+        let remark = Some(rescan::version_remark(&state.known, Some(why)));
+        state.status.operation.scan = Some(RequestedScan { remark, ..RequestedScan::default() });
+        return Ok(copies);
+    }
+    let prices = cheapest::prices(state, dataset, inputs.operation.spec.verify);
+    let all = [&own[..], &copies].concat();
+    let rate = |sources| cheapest::route(state, &prices, sources, target).ok().map(|route| prices.rate(&route, target));
+    // In these cases a copy cannot stand in for the sources, even if it is cheaper. Owners are no part of a version, so
+    // a scan cannot confirm that those in a copy are current. A copy does not show which entries the sources leave out,
+    // which `deleteForeign` and a sync between locations must not remove. And a PersistentVolumeClaim gets the links
+    // that versions leave out.
+    let has_left_out = state.known.report.as_ref().is_some_and(|report| report.left_out > 0);
+    let needs_sources = inputs.operation.spec.copy.keep_owners
+        || state.action.mirror().delete_foreign
+        || (has_left_out && inputs.operation.target_claim().is_some())
+        || inputs.operation.spec.copy.keep_locks
+        || location_sync::applies(inputs.operation)
+        || state.known.has_unreadable_files();
+    let is_best = |own| needs_sources || !rate(&all).is_some_and(|best| prices.saves(own, best));
+    let direct = rate(&own);
+    if copies.is_empty() || !may_read_copies(state) || direct.is_some_and(is_best) {
+        return rescan::running_scan(dataset, inputs.clusters, inputs.now).map_or(Ok(own), |why| Err(state.wait(why)));
+    }
+    // A copy is cheaper, or the only place in reach. A scan must first confirm that it still matches the sources.
+    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+        return Err(state.wait(why));
+    }
+    match rescan::problem(&state.known, inputs.clusters) {
+        None => Ok(if direct.is_some() { all } else { copies }),
+        Some(why) if state.action.sync().allow_stale => {
+            // With the problem recorded, the second call takes the branch for unreadable sources above.
+            state.status.passes.source_problem = Some(why);
+            sources(state, dataset, target, uri)
+        }
+        // The last scan failed, but the pass lists the sources itself and so finds out whether they are readable again.
+        Some(_) if direct.is_some() => Ok(own),
+        Some(why) => {
+            let message = format!("the sources could not be listed: {why}{}", advice(state));
+            Err(state.fail(Reason::SourceUnreadable, &message))
+        }
+    }
+}
+
+fn advice(state: &State<'_>) -> String {
+    format!("; to sync from a copy of what they had at {}, use --allow-stale", rescan::version_time(&state.known))
+}
+
+/// Whether a pass could not list the sources, and a copy could be read instead.
+fn could_fall_back(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
+    failure(report).0 == Reason::SourceUnreadable
+        && work.root.is_none()
+        && may_read_copies(state)
+        && state.dataset().is_some_and(|dataset| !candidates(state, &dataset, &work.target.uri).copies.is_empty())
+}
+
+/// Returns the report of a pass. If the pass failed and `allowStale` would help, the failure message suggests that
+/// option.
+pub(crate) fn with_advice(state: &State<'_>, work: &MigrateWork, mut report: MigrateReport) -> MigrateReport {
+    if !state.action.sync().allow_stale && could_fall_back(state, work, &report) {
+        report.problem.iter_mut().for_each(|problem| problem.message += &advice(state));
+    }
+    report
+}
+
+/// Whether a pass could not list the sources, and the next pass should read a copy instead. If so, records the reason.
+pub(crate) fn falls_back(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
+    let falls_back = state.action.sync().allow_stale && could_fall_back(state, work, report);
+    if falls_back {
+        state.status.passes.source_problem = Some(failure(report).1.to_owned());
+    }
+    falls_back
+}
+
+/// Whether a pass reads a copy in place of sources that could not be listed.
+pub(crate) const fn is_stale(state: &State<'_>, work: &MigrateWork) -> bool {
+    work.root.is_some() && state.status.passes.source_problem.is_some()
+}
+
+/// Records whether the objects of a mirror lack their attributes after a pass.
+fn note_attributes(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
+    let has_written = report.result.as_ref().is_some_and(|result| result.changes.added + result.changes.changed > 0);
+    let is_from_folder = state.storage().is_some_and(|target| cheapest::loses_attributes(state, &work.sources, target));
+    let Some(copy) = state.home_of(work) else { return };
+    if is_from_folder && has_written {
+        copy.keeping.lacks_attributes = true;
+        return state
+            .note("the objects were written from a copy in a folder, without content types, metadata and tags");
+    }
+    copy.keeping.lacks_attributes &= work.root.is_some() || report.phase != MigratePhase::Done;
+}
+
+/// Records the result of a pass in the mirror's catalog entry. Returns the result message, or a failure reason and
+/// message if the mirror is not complete.
+pub(crate) fn ended(
+    state: &mut State<'_>,
+    work: &MigrateWork,
+    report: &MigrateReport,
+) -> Result<String, (Reason, String)> {
+    let now = state.inputs.now;
+    let spec = &state.inputs.operation.spec;
+    let is_complete = report.phase == MigratePhase::Done;
+    accounts::record(state, work, report);
+    let result = report.result.as_deref().cloned().unwrap_or_default();
+    rules::remarks(&result.changes, result.stopped_by).into_iter().for_each(|remark| state.note(remark));
+    if result.has_rewrites && work.root.is_none() {
+        state.note("files had other bytes than in the copy, but the same size and time");
+    }
+    // Do not advise `--delete-foreign` for a sync of a single file, or one with `noDelete`. Its target may be shared
+    // with the copies of other sources, whose files that option would remove.
+    let may_share = spec.no_delete || result.account().source <= 1;
+    let is_advisable = location_sync::applies(state.inputs.operation) && !spec.delete_foreign && !may_share;
+    if is_advisable {
+        accounts::advise_exact_mirror(state);
+    }
+    // With `maxDelete`, an agent treats a missing prefix as empty, so the hub must check for an empty source itself.
+    let had_files =
+        state.inputs.dataset.is_some_and(rescan::expects_files) || (spec.max_delete.is_some() && state.known.files > 0);
+    let options = state.action.sync();
+    // Keys such as `a//b` are in no version, but show that the source is still there.
+    let has_keys = result.account.is_some_and(|account| account.equal + account.copied > 0);
+    let expects_files = had_files && !has_keys && !state.action.mirror().allow_empty && state.status.version.is_none();
+    // With `allowStale`, a chosen version may be one that another target of the same operation has read from a stale
+    // copy.
+    let may_be_behind = is_stale(state, work) || (options.allow_stale && !spec.version.is_empty());
+    let unselected = selection::refusal(state, work, report).filter(|_| is_complete);
+    note_attributes(state, work, report);
+    protection::ended(state, work, report);
+    let version = report.version.as_ref().map(|version| match state.home_of(work) {
+        Some(_) if is_complete => state.share_root(work, report, version),
+        _ => version.clone(),
+    });
+    let Some(copy) = state.home_of(work) else {
+        return Err((Reason::StorageNotFound, "the dataset or the Storage was deleted meanwhile".to_owned()));
+    };
+    if let Some(refusal) = unselected {
+        return Err(refusal);
+    }
+    match &version {
+        // The source is unexpectedly empty, so its volume may be unmounted. The limit on deletions does not catch this
+        // in a first pass, where the mirror has nothing to delete.
+        Some(version) if is_complete && version.totals.files == 0 && expects_files && !options.no_delete => {
+            return Err((Reason::SourceEmpty, format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty")));
+        }
+        Some(version) if is_complete => {
+            copy_state::completed(copy, version, now);
+            state.status.root = Some(version.root.clone());
+            if version.totals.files == 0 && expects_files {
+                // The source's volume may be unmounted, so the empty version does not become the current one.
+                state.record_version(report, version);
+                return Ok(format!("the source has no files, so nothing was copied to {}", work.target.uri));
+            }
+            // The mirror's version is added to the history, but must not replace a newer current version.
+            if state.is_superseded(work, report) {
+                state.record_version(report, version);
+                if state.status.version.is_none() {
+                    state.note("the source has changed again since");
+                }
+                return Ok(format!("{} {}", work.target.uri, accounts::verdict(state, "is synced")));
+            }
+            state.make_current(work, report, version);
+            let outcome =
+                if may_be_behind { "is synced from a copy, and may be behind the source" } else { "is up to date" };
+            let outcome = accounts::verdict(state, outcome);
+            if version.totals.files == 0 && result.account().source == 0 {
+                state.note("the source has no files, or its filter selects none");
+            }
+            return Ok(format!("{} {outcome}", work.target.uri));
+        }
+        Some(version) => copy_state::left_unfinished(copy, version, now),
+        None => interrupt_mirror(state, work, report.kept),
+    }
+    let (reason, message) = why_incomplete(state, work, report);
+    let message = message + &state.blame_source(work, &reason);
+    Err((reason, message))
+}
+
+/// Why a pass has not brought its target up to date.
+pub(crate) fn why_incomplete(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> (Reason, String) {
+    let result = report.result.as_deref().cloned().unwrap_or_default();
+    let broken = if let Task::Mirror { rules, .. } = work.task() { *rules } else { rules::of(state) };
+    let stopped = |effect: &str| {
+        // If no rule explains the stop, it was the limit on deletions, which is the only rule that older agents know.
+        let refusal = broken.refusal(&result.changes).unwrap_or(Refusal::TooManyDeletions);
+        let (reason, why) = rules::explain(refusal, &broken, &result.changes);
+        (reason, format!("{effect}: {why}"))
+    };
+    match (result.stopped_by, failure(report)) {
+        (Some(Limit::Deletions), _) => stopped("nothing was changed"),
+        (Some(Limit::DeletionsAfterCopying), _) if broken.delete_before => {
+            stopped("the remaining removals were stopped")
+        }
+        (Some(Limit::DeletionsAfterCopying), _) => stopped("nothing was removed"),
+        (None, (Reason::Incomplete, _)) if result.files.failed > 0 => {
+            let entries = count(result.files.failed, "entry", "entries");
+            (Reason::Incomplete, format!("{entries} could not be copied to {}", work.target.uri))
+        }
+        (_, (reason, message)) => (reason, message.to_owned()),
+    }
+}

@@ -1,0 +1,317 @@
+//! ③ Modes `copy` and `move`: make a new copy in a Storage, and retire the older copies that it replaces.
+
+use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
+
+use super::check;
+use crate::copies::{copy_state, kept};
+use crate::datasets::dataset_controller::rescan;
+use crate::display::human_bytes;
+use crate::kinds::datamigrate::{CheckResult, MigratePlan};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, MigrateMode, MigrateVerify, OperationPhase, Progress};
+use crate::operations::migration::context::{Next, State, failure};
+use crate::operations::migration::start::{self, Request};
+use crate::operations::migration::{accounts, external, location, preconditions};
+use crate::protocol::desired::{MigrateWork, Task};
+use crate::protocol::report::{MigratePhase, MigrateReport};
+use crate::reason::Reason;
+use crate::routing::route;
+use crate::transfer::Changes;
+
+pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let inputs = state.inputs;
+    let spec = &state.inputs.operation.spec;
+    let outside = external::place(inputs.operation, dataset).unwrap_or_default();
+    let Some(target) = outside.as_ref().or(state.storage()) else {
+        return state.fail(Reason::StorageNotFound, "the operation names no Storage");
+    };
+    let imported = external::source(inputs.operation);
+    let root = state.chosen.as_ref().map(|chosen| &chosen.version.root).or(state.known.root.as_ref());
+    let is_whole = |dataset_copy: &&DatasetCopy| {
+        matches!(dataset_copy.state, CopyState::Ready | CopyState::Damaged) && root == Some(&dataset_copy.root)
+    };
+    let copies: Vec<DatasetCopy> = state.known.homes.iter().filter(is_whole).cloned().collect();
+    if imported.is_none() && state.chosen.is_none() && state.status.copies.is_empty() {
+        // Without a copy of the current version, the pass reads the sources directly, so it only waits for a scan that
+        // is already running.
+        let scan = if copies.is_empty() && !kept::has_current_copy(&state.known) {
+            rescan::running_scan(dataset, inputs.clusters, inputs.now)
+        } else {
+            rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
+        };
+        if let Some(why) = scan {
+            return state.wait(why);
+        }
+    }
+    let may_lack_files = state.chosen.is_none() && state.known.has_unreadable_files();
+    if let Some(dataset_copy) =
+        copies.iter().find(|dataset_copy| dataset_copy.is_in(target) && !dataset_copy.mirror && !may_lack_files)
+    {
+        return already_there(state, dataset, dataset_copy);
+    }
+    let uri = match location::target_uri(inputs.operation, dataset, target) {
+        Ok(uri) => uri,
+        Err(why) => return state.fail(Reason::Invalid, &why),
+    };
+    let continued = state
+        .known
+        .homes
+        .iter()
+        .find(|dataset_copy| dataset_copy.is_in(target) && dataset_copy.uri == uri.to_string())
+        .cloned();
+    if let Some(storage) = state.storage()
+        && let Err(next) = preconditions::check_place(state, dataset, storage, &uri).and_then(|()| {
+            continued.as_ref().map_or(Ok(()), |dataset_copy| preconditions::check_claim(state, dataset_copy))
+        })
+    {
+        return next;
+    }
+    let task = if continued.is_some() { Task::Continue } else { Task::Create };
+    let mut sources = match (imported, &state.chosen) {
+        (Some(source), _) => vec![source],
+        (None, Some(chosen)) => chosen.sources.clone(),
+        (None, None) => route::sources_to_copy(dataset, inputs.storages),
+    };
+    if state.known.is_scanned() {
+        route::prefer_objects(&mut sources, &uri);
+    }
+    start::copy(state, &Request { dataset, target, uri, task, verify: spec.verify }, &sources)
+}
+
+/// Handles a target that, according to the catalog, already has the version. The copy's files are listed to confirm
+/// that. They are read in full if the copy is damaged, or if other copies will be removed because of it.
+fn already_there(state: &mut State<'_>, dataset: &Dataset, dataset_copy: &DatasetCopy) -> Next {
+    let spec = &state.inputs.operation.spec;
+    let mut message = "the target already has this version".to_owned();
+    if spec.common.dry_run {
+        state.status.changes =
+            Some(Changes { unchanged: dataset_copy.files, previous_files: dataset_copy.files, ..Changes::default() });
+        state.status.plan = Some(MigratePlan {
+            route: "check".to_owned(),
+            executor: dataset_copy.cluster.clone(),
+            from_uri: dataset_copy.uri.clone(),
+            from_cluster: dataset_copy.cluster.clone(),
+            to_uri: dataset_copy.uri.clone(),
+            to_cluster: dataset_copy.cluster.clone(),
+            reasons: vec![message.clone()],
+            cost: Some(0.0),
+            ..MigratePlan::default()
+        });
+        let message = format!("planned only: nothing was copied; {message}{}", state.remarks(true));
+        return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
+    }
+    let replaces_others = state
+        .known
+        .homes
+        .iter()
+        .any(|old| is_replaced(state, dataset, old, dataset_copy) && !has_shrunk(state, old, dataset_copy));
+    let verify =
+        if replaces_others || dataset_copy.state == CopyState::Damaged { MigrateVerify::ReadBack } else { spec.verify };
+    if verify == MigrateVerify::Checksum && !start::knows_passes(state, &dataset_copy.cluster) {
+        message +=
+            &format!("; its files were not looked at, for which the agent of {} is too old", dataset_copy.cluster);
+    } else {
+        let copy = match check::check(state, dataset, dataset_copy, verify, true) {
+            Ok(copy) => copy,
+            Err(next) => return next,
+        };
+        if copy.result != CheckResult::Intact {
+            return state
+                .fail(copy.result.reason(), &format!("{}; nothing was removed", check::describe(state, &copy)));
+        }
+        message += &match (copy.repaired, verify) {
+            (0, MigrateVerify::Checksum) => "; all its files are listed there".to_owned(),
+            (0, MigrateVerify::ReadBack) => "; all its files were read and verified".to_owned(),
+            (repaired, _) => format!("; {repaired} damaged or missing of its files repaired"),
+        };
+    }
+    state.status.root = Some(dataset_copy.root.clone());
+    message += &state.remarks(true);
+    message += &retire_others(state, dataset, dataset_copy, false);
+    state.finish(OperationPhase::Complete, Reason::AlreadyThere, &message)
+}
+
+/// Handles the result of a copying pass.
+pub(crate) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, report: &MigrateReport) -> Next {
+    let outcome = if report.phase == MigratePhase::Done {
+        complete(state, work, report)
+    } else {
+        incomplete(state, work, report)
+    };
+    outcome.unwrap_or_else(|(reason, message)| {
+        // The copy must not enter the catalog. The agent removes it before the operation fails.
+        state.status.operation.reason = reason;
+        state.status.operation.message = message;
+        Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel: true, ..work.clone() }))
+    })
+}
+
+type Rejection = (Reason, String);
+
+fn dataset_of<'a>(state: &State<'a>) -> Result<&'a Dataset, Rejection> {
+    state.inputs.dataset.ok_or_else(|| (Reason::DatasetNotFound, "the dataset was deleted meanwhile".to_owned()))
+}
+
+/// Adds the copy at the pass's target to the dataset's status, replacing an incomplete one. `None` for an external
+/// location.
+fn add_home<'s>(state: &'s mut State<'_>, work: &MigrateWork) -> Result<Option<&'s mut DatasetCopy>, Rejection> {
+    let Some(target) = state.inputs.operation.target() else { return Ok(None) };
+    let storage =
+        state.storage().ok_or_else(|| (Reason::StorageNotFound, format!("Storage {target} was deleted meanwhile")))?;
+    let mut copy = state.new_copy_record(storage, work);
+    copy.claim.counter = work
+        .preconditions
+        .as_ref()
+        .and_then(|preconditions| preconditions.claim.as_ref())
+        .map_or(0, |(_, token)| token.claim.counter);
+    if !copy.is_in(storage) || state.status.plan.as_ref().is_some_and(|plan| plan.to_cluster != copy.cluster) {
+        return Err((
+            Reason::StorageNotFound,
+            format!("Storage {target} was replaced meanwhile by one at another location"),
+        ));
+    }
+    state.known.homes.retain(|old| old.uri != copy.uri);
+    state.known.homes.push(copy);
+    Ok(state.known.homes.last_mut())
+}
+
+fn add_incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<(), Rejection> {
+    if let Some(copy) = add_home(state, work)? {
+        copy.bytes = report.progress.bytes_done;
+        copy.files = report.progress.files_done;
+    }
+    Ok(())
+}
+
+/// Records the files that a pass has copied as an incomplete copy, which the next pass continues. A deleted Storage is
+/// ignored here, because the next pass reports it.
+pub(crate) fn keep_incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
+    let _ = add_incomplete(state, work, report);
+}
+
+/// Fails the operation. If the agent has kept the copied files, they become an incomplete copy. Otherwise unassigning
+/// the work makes the agent remove them.
+fn incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<Next, Rejection> {
+    let (reason, message) = failure(report);
+    accounts::record(state, work, report);
+    let mut message = message.to_owned();
+    if report.kept {
+        dataset_of(state)?;
+        add_incomplete(state, work, report)?;
+        accounts::keep_with_copy(state, work, report);
+        message += "; what was copied is kept, and the next run copies only the rest";
+    }
+    message += &state.blame_source(work, &reason);
+    Ok(state.fail(reason, &message))
+}
+
+/// Completes the migration and adds the new copy, or returns why it cannot.
+fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<Next, Rejection> {
+    let version =
+        report.version.as_ref().ok_or_else(|| (Reason::Internal, "the agent reported no version".to_owned()))?;
+    let dataset = dataset_of(state)?;
+    let totals = version.totals;
+    let now = state.inputs.now;
+    // If the pass read another copy, the new copy must have the same root. The exception is a version without digests:
+    // copying adds them, which changes the root, and the agent has compared everything else.
+    let gains_digests = |root: &str| {
+        let is_chosen = state.status.version.is_some();
+        state
+            .known
+            .version_of(root)
+            .is_some_and(|known| !known.digested || (is_chosen && known.has_root(&version.root)))
+    };
+    if let Some(root) = work.root.as_ref().filter(|root| **root != version.root && !gains_digests(root)) {
+        return Err((Reason::Corrupt, format!("the copy has root {}, but its source has {root}", version.root)));
+    }
+    let version = &state.share_root(work, report, version);
+    let is_superseded = state.is_superseded(work, report);
+    if totals.files == 0 && !is_superseded && rescan::expects_files(dataset) {
+        return Err((Reason::SourceEmpty, UNEXPECTEDLY_EMPTY.to_owned()));
+    }
+    accounts::record(state, work, report);
+    let mut message = accounts::verdict(state, "the copy is complete and verified");
+    if report.unchanged_bytes > 0 {
+        let unchanged = report.unchanged_bytes;
+        let sent = totals.bytes.saturating_sub(report.unchanged_bytes);
+        message += &format!("; {} transferred, {} unchanged", human_bytes(sent), human_bytes(unchanged));
+    }
+    if let Some(copy) = add_home(state, work)? {
+        copy_state::completed(copy, version, now);
+        let copy = copy.clone();
+        accounts::keep_with_copy(state, work, report);
+        if is_superseded {
+            state.record_version(report, version);
+            if state.status.version.is_none() {
+                state.note("the dataset has a newer version by now, which needs another migration");
+            }
+        } else {
+            state.make_current(work, report, version);
+        }
+        message += &retire_others(state, dataset, &copy, is_superseded);
+    }
+    state.status.root = Some(version.root.clone());
+    state.status.operation.progress = Progress {
+        files_done: totals.files,
+        files_total: totals.files,
+        bytes_done: totals.bytes,
+        bytes_total: totals.bytes,
+        ..state.status.operation.progress
+    };
+    Ok(state.finish(OperationPhase::Complete, Reason::Verified, &message))
+}
+
+/// Whether the copy `new` replaces the copy `old`. A Storage holds one version, so an older copy in the same Storage is
+/// replaced in either mode. Mirrors are never replaced, because programs rely on their paths. A copy of an earlier
+/// version replaces only copies of that same version.
+fn is_replaced(state: &State<'_>, dataset: &Dataset, old: &DatasetCopy, new: &DatasetCopy) -> bool {
+    let operation = state.inputs.operation;
+    let is_left = operation.spec.mode == MigrateMode::Move && operation.targets().all(|target| target != old.storage);
+    let is_chosen = is_left || old.storage == new.storage;
+    is_chosen
+        && (old.root == new.root || !state.copies_other_version())
+        && old.uri != new.uri
+        && old.state != CopyState::Removing
+        && !old.mirror
+        && !dataset.has_source_in(old)
+}
+
+/// Whether `new` has so many fewer files than `old` that their deletion at the source may have been a mistake.
+fn has_shrunk(state: &State<'_>, old: &DatasetCopy, new: &DatasetCopy) -> bool {
+    let changes =
+        Changes { removed: old.files.saturating_sub(new.files), previous_files: old.files, ..Changes::default() };
+    changes.removes_too_many(state.inputs.operation.spec.max_delete)
+}
+
+/// Retires the copies that `new` replaces. Returns the remarks on the other copies for the result message.
+pub(crate) fn retire_others(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    new: &DatasetCopy,
+    is_superseded: bool,
+) -> String {
+    let mut text = String::new();
+    // The copy `new` may itself have been marked for replacement. Clear that mark.
+    state.known.homes.iter_mut().filter(|copy| copy.id() == new.id()).for_each(|copy| copy.keeping.replaced_by = None);
+    for old in state.known.homes.clone().iter().filter(|old| !old.mirror) {
+        let is_needed = is_superseded && (state.known.is_current(old) || new.files == 0);
+        let uri = &old.uri;
+        let leaves = is_replaced(state, dataset, old, new) && !is_needed;
+        if leaves && has_shrunk(state, old, new) {
+            let gone = old.files - new.files;
+            text += &format!(
+                "; the previous copy at {uri} stays, because it has {gone} files more; --max-delete {gone} removes it"
+            );
+            continue;
+        }
+        let waiting = if leaves { kept::retire(&mut state.known, old, new) } else { Vec::new() };
+        if !waiting.is_empty() {
+            let versions = kept::describe(&state.known, &waiting);
+            text += &format!("; the previous copy at {uri} stays until Storage {} has {versions}", new.storage);
+        } else if leaves || old.state == CopyState::Removing {
+            text += &format!("; the previous copy at {uri} is being removed");
+        } else if old.root != new.root && !is_superseded && !state.copies_other_version() {
+            text += &format!("; an older version stays in Storage {} at {uri}", old.storage);
+        }
+    }
+    text
+}

@@ -1,0 +1,165 @@
+//! ③ Checks the sources that a dataset read before its cutover. An undo does this before it switches back, and so does
+//! `verify` with `oldSource`.
+//!
+//! The pass is a dry run that opens only those sources, so it also works when the mirror or its Storage is gone.
+
+use crate::account::Account;
+use crate::copies::cutover;
+use crate::kinds::dataset::{Cutover, LeftOutEntries, OldSources};
+use crate::kinds::{Dataset, DatasetStatus, MigrateAction, MigrateVerify, OperationPhase, Storage, StorageSpec};
+use crate::operations::migration::context::{Next, State, failure};
+use crate::operations::migration::start::{self, Request};
+use crate::protocol::desired::{Comparison, Endpoint, Task};
+use crate::protocol::features;
+use crate::protocol::report::{MigrateReport, PassResult};
+use crate::reason::Reason;
+use crate::routing::route::{self, Route};
+use crate::text::{count, number};
+use crate::transfer::{Changes, MirrorRules};
+use crate::uri::redacted;
+
+/// The record of the files that were cut over. If the cutover has no such record, the mirror's last manifest is used.
+fn recorded(known: &DatasetStatus, cutover: &Cutover) -> OldSources {
+    let mirror = known.homes.iter().find(|copy| cutover::is_mirror(cutover, copy));
+    let (root, files) = mirror.map_or((String::new(), known.files), |copy| (copy.root.clone(), copy.files));
+    cutover.old_sources.clone().unwrap_or(OldSources { root, files, ..OldSources::default() })
+}
+
+fn names(dataset: &Dataset) -> String {
+    dataset.spec.mounts.iter().map(|mount| redacted(&mount.mount_point).to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// Assigns the pass that lists the old sources.
+pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let inputs = state.inputs;
+    let Some((cutover, mirror)) = dataset.cutover().zip(route::mount_endpoints(dataset).pop()) else {
+        return state
+            .fail(Reason::NotCutOver, "the dataset reads from the sources in its spec, so it has no old source");
+    };
+    let old = recorded(&state.known, cutover);
+    let mut before = dataset.clone();
+    before.status.iter_mut().for_each(cutover::end);
+    for (mount, patterns) in before.spec.mounts.iter_mut().zip(old.patterns) {
+        mount.include = patterns.include;
+        mount.exclude = patterns.exclude;
+    }
+    let Some(source) = route::own_sources(&before, inputs.storages).pop() else {
+        return unlisted(state, dataset, "no agent can read such a source");
+    };
+    let can_read = |name: &&String| {
+        inputs.clusters.get(*name).is_some_and(route::is_available)
+            && source.is_granted_to(name, inputs.clusters, inputs.scope())
+    };
+    // Prefer the agent that made the last pass: its journal saves it from reading the files again.
+    let readers = std::iter::once(&old.executor).chain(&source.cluster).chain(inputs.clusters.keys());
+    let Some(executor) = readers.into_iter().find(can_read).cloned() else {
+        let owner = source.cluster.as_deref().unwrap_or_default();
+        let scope = inputs.scope();
+        let why = if scope.may_use(owner, true) {
+            format!("cluster {owner} is not connected")
+        } else {
+            scope.refusal(source.cluster.as_deref())
+        };
+        return unlisted(state, dataset, &why);
+    };
+    let is_verification = matches!(state.action, MigrateAction::VerifyOldSource(_));
+    if is_verification && old.root.is_empty() {
+        return state.fail(Reason::NotChecked, "the record of what was cut over was deleted with its Storage");
+    }
+    // For an undo, an agent that is too old to compare sources counts the files in an ordinary dry run instead.
+    let compares = is_verification
+        || inputs
+            .clusters
+            .get(&executor)
+            .is_some_and(|cluster| features::supports(cluster, features::SOURCE_COMPARISON));
+    let task = Task::Mirror { previous_root: None, rules: MirrorRules::default() };
+    let target = &Storage::new("", "", StorageSpec::default());
+    let uri = mirror.uri.clone();
+    let request = Request { dataset, target, uri, task, verify: MigrateVerify::Checksum };
+    let route = Route { name: "check", executor, source, relay: None, reasons: Vec::new() };
+    let mut work = start::work(state, &request, &route);
+    work.target = Endpoint { filter: Default::default(), ..mirror };
+    if let Some(pass) = &mut work.pass {
+        pass.dry_run = true;
+        pass.comparison = compares.then(|| Comparison { root: is_verification.then_some(old.root) });
+    }
+    state.wait(format!("waiting until {} has listed {}", route.executor, names(dataset)));
+    Next::Assign(route.executor, Box::new(work))
+}
+
+fn unlisted(state: &mut State<'_>, dataset: &Dataset, why: &str) -> Next {
+    let problem = format!("the old source {} cannot be listed ({why})", names(dataset));
+    if matches!(state.action, MigrateAction::UndoCutover(_)) {
+        return refuse_undo(state, dataset, Reason::SourceUnreadable, &problem, "make it readable and try again");
+    }
+    state.fail(Reason::NotChecked, &problem)
+}
+
+fn refuse_undo(state: &mut State<'_>, dataset: &Dataset, reason: Reason, problem: &str, remedy: &str) -> Next {
+    let mirror = dataset.cutover().map_or("", |cutover| &cutover.source.mount_point);
+    state.fail(reason, &format!("nothing was changed, and the dataset still reads from {mirror}: {problem}; {remedy}"))
+}
+
+/// Handles the result of the pass that listed the old sources.
+pub(crate) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
+    let Some((dataset, cutover)) = state.inputs.dataset.and_then(|dataset| Some((dataset, dataset.cutover()?))) else {
+        return Next::Continue;
+    };
+    let Some(result) = &report.result else { return unlisted(state, dataset, failure(report).1) };
+    if !matches!(state.action, MigrateAction::UndoCutover(_)) {
+        return verified(state, dataset, cutover, result);
+    }
+    let found = result.changes.at_source();
+    let had = recorded(&state.known, cutover).files;
+    let lost = Changes { removed: had.saturating_sub(found), previous_files: had, ..Changes::default() };
+    if found == 0 && had > 0 {
+        let problem = format!("the old source {} is empty, and had {had} files at the cutover", names(dataset));
+        refuse_undo(state, dataset, Reason::SourceEmpty, &problem, "mount or restore it and try again")
+    } else if lost.removes_too_many(state.inputs.operation.spec.max_delete) {
+        let problem = format!("the old source {} has {found} of the {had} files that were cut over", names(dataset));
+        let remedy = format!("to go back all the same, use --max-delete {}", lost.removed);
+        refuse_undo(state, dataset, Reason::TooManyDeletions, &problem, &remedy)
+    } else {
+        Next::Continue
+    }
+}
+
+fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result: &PassResult) -> Next {
+    let Changes { added, changed, removed, compared, unchanged, .. } = result.changes;
+    state.status.changes = Some(result.changes);
+    state.status.operation.report = result.files.clone().non_empty();
+    let source = names(dataset);
+    let time = cutover.time;
+    let name = &state.inputs.operation.metadata.name;
+    let remark = result.files.remark();
+    let account = Account::of_report(compared + unchanged, &result.files);
+    let allowed = recorded(&state.known, cutover).left_out;
+    let left_out = LeftOutEntries::of(&result.files);
+    let allows_any = matches!(state.action, MigrateAction::VerifyOldSource(options) if options.allow_left_out);
+    if !result.changes.is_empty() {
+        let message = format!(
+            "the old source {source} has been written to since the cutover at {time:.0}: {added} added, {changed} changed, \
+             {removed} removed; the dataset does not have these changes, so stop the writers and copy what is needed to {}; \
+             see `fluvial op report {name}`",
+            cutover.source.mount_point
+        );
+        state.fail(Reason::SourceChanged, &message)
+    } else if account.lacking() > left_out.count {
+        state.fail(Reason::NotChecked, &format!("not all of the old source {source} could be checked{remark}"))
+    } else if !allows_any && !allowed.covers(&left_out) {
+        let known = match allowed.count {
+            0 => "the cutover has recorded none".to_owned(),
+            count => format!("they are not the {count} that the cutover left out"),
+        };
+        let message = format!(
+            "the old source {source} has entries that the dataset lacks, and {known}{remark}; save them before you delete \
+             the old source, or accept their loss with --allow-left-out"
+        );
+        state.fail(Reason::LeftOut, &message)
+    } else {
+        let files = count(account.equal, "file", "files");
+        let verdict = account.qualify(&format!("is as it was cut over at {time:.0}"));
+        let message = format!("the old source {source} {verdict} ({files}, {} of them read)", number(compared));
+        state.finish(OperationPhase::Complete, Reason::Verified, &message)
+    }
+}

@@ -1,0 +1,331 @@
+//! ③ A cutover whose source is gone or damaged. A copy is read in full and then becomes the source, with either its own
+//! version or the version that the operation names.
+//!
+//! Invariants: the old source is never written, so it loses nothing if it returns; if some copy has a later version,
+//! that version is kept, so that no sync from the new source destroys it.
+
+use super::{check, cutover, going_back};
+use crate::copies::cutover::give_up_source;
+use crate::copies::{claims, kept, versions};
+use crate::datasets::dataset_controller::{derive_size_texts, rescan};
+use crate::file_report::FileReason;
+use crate::kinds::datamigrate::{CheckResult, CheckedCopy};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::scanned;
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus, MigrateVerify, OperationPhase, Storage};
+use crate::operations::migration::context::{Next, State};
+use crate::operations::migration::preconditions;
+use crate::reason::Reason;
+use crate::uri::Uri;
+
+/// Takes the next step towards making a copy the source. It runs again after each pass, until the copy is verified.
+pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let inputs = state.inputs;
+    let spec = &state.inputs.operation.spec;
+    if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
+        return state.fail(
+            Reason::Unsupported,
+            &format!("{} holds the dataset's files: create a dataset on a copy", engine.name),
+        );
+    }
+    if let Some(rollback) = &state.known.rollback {
+        let message = format!("it is rolled back to version {}: release that first", rollback.version);
+        return state.fail(Reason::RolledBack, &message);
+    }
+    let (copy, version) = match choose(state, dataset) {
+        Ok(chosen) => chosen,
+        Err(next) => return next,
+    };
+    if let Err(next) = check_source_is_lost(state, dataset, &copy, &version) {
+        return next;
+    }
+    let Some((storage, uri)) = inputs.storages.get(&copy.storage).zip(Uri::parse(&copy.uri).ok()) else {
+        return state.fail(Reason::StorageNotFound, &format!("there is no Storage {}", copy.storage));
+    };
+    state.status.version = Some(version.number);
+    if spec.common.dry_run {
+        let back = if version.has_root(&copy.root) { "" } else { "go back, " };
+        let is_whole = version.has_root(&copy.root) || state.known.homes.iter().any(|other| other.supplies(&version));
+        let lost = if is_whole {
+            ""
+        } else {
+            "; no copy is known to have all its files, and --allow-left-out goes on without them"
+        };
+        let storage = &copy.storage;
+        let version = describe(&copy, &version) + lost;
+        let message = format!(
+            "planned only: {uri} in {storage} would {back}be verified, and become the source with {version}{}",
+            attributes_remark(dataset, &copy)
+        );
+        return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
+    }
+    if let Some(pass) = copy.keeping.pass.as_ref().filter(|name| **name != inputs.operation.metadata.name) {
+        return state.wait(format!("waiting until {pass} has stopped its pass over the copy in {}", copy.storage));
+    }
+    if state.known.homes.iter().any(|copy| copy.claim.caught_up) {
+        // These copies were ahead of the restored hub, which has since read their newer descriptions. By starting this
+        // cutover, the user has chosen to continue with this hub, so take the copies over.
+        let homes = state.known.homes.iter_mut();
+        homes.filter(|copy| copy.claim.caught_up).for_each(|copy| claims::take_over(copy, inputs.now));
+        return state.wait("taking over the copies that were ahead of the restored hub".to_owned());
+    }
+    if let Err(next) = preconditions::check_claim(state, &copy) {
+        return next;
+    }
+    // Recording the copy fixes the choice: `choose` returns the same copy in every later step.
+    if state.status.copies.is_empty() {
+        let storage = copy.storage.clone();
+        let uri = copy.uri.clone();
+        state.status.copies.push(CheckedCopy { storage, uri, ..CheckedCopy::default() });
+    }
+    // A copy that has another version must first go back to the chosen one.
+    if !version.has_root(&copy.root) {
+        return going_back::begin(state, dataset, &copy, storage, &version);
+    }
+    let lost_files = match verify(state, dataset, &copy) {
+        Ok(lost_files) => lost_files,
+        Err(next) => return next,
+    };
+    switch(state, dataset, (&copy, storage, &uri), &version, &lost_files)
+}
+
+/// Fails the cutover if the source still answers and has files, unless the user has named a version to go back to.
+fn check_source_is_lost(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    copy: &DatasetCopy,
+    version: &Version,
+) -> Result<(), Next> {
+    let inputs = state.inputs;
+    let is_settled = !inputs.operation.spec.version.is_empty() || !state.status.copies.is_empty();
+    if is_settled || state.known.source_problem().is_some() || dataset.sources().is_empty() {
+        return Ok(());
+    }
+    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+        return Err(state.wait(why));
+    }
+    if rescan::problem(&state.known, inputs.clusters).is_some() || state.known.files == 0 {
+        return Ok(());
+    }
+    let advice = match state.known.protection.as_ref().and_then(|protection| protection.alarm.clone()) {
+        Some(alarm) => alarm,
+        None => format!(
+            "if they are damaged, name the version to go back to, as in `fluvial cutover {}@{} --to {} --source-lost`; if they \
+             are good, cut over without --source-lost, which copies the latest changes first",
+            dataset.metadata.name, version.number, copy.storage
+        ),
+    };
+    let message = format!("its source can be listed, and has {} files; {advice}", state.known.files);
+    Err(state.fail(Reason::SourceNotLost, &message))
+}
+
+/// Reads the whole copy and repairs it. If files remain lost and the user accepts that, returns a remark about them for
+/// the result message.
+fn verify(state: &mut State<'_>, dataset: &Dataset, copy: &DatasetCopy) -> Result<String, Next> {
+    let operation = state.inputs.operation;
+    let checked = check::check(state, dataset, copy, MigrateVerify::ReadBack, true)?;
+    let name = &operation.metadata.name;
+    let report = checked.report.clone().unwrap_or_default();
+    state.status.operation.report = checked.report.clone().filter(|report| report.failed > 0);
+    let advice = match checked.result {
+        CheckResult::Intact => None,
+        CheckResult::Damaged if state.action.cutover().allow_left_out => None,
+        CheckResult::Damaged => Some(format!(
+            "`fluvial op report {name}` lists the lost files; go on without them with --allow-left-out, or choose another copy \
+             with --to"
+        )),
+        CheckResult::NotChecked => Some("choose another copy with --to".to_owned()),
+    };
+    if let Some(advice) = advice {
+        let message = format!("{}; the dataset's source is unchanged: {advice}", check::describe(state, &checked));
+        return Err(state.fail(checked.result.reason(), &message));
+    }
+    let excluded = state.status.excluded.as_ref().map_or(0, Vec::len) as u64;
+    if report.count(FileReason::Foreign) + report.count(FileReason::Different) > excluded {
+        let message = "the copy has too many other or damaged files to leave out of the dataset; move them away";
+        return Err(state.fail(Reason::ForeignFiles, message));
+    }
+    let foreign = report.count(FileReason::Foreign);
+    let earlier = state.status.passes.lost.as_deref();
+    let losses = || earlier.into_iter().chain([&report]).filter(|report| report.failed > 0);
+    let mut remark: String = losses().map(|report| format!("; lost and left out: {}", report.line())).collect();
+    if foreign > 0 {
+        remark += &format!(
+            "; {foreign} files or directories at its path are not of that version, and stay out of the dataset"
+        );
+    }
+    if !remark.is_empty() {
+        state.status.operation.report = losses().next().cloned().or(checked.report);
+    }
+    Ok(remark)
+}
+
+/// Makes the verified copy the source.
+fn switch(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    (copy, storage, uri): (&DatasetCopy, &Storage, &Uri),
+    version: &Version,
+    lost_files: &str,
+) -> Next {
+    let excluded = state.status.excluded.clone().unwrap_or_default();
+    state.status.root = Some(copy.root.clone());
+    let mut status = cutover::switched(state, dataset, storage, uri, &excluded);
+    if let Err(next) = cutover::check_mounts(state, dataset, &status) {
+        return next;
+    }
+    if let Some(earlier) = dataset.cutover() {
+        give_up_source(&mut status.homes, earlier);
+    }
+    let later = keep_later_version(&mut status, version);
+    versions::switch_to(&mut status, version.number, state.inputs.now);
+    derive_size_texts(&mut status);
+    // The scan results of the old source no longer apply.
+    status
+        .conditions
+        .retain(|condition| ![scanned::CONDITION, rescan::AWAITING_FILES].contains(&condition.kind.as_str()));
+    status.scanned_root = Some(copy.root.clone());
+    status.source_outage = None;
+    status.report = None;
+    status.observed_generation = dataset.metadata.generation;
+    for source in status.homes.iter_mut().filter(|stored| stored.id() == copy.id()) {
+        claims::outdate(source);
+        source.keeping.is_former_source = false;
+    }
+    if let Some(protection) = &mut status.protection {
+        // The user has chosen this version, so the CopyRule accepts it. The other copies are then updated to it, even
+        // if the change would otherwise look like damage and stop them.
+        protection.version = version.number;
+        protection.files = version.files;
+        protection.previous = 0;
+        protection.peak = None;
+        protection.alarm = None;
+        protection.tasks.retain(|task| task.running);
+    }
+    state.known = status;
+    let message = format!(
+        "the dataset now reads from {uri}, which was verified and has {}{lost_files}{}{later}; later changes at the old source are \
+         not in it; if that returns, `fluvial verify {} --old-source` lists them",
+        describe(copy, version),
+        attributes_remark(dataset, copy),
+        dataset.metadata.name
+    );
+    state.status.passes.result = Some(message);
+    state.status.operation.scan = None;
+    cutover::await_scan(state)
+}
+
+fn attributes_remark(dataset: &Dataset, copy: &DatasetCopy) -> &'static str {
+    match dataset.lacks_attributes_in(copy) {
+        true if copy.keeping.lacks_attributes => "; some of its objects lack their content types, metadata and tags",
+        true => "; as a folder, it lacks the content types, metadata and tags of the old source's objects",
+        false => "",
+    }
+}
+
+/// Describes a version for messages. If it is the copy's own, this includes until when the sources were known to have it.
+fn describe(copy: &DatasetCopy, version: &Version) -> String {
+    let seen = version.replaced_time.map_or(version.time, |replaced| replaced.min(copy.verified_time));
+    let is_later = version.has_root(&copy.root) && seen.as_second() > version.time.as_second();
+    let seen = if is_later { format!(", current at {seen:.0}") } else { String::new() };
+    let files = if version.files == 1 { "file" } else { "files" };
+    format!("{} of {:.0} ({} {files}{seen})", kept::label(version), version.time, version.files)
+}
+
+/// Chooses the copy that becomes the source, and the version that it must have. The copy is the one that the operation
+/// names or has already begun with, and otherwise the best candidate.
+fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(DatasetCopy, Version), Next> {
+    let inputs = state.inputs;
+    let begun = state.status.copies.first().cloned();
+    let operation = inputs.operation;
+    let name = &dataset.metadata.name;
+    // Once resolved, the version is found by its number, because a tag or a time could name another one later.
+    let reference = match state.status.version {
+        Some(number) if begun.is_some() || !operation.spec.version.is_empty() => number.to_string(),
+        _ => operation.spec.version.clone(),
+    };
+    let named = match state.known.resolve_at(&reference, inputs.now).cloned() {
+        _ if reference.is_empty() => None,
+        Ok(version) => Some(version),
+        Err(why) => return Err(state.fail(Reason::NoSuchVersion, &format!("dataset \"{name}\" {why}"))),
+    };
+    let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
+    let uri_in = |storage: &str| Uri::parse(&inputs.storages.get(storage)?.spec.uri).ok()?.join(path).ok();
+    let is_named = |dataset_copy: &DatasetCopy| {
+        operation.target().is_none_or(|storage| storage == dataset_copy.storage)
+            && (path.is_empty() || uri_in(&dataset_copy.storage).is_some_and(|uri| uri.to_string() == dataset_copy.uri))
+            && begun
+                .as_ref()
+                .is_none_or(|copy| (&copy.storage, &copy.uri) == (&dataset_copy.storage, &dataset_copy.uri))
+    };
+    let mut successors = dataset.successors();
+    successors.retain(|(dataset_copy, _)| is_named(dataset_copy));
+    if let Some(version) = &named {
+        if !state.known.homes.iter().any(|dataset_copy| dataset_copy.has_files_of(version)) {
+            let message = format!(
+                "no copy has kept {}: `fluvial dataset versions {name}` lists the restore points",
+                kept::label(version)
+            );
+            return Err(state.fail(Reason::VersionGone, &message));
+        }
+        // Prefer a copy that can supply the whole version, then one that is already at that version, then a mirror.
+        successors.sort_by_key(|(dataset_copy, _)| {
+            (!dataset_copy.supplies(version), !version.has_root(&dataset_copy.root), !dataset_copy.mirror)
+        });
+    }
+    if let Some((dataset_copy, own)) = successors.first() {
+        // Going back discards files, so it happens only if the user has named the version.
+        if named.is_none() && !own.has_root(&dataset_copy.root) {
+            let storage = &dataset_copy.storage;
+            let number = own.number;
+            let message = format!(
+                "a failed pass has left the copy in {storage} between two versions; to go back to the last whole one, and lose \
+                 what that pass wrote, run `fluvial cutover {name}@{number} --to {storage} --source-lost`"
+            );
+            return Err(state.fail(Reason::NoCopy, &message));
+        }
+        return Ok((DatasetCopy::clone(dataset_copy), named.unwrap_or_else(|| Version::clone(own))));
+    }
+    // No copy can become the source. Say for each one why not.
+    let others = state
+        .known
+        .homes
+        .iter()
+        .filter(|dataset_copy| is_named(dataset_copy) && dataset_copy.state != CopyState::Removing);
+    let why = |dataset_copy: &DatasetCopy| match &dataset_copy.claim.conflict {
+        _ if dataset.has_source_in(dataset_copy) => format!(
+            "the copy in {} is the source already: choose another copy, or make one with `fluvial sync {name}@VERSION --to STORAGE`",
+            dataset_copy.storage
+        ),
+        Some(conflict) if dataset_copy.outage.is_none() => conflict.clone(),
+        _ => format!("the copy in {} is {}", dataset_copy.storage, dataset_copy.state_name().to_lowercase()),
+    };
+    let reasons: Vec<String> = others.map(why).collect();
+    let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
+    let message = if reasons.is_empty() { format!("the dataset has no copy in {place}") } else { reasons.join("; ") };
+    Err(state.fail(Reason::NoCopy, &message))
+}
+
+/// If some copy has a later version than the new source, keeps the latest such version. Returns a remark for the result
+/// message.
+fn keep_later_version(status: &mut DatasetStatus, taken: &Version) -> String {
+    let is_later = |version: &&Version| {
+        version.number != taken.number && (version.number == status.version || version.time > taken.time)
+    };
+    let holders = |version: &Version| -> Vec<&str> {
+        let homes = status.homes.iter().filter(|copy| version.roots().any(|root| copy.holds_whole(root)));
+        homes.map(|copy| copy.storage.as_str()).collect()
+    };
+    let held = status.versions.iter().rev().filter(is_later).find(|version| !holders(version).is_empty());
+    let Some((later, storages)) = held.map(|version| (version.clone(), holders(version).join(", "))) else {
+        if status.version == taken.number {
+            return String::new();
+        }
+        return format!("; version {} was only at the old source", status.version);
+    };
+    let outcome = match going_back::keep(status, &later, "before-cutover") {
+        Ok(how) => format!("is kept {how}"),
+        Err(why) => format!("could not be tagged: {why}"),
+    };
+    format!("; the copy in {storages} has the later version {}, which {outcome}", later.number)
+}

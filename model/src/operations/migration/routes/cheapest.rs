@@ -1,0 +1,185 @@
+//! ③ Chooses among the possible routes. A copy at the target's own site is preferred, and then the lowest known price.
+
+use std::collections::BTreeMap;
+use std::slice;
+
+use super::{private_stores, through};
+use crate::kinds::{
+    DataMigrate, Dataset, DatasetCopy, MigrateMode, MigrateVerify, Operation as _, OperationPhase, Storage,
+};
+use crate::operations::migration::context::State;
+use crate::operations::migration::external;
+use crate::operations::migration::order::Peer;
+use crate::protocol::desired::Endpoint;
+use crate::routing::pricing::{Prices, Rate};
+use crate::routing::route::{self, NoRoute, Route, Source};
+use crate::routing::sites::{self, Sites};
+
+pub(crate) fn prices<'a>(state: &State<'a>, dataset: &Dataset, verify: MigrateVerify) -> Prices<'a> {
+    let mut sites = Sites::new(dataset, state.inputs.storages, state.inputs.clusters);
+    sites.declared.extend(external::declared(state.inputs.operation));
+    Prices { sites, links: state.inputs.links, verify }
+}
+
+/// The best route from any of `sources`. Among equally good routes, the earlier source wins.
+pub(crate) fn route(
+    state: &State<'_>,
+    prices: &Prices<'_>,
+    sources: &[Source],
+    target: &Storage,
+) -> Result<Route, NoRoute> {
+    let first = usual(state, prices, sources, target)?;
+    let others = sources.iter().filter(|source| **source != first.source && is_as_good(state, source, target));
+    let others: Vec<Route> =
+        others.filter_map(|source| usual(state, prices, slice::from_ref(source), target).ok()).collect();
+    let mut best = by_best_agent(state, prices, first, target);
+    let mut passed_over = Vec::new();
+    // Skip routes that only assume that another machine has the same files at the same path.
+    let is_sure = |route: &Route| route.relay.is_some() || route.source.reached_by(&route.executor);
+    for other in others.into_iter().filter(is_sure) {
+        let mut other = by_best_agent(state, prices, other, target);
+        if other.1 < best.1 {
+            std::mem::swap(&mut best, &mut other);
+        }
+        let price =
+            if other.1.is_unknown { "an unknown price".to_owned() } else { format!("{:.4} per GB", other.1.per_gb) };
+        passed_over.push(format!("not cheaper: from {} by {}, at {price}", other.0.source.what, other.0.executor));
+    }
+    best.0.reasons.extend(passed_over);
+    Ok(best.0)
+}
+
+fn usual(state: &State<'_>, prices: &Prices<'_>, sources: &[Source], target: &Storage) -> Result<Route, NoRoute> {
+    if let Some(route) = through::chosen(state, prices, sources, target) {
+        return route;
+    }
+    if target.metadata.name.is_empty() && state.inputs.operation.target_claim().is_none() {
+        return external::route(sources, target, prices.sites.clusters, state.inputs.scope());
+    }
+    private_stores::choose(state, sources, target)
+}
+
+/// Returns `usual` with its rate, unless an agent near the source or the target can copy from the same source for less.
+fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &Storage) -> (Route, Rate) {
+    let source = usual.source.clone();
+    let mut rate = prices.rate(&usual, target);
+    if usual.relay.as_ref().is_some_and(|relay| relay.cluster == state.inputs.operation.spec.through) {
+        return (usual, rate);
+    }
+    let mut ends = prices.sites.of_source(&source);
+    ends.push(prices.sites.of_target(target, &usual.executor));
+    let mut best = usual;
+    let has_private_store = !private_stores::found(state).is_empty() || route::is_service(target);
+    for (name, cluster) in prices.sites.clusters {
+        let agent = prices.sites.of_agent(name);
+        let is_near = ends.iter().any(|end| end.is_known() && (end.cluster == *name || end.is_in(&agent.cloud)));
+        let mut keepers = target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
+        if !is_near
+            || has_private_store
+            || !source.reached_by(name)
+            || keepers.any(|keeper| !keeper.is_empty() && keeper != name)
+        {
+            continue;
+        }
+        let own = Source { cluster: Some(name.clone()), ..source.clone() };
+        let alone = BTreeMap::from([(name.clone(), cluster.clone())]);
+        let Ok(found) = route::direct(&[own], target, &alone, state.inputs.scope()) else { continue };
+        let reasons =
+            vec![format!("chosen: push from {} by {name}, which costs less than by {}", source.what, best.executor)];
+        let found = Route { name: "push", source: source.clone(), reasons, ..found };
+        let its = prices.rate(&found, target);
+        if !its.is_unknown && (rate.is_unknown || its.per_gb < rate.per_gb) {
+            best = found;
+            rate = its;
+        }
+    }
+    // The route is not really local if the bytes travel: the cluster that lists a bucket may be far from the bucket.
+    if best.name == "local" && rate.travels {
+        best.name = if source.endpoints.iter().all(|endpoint| endpoint.uri.is_local()) { "push" } else { "pull" };
+        best.reasons.iter_mut().take(1).for_each(|chosen| *chosen = chosen.replacen("local", best.name, 1));
+    }
+    (best, rate)
+}
+
+/// Whether a source may be chosen because it is cheaper. It must yield the same copy, and must not be changed while it
+/// is read.
+fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
+    let is_it = |copy: &&DatasetCopy| {
+        route::copy_source(copy, state.inputs.storages)
+            .is_some_and(|held| held.what == source.what && held.endpoints[0].uri == source.endpoints[0].uri)
+    };
+    let Some(copy) = state.known.homes.iter().find(is_it) else {
+        return state.known.is_scanned() && state.chosen.is_none();
+    };
+    let is_updated =
+        |peer: &Peer<'_>| !peer.migration.spec.common.dry_run && peer.migration.target() == Some(copy.storage.as_str());
+    let is_itself = copy.is_in(target) && !state.inputs.operation.spec.mode.makes_new_copy();
+    source.root.as_ref().is_some_and(|root| copy.holds_whole(root))
+        && copy.keeping.replaced_by.is_none()
+        && !(copy.mirror && (is_itself || state.inputs.peers.iter().any(is_updated)))
+        && !loses_attributes(state, &source.endpoints, target)
+}
+
+/// Whether objects would lose their content types, metadata and tags if they were read from `copy`, which is the case
+/// when a copy in a directory lies between two object stores.
+pub(crate) fn loses_attributes(state: &State<'_>, copy: &[Endpoint], target: &Storage) -> bool {
+    copy.iter().any(|endpoint| endpoint.is_home)
+        && sites::endpoint_of(target).is_some_and(|endpoint| endpoint.uri.is_object_store())
+        && state.inputs.dataset.is_some_and(Dataset::has_object_attributes)
+}
+
+/// Reorders the sources of a chosen version. Those that would lose the objects' attributes, and those that are known to
+/// be unreadable, go last.
+pub(crate) fn prefer_attributes(state: &State<'_>, sources: &mut [Source], target: &Storage) {
+    let is_unreadable = |source: &Source| state.known.source_problem().is_some() && !state.is_copy(source);
+    sources.sort_by_key(|source| is_unreadable(source) || loses_attributes(state, &source.endpoints, target));
+}
+
+/// The route to `target` from a copy that does not exist yet, but will be made in the Storage `from`.
+pub(crate) fn onward(
+    state: &State<'_>,
+    prices: &Prices<'_>,
+    from: &Storage,
+    target: &Storage,
+) -> Option<(Route, Rate)> {
+    let source = Source {
+        endpoints: vec![sites::endpoint_of(from)?],
+        cluster: Some(from.spec.cluster.clone()),
+        root: state.known.root.clone(),
+        maybe_shared: false,
+        is_mirror: false,
+        has_outage: false,
+        what: format!("the copy in {}", from.metadata.name),
+    };
+    let route = usual(state, prices, &[source], target)
+        .ok()
+        .filter(|route| !loses_attributes(state, &route.source.endpoints, target))?;
+    Some(by_best_agent(state, prices, route, target))
+}
+
+/// Why a pass should wait: another operation is making a copy that will be cheaper to read. A pass waits only for
+/// operations with a running pass. A waiting operation has none, so two operations never wait for each other.
+pub(crate) fn reason_to_wait(state: &State<'_>, prices: &Prices<'_>, rate: Rate, target: &Storage) -> Option<String> {
+    let own = state.inputs.operation;
+    let copies_once = |operation: &DataMigrate| {
+        matches!(operation.spec.mode, MigrateMode::Copy | MigrateMode::Sync)
+            && operation.spec.from.dataset.is_some()
+            && operation.spec.follow.is_none()
+            && !own.spec.copy.keep_owners
+            && !own.spec.copy.keep_locks
+            && !operation.spec.common.dry_run
+    };
+    let running = state.inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);
+    let mut copying = running.filter(|peer| {
+        copies_once(own)
+            && copies_once(peer)
+            && peer.spec.version == own.spec.version
+            && peer.phase() != OperationPhase::Paused
+    });
+    copying.find_map(|peer| {
+        let name = &peer.metadata.name;
+        let storage = peer.target()?;
+        let (_, onward) = onward(state, prices, state.inputs.storages.get(storage)?, target)?;
+        prices.saves(rate, onward).then(|| format!("waits for {name}, whose copy in {storage} will be cheaper to read"))
+    })
+}

@@ -1,0 +1,81 @@
+//! ③ Finds out whether a store is private to its cluster, and then routes around it.
+//!
+//! Routing first assumes that every agent reaches every server. If a pass relies on that, and there is a route that does
+//! not, the agent probes the store before it begins. A failed probe ends the pass with nothing written, and the next
+//! pass leaves the store to the agent of its own cluster. So a pull becomes a push, and a push becomes a relay.
+
+use std::slice;
+
+use jiff::SignedDuration;
+
+use crate::kinds::Storage;
+use crate::kinds::datamigrate::{Ends, PrivateStores};
+use crate::operations::migration::context::{State, failure};
+use crate::protocol::desired::MigrateWork;
+use crate::protocol::report::MigrateReport;
+use crate::reason::Reason;
+use crate::routing::route::{self, NoRoute, Route, Source};
+
+/// How long a follower trusts a failed probe. The store may only have been down, and the first route is often cheaper.
+const TRUSTED_FOR: SignedDuration = SignedDuration::from_hours(1);
+
+/// The ends (source or target) that this operation has found to be reachable only from their own clusters.
+pub(crate) fn found(state: &State<'_>) -> Ends {
+    state.status.passes.private_stores.as_ref().map(|found| found.ends).unwrap_or_default()
+}
+
+/// Like [`route::choose`], with what this operation has found out.
+pub(crate) fn choose(state: &State<'_>, sources: &[Source], target: &Storage) -> Result<Route, NoRoute> {
+    let mut route = route::choose_around(found(state), sources, target, state.inputs.clusters, state.inputs.scope())?;
+    route.reasons.extend(state.status.passes.private_stores.iter().flat_map(|found| found.errors.clone()));
+    Ok(route)
+}
+
+/// The ends that the executor of `route` must probe: those of other clusters that another route would avoid. A store
+/// that is known to be down is not probed, because no route reaches it.
+pub(crate) fn to_probe(state: &State<'_>, route: &Route, target: &Storage) -> Ends {
+    let Route { source, executor, .. } = route;
+    if route.relay.is_some() || source.endpoints.is_empty() || source.has_outage || target.outage().is_some() {
+        return Ends::default();
+    }
+    let known = found(state);
+    let has_route = |private| {
+        route::choose_around(private, slice::from_ref(source), target, state.inputs.clusters, state.inputs.scope())
+            .is_ok()
+    };
+    let is_foreign = |cluster: &String| !cluster.is_empty() && cluster != executor;
+    let is_routed_here = !target.metadata.name.is_empty() || state.inputs.operation.target_claim().is_some();
+    let reads_foreign_store = source.cluster.as_ref().is_some_and(is_foreign) && source.reached_by(executor);
+    Ends {
+        source: is_routed_here && reads_foreign_store && has_route(Ends { source: true, ..known }),
+        target: is_routed_here && is_foreign(&target.spec.cluster) && has_route(Ends { target: true, ..known }),
+    }
+}
+
+/// Whether a pass has ended with a failed probe. If so, records it for the next pass.
+pub(crate) fn record(state: &mut State<'_>, executor: &str, work: &MigrateWork, report: &MigrateReport) -> bool {
+    let (reason, message) = failure(report);
+    let known = found(state);
+    let ends = match reason {
+        Reason::SourceNotReached => Ends { source: true, ..known },
+        Reason::TargetNotReached => Ends { target: true, ..known },
+        _ => known,
+    };
+    if ends == known {
+        return false;
+    }
+    let passes = &mut state.status.passes;
+    let mut errors = passes.private_stores.take().map(|found| found.errors).unwrap_or_default();
+    errors.push(format!("tried by {executor}: {message}"));
+    passes.private_stores = Some(PrivateStores { ends, errors, time: state.inputs.now });
+    // The pass ended before it took the copy over, so `takeOver` must still apply to the next pass.
+    let claim = work.preconditions.as_ref().and_then(|preconditions| preconditions.claim.as_ref());
+    passes.took_over &= !(work.updates_mirror() && claim.is_some_and(|(_, token)| token.take_over));
+    true
+}
+
+/// Lets a follower try its first route again once the finding is old. Call it between two passes.
+pub(crate) fn forget_if_old(state: &mut State<'_>) {
+    let now = state.inputs.now;
+    state.status.passes.private_stores.take_if(|found| now.duration_since(found.time) > TRUSTED_FOR);
+}

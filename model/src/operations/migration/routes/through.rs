@@ -1,0 +1,105 @@
+//! ③ Relays that a user chooses with `through`, because a relay sends fewer bytes than the files have. A dry run
+//! suggests one if a sample of the files shows that it pays.
+
+use crate::display::amount;
+use crate::kinds::datamigrate::{Leg, LegKind};
+use crate::kinds::{MigrateMode, Storage};
+use crate::operations::migration::context::State;
+use crate::routing::pricing::Prices;
+use crate::routing::route::{self, NoRoute, Route, Source};
+use crate::routing::sites;
+use crate::transfer::{Payload, Traffic};
+
+/// A relay is suggested if it lowers the cost of the traffic to this share, or less.
+const WORTHWHILE: f64 = 0.9;
+
+/// The route through the cluster that the operation names. `None` if it names none, or if the best of the `sources` is a
+/// copy.
+pub(crate) fn chosen(
+    state: &State<'_>,
+    prices: &Prices<'_>,
+    sources: &[Source],
+    target: &Storage,
+) -> Option<Result<Route, NoRoute>> {
+    let operation = state.inputs.operation;
+    let named = &operation.spec.through;
+    let through = if operation.fans_out() { route::through_for(named, Some(target)) } else { named };
+    let source = sources.first().filter(|source| !source.endpoints.iter().any(|endpoint| endpoint.is_home))?;
+    (!through.is_empty()).then(|| by(state, prices, through, source, target))
+}
+
+/// The route through the agent of `through`. If the target's Storage names that cluster too, the cheapest other agent writes.
+fn by(
+    state: &State<'_>,
+    prices: &Prices<'_>,
+    through: &str,
+    source: &Source,
+    target: &Storage,
+) -> Result<Route, NoRoute> {
+    let clusters = state.inputs.clusters;
+    let scope = state.inputs.scope();
+    let to = |executor: &str| route::relayed_by((through, executor), source, target, clusters, scope);
+    if target.spec.cluster != through {
+        return to(&target.spec.cluster);
+    }
+    let others = clusters.keys().filter(|name| *name != through && is_open_to_all(target));
+    let routes = others.filter_map(|name| to(name).ok()).map(|route| (prices.rate(&route, target), route));
+    let best = routes.reduce(|best, other| if other.0 < best.0 { other } else { best });
+    best.map(|(_, route)| route).ok_or_else(|| {
+        let why = format!(
+            "a relay needs two clusters, but {} belongs to {through} too, and no other cluster can write to it",
+            target.spec.uri
+        );
+        NoRoute { reasons: vec![why], ..NoRoute::default() }
+    })
+}
+
+/// Whether the agent of any cluster can reach a Storage.
+fn is_open_to_all(target: &Storage) -> bool {
+    let is_open = |secret: &crate::kinds::EncryptOption| secret.value_from.secret_key_ref.cluster.is_empty();
+    sites::endpoint_of(target).is_some_and(|endpoint| endpoint.uri.is_object_store())
+        && !route::is_service(target)
+        && target.spec.encrypt_options.iter().all(is_open)
+}
+
+/// Whether a dry run should sample the files, because a relay would pay if they compressed well.
+pub(crate) fn needs_sample(state: &State<'_>, prices: &Prices<'_>, direct: &Route, target: &Storage) -> bool {
+    let byte = Payload { bytes: 1, requests: 0 };
+    let best_case = Traffic { relayed_percent: Some(0), ..prices.through_agent(direct, byte, byte) };
+    suggestion(state, prices, direct, target, &best_case).is_some()
+}
+
+/// The advice to use the relay that saves the most, for the plan of a dry run.
+pub(crate) fn suggestion(
+    state: &State<'_>,
+    prices: &Prices<'_>,
+    direct: &Route,
+    target: &Storage,
+    traffic: &Traffic,
+) -> Option<String> {
+    let spec = &state.inputs.operation.spec;
+    let applies = spec.common.dry_run
+        && matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover)
+        && !spec.copy.server_side
+        && spec.copy.restore_archived.is_none()
+        && direct.relay.is_none()
+        && direct.source.endpoints.iter().all(|endpoint| !endpoint.is_home);
+    let percent = traffic.relayed_percent.filter(|_| applies)?;
+    let cost_of = |route: &Route| {
+        let share = |leg: &Leg| if leg.kind == LegKind::Relay { percent as f64 / 100.0 } else { 1.0 };
+        prices.legs(route, target, traffic).iter().map(|leg| Some(leg.cost? * share(leg))).sum::<Option<f64>>()
+    };
+    let now = cost_of(direct).filter(|cost| *cost > 0.0)?;
+    let relayed = state
+        .inputs
+        .clusters
+        .keys()
+        .filter_map(|through| Some((through, cost_of(&by(state, prices, through, &direct.source, target).ok()?)?)));
+    let (through, cost) = relayed.min_by(|one, other| one.1.total_cmp(&other.1))?;
+    (cost <= now * WORTHWHILE).then(|| {
+        format!(
+            "by a sample of the files, --through {through} would send about {percent}% of the bytes, and save about {}",
+            amount(now - cost)
+        )
+    })
+}

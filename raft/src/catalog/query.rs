@@ -1,0 +1,325 @@
+//! ② Reading the catalog: a key, a page of keys at a revision, the events of the kept history.
+//!
+//! Invariants: each function reads one consistent state; an older state is computed from the current state by undoing
+//! the later changes (see `schema`).
+
+use std::sync::Arc;
+
+use fluvial_base::store::{Event, KeyValue, Revision, prefix_end};
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, OptionalExtension as _, Row, ToSql, params};
+
+use crate::catalog::schema::read_state;
+use crate::database::{signed, unsigned};
+use crate::store::{ListRequest, Listing, PAGE_BYTES, REMAINING_CAP, StoreError};
+
+/// History rows read at once for a watcher that fell behind. More than the 512 writes that one revision can have, so
+/// that a page always holds a whole revision.
+const HISTORY_PAGE: usize = 1024;
+/// Up to this many changes are undone by scanning the history by revision; above it, history is looked up by key.
+const FEW_CHANGES: u64 = 10_000;
+
+/// Converts a database error to a store error.
+pub fn failed(error: rusqlite::Error) -> StoreError {
+    match error.sqlite_error_code() {
+        Some(rusqlite::ErrorCode::DatabaseCorrupt | rusqlite::ErrorCode::NotADatabase) => {
+            StoreError::Corrupt { what: format!("the catalog: {error}") }
+        }
+        _ => StoreError::storage(error),
+    }
+}
+
+fn text(key: Vec<u8>) -> rusqlite::Result<String> {
+    String::from_utf8(key)
+        .map_err(|error| rusqlite::Error::FromSqlConversionFailure(0, rusqlite::types::Type::Blob, Box::new(error)))
+}
+
+fn kv(row: &Row<'_>) -> rusqlite::Result<KeyValue> {
+    Ok(KeyValue {
+        key: text(row.get(0)?)?,
+        value: row.get(1)?,
+        create_revision: Revision(unsigned(row.get(2)?)),
+        mod_revision: Revision(unsigned(row.get(3)?)),
+    })
+}
+
+/// Reads the current value of `key`.
+pub fn get(db: &Connection, key: &str) -> rusqlite::Result<Option<KeyValue>> {
+    db.prepare_cached("SELECT key, value, create_revision, mod_revision FROM fv_objects WHERE key = ?1")?
+        .query_row([key.as_bytes()], kv)
+        .optional()
+}
+
+/// Like [`get`], for callers outside a transaction.
+pub fn get_now(db: &Connection, key: &str) -> Result<Option<KeyValue>, StoreError> {
+    get(db, key).map_err(failed)
+}
+
+/// One page of the keys under `prefix`, at `revision` or now.
+pub fn list(db: &mut Connection, request: &ListRequest) -> Result<Listing, StoreError> {
+    let ListRequest { ref prefix, ref after, limit, revision, counts_remaining, .. } = *request;
+    let txn = db.transaction().map_err(failed)?;
+    let state = read_state(&txn).map_err(failed)?;
+    let at = revision.map_or(state.revision, |revision| revision.0);
+    if at > state.revision {
+        return Err(StoreError::FutureRevision { asked: Revision(at), newest: Revision(state.revision) });
+    }
+    if at < state.compacted {
+        return Err(StoreError::Compacted { oldest: Revision(state.compacted) });
+    }
+    let since = if at == state.revision { Since::Nothing } else { changes_since(&txn, at).map_err(failed)? };
+    let limit = limit.unwrap_or(usize::MAX >> 1);
+    // The lower end is exclusive after a key and inclusive at the prefix.
+    let after = after.as_ref().filter(|after| *after >= prefix);
+    let lower = after.unwrap_or(prefix);
+    let upper = prefix_end(prefix);
+    let from = if after.is_some() { ">" } else { ">=" };
+    let to = if upper.is_some() { "key < ?2" } else { "?2 IS NULL" };
+    let max_bytes = request.max_bytes.unwrap_or(usize::MAX);
+    let (rows, more) =
+        read_rows(&txn, &rows_sql(since, from, to), lower, upper.as_deref(), at, limit, max_bytes).map_err(failed)?;
+    let remaining = match rows.last() {
+        _ if !counts_remaining => None,
+        Some(last) if more => Some(count(&txn, since, to, &last.key, upper.as_deref(), at).map_err(failed)?),
+        _ => Some(u64::from(more)),
+    };
+    Ok(Listing { items: rows, revision: Revision(at), more, remaining })
+}
+
+/// How many changes followed the listed revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Since {
+    Nothing,
+    Little,
+    TooMany,
+}
+
+fn changes_since(db: &Connection, at: u64) -> rusqlite::Result<Since> {
+    let found: i64 = db
+        .prepare_cached("SELECT count(*) FROM (SELECT 1 FROM fv_history WHERE revision > ?1 LIMIT ?2)")?
+        .query_row([signed(at), signed(FEW_CHANGES)], |row| row.get(0))?;
+    Ok(if unsigned(found) < FEW_CHANGES { Since::Little } else { Since::TooMany })
+}
+
+/// Keys in `?1..?2` as they were at revision `?3`, at most `?4`, in order.
+fn rows_sql(since: Since, from: &str, to: &str) -> String {
+    if since == Since::Nothing {
+        return format!(
+            "SELECT key, value, create_revision, mod_revision FROM fv_objects
+             WHERE key {from} ?1 AND {to} AND mod_revision <= ?3 ORDER BY key LIMIT ?4"
+        );
+    }
+    // With few changes, scan the index of revisions once; the unary plus makes SQLite choose that index. With many
+    // changes, look up the history of each key.
+    let (once, sign) = if since == Since::Little { ("MATERIALIZED", "+") } else { ("NOT MATERIALIZED", "") };
+    // A key's first change after ?3 is the one that replaced a value from ?3 or earlier. Its column `previous`
+    // therefore holds the key's value at ?3.
+    format!(
+        "WITH changed AS {once} (
+           SELECT key, previous, previous_create, previous_mod FROM fv_history
+           WHERE {sign}key {from} ?1 AND {sign}{to} AND revision > ?3 AND previous_mod <= ?3)
+         SELECT key, value, create_revision, mod_revision FROM (
+           SELECT key, value, create_revision, mod_revision FROM fv_objects
+           WHERE key {from} ?1 AND {to} AND mod_revision <= ?3
+           UNION ALL SELECT key, previous, previous_create, previous_mod FROM changed)
+         ORDER BY key LIMIT ?4"
+    )
+}
+
+/// Returns a page, and whether more rows follow it.
+fn read_rows(
+    db: &Connection,
+    sql: &str,
+    lower: &str,
+    upper: Option<&[u8]>,
+    at: u64,
+    limit: usize,
+    max_bytes: usize,
+) -> rusqlite::Result<(Vec<KeyValue>, bool)> {
+    let with_next = i64::try_from(limit.saturating_add(1)).unwrap_or(i64::MAX);
+    let mut statement = db.prepare_cached(sql)?;
+    let mut rows = statement.query(params![lower.as_bytes(), upper, signed(at), with_next])?;
+    let mut items = Vec::new();
+    let mut bytes = 0;
+    while let Some(row) = rows.next()? {
+        if items.len() >= limit || bytes >= max_bytes {
+            return Ok((items, true));
+        }
+        let item = kv(row)?;
+        bytes += item.key.len() + item.value.len();
+        items.push(item);
+    }
+    Ok((items, false))
+}
+
+fn count(db: &Connection, since: Since, to: &str, last: &str, upper: Option<&[u8]>, at: u64) -> rusqlite::Result<u64> {
+    let newest = since == Since::Nothing;
+    let sql = if newest {
+        // Without a condition on the revision, SQLite can count the rows from the index of keys alone.
+        format!("SELECT count(*) FROM (SELECT 1 FROM fv_objects WHERE key > ?1 AND {to} LIMIT ?3)")
+    } else {
+        format!("SELECT count(*) FROM ({})", rows_sql(since, ">", to))
+    };
+    let cap = signed(REMAINING_CAP);
+    let mut statement = db.prepare_cached(&sql)?;
+    let counted: i64 = if newest {
+        statement.query_row(params![last.as_bytes(), upper, cap], |row| row.get(0))?
+    } else {
+        statement.query_row(params![last.as_bytes(), upper, signed(at), cap], |row| row.get(0))?
+    };
+    Ok(unsigned(counted))
+}
+
+/// The oldest revision that can be listed and watched from.
+pub fn oldest(db: &Connection) -> Result<Revision, StoreError> {
+    read_state(db).map(|state| Revision(state.compacted)).map_err(failed)
+}
+
+/// Returns whole revisions of events under `prefix` after `after`, oldest first, and the revision they are complete up
+/// to.
+///
+/// Ten thousand watchers of a few keys each may fall behind at once, so small results are looked up by key instead of
+/// scanning the history.
+pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec<Arc<Event>>, Revision), StoreError> {
+    let txn = db.transaction().map_err(failed)?;
+    let state = read_state(&txn).map_err(failed)?;
+    if after.0 < state.compacted {
+        return Err(StoreError::Compacted { oldest: Revision(state.compacted) });
+    }
+    let mut upto = Revision(state.revision);
+    let changes = match changes_if_few(&txn, prefix, after).map_err(failed)? {
+        Some(changes) => changes,
+        None => {
+            let sql = "SELECT revision, key FROM fv_history WHERE revision > ?1 ORDER BY revision, key LIMIT ?2";
+            let page = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
+            let changes = read_changes(&txn, sql, params![signed(after.0), page]).map_err(failed)?;
+            // The last revision of a full page may be incomplete, so leave that for the next page.
+            if let Some((last, _)) = changes.get(HISTORY_PAGE - 1) {
+                upto = Revision(last.0 - 1);
+            }
+            changes
+        }
+    };
+    let mut events: Vec<Arc<Event>> = Vec::new();
+    let mut bytes = 0;
+    for (revision, key) in changes.into_iter().filter(|(revision, key)| *revision <= upto && key.starts_with(prefix)) {
+        if bytes >= PAGE_BYTES && events.last().is_some_and(|last| last.revision != revision) {
+            return Ok((events, Revision(revision.0 - 1)));
+        }
+        let event = read_event(&txn, revision, key).map_err(failed)?;
+        bytes += event_bytes(&event);
+        events.push(Arc::new(event));
+    }
+    Ok((events, upto))
+}
+
+/// About how much memory an event takes.
+pub fn event_bytes(event: &Event) -> usize {
+    let value = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
+    128 + event.key.len() + value(&event.value) + value(&event.previous)
+}
+
+/// All changes under `prefix` after `after`, if the history has few of these keys.
+fn changes_if_few(db: &Connection, prefix: &str, after: Revision) -> rusqlite::Result<Option<Vec<(Revision, String)>>> {
+    let Some(end) = prefix_end(prefix) else { return Ok(None) };
+    let max = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
+    let found: i64 = db
+        .prepare_cached("SELECT count(*) FROM (SELECT 1 FROM fv_history WHERE key >= ?1 AND key < ?2 LIMIT ?3)")?
+        .query_row(params![prefix.as_bytes(), end, max], |row| row.get(0))?;
+    if found >= max {
+        return Ok(None);
+    }
+    let sql = "SELECT revision, key FROM fv_history INDEXED BY fv_history_key
+               WHERE key >= ?1 AND key < ?2 AND revision > ?3 ORDER BY revision, key";
+    read_changes(db, sql, params![prefix.as_bytes(), end, signed(after.0)]).map(Some)
+}
+
+/// The revisions and keys of changes, without their values.
+fn read_changes(db: &Connection, sql: &str, bounds: &[&dyn ToSql]) -> rusqlite::Result<Vec<(Revision, String)>> {
+    db.prepare_cached(sql)?
+        .query_map(bounds, |row| Ok((Revision(unsigned(row.get(0)?)), text(row.get(1)?)?)))?
+        .collect()
+}
+
+fn read_event(db: &Connection, revision: Revision, key: String) -> rusqlite::Result<Event> {
+    let change = (key.as_bytes(), signed(revision.0));
+    let mut history = db.prepare_cached(
+        "SELECT key, previous, previous_create, previous_mod, deleted FROM fv_history WHERE key = ?1 AND revision = ?2",
+    )?;
+    let (previous, is_deleted) = history.query_row(change, |row| {
+        let existed = row.get_ref(1)? != ValueRef::Null;
+        Ok((existed.then(|| kv(row)).transpose()?, row.get::<_, bool>(4)?))
+    })?;
+    if is_deleted {
+        return Ok(Event { revision, key, value: None, previous });
+    }
+    // The written value is the next change's previous value, or else the current value.
+    let mut later = db.prepare_cached(
+        "SELECT key, previous, previous_create, ?2 FROM fv_history WHERE key = ?1 AND revision > ?2
+         ORDER BY revision LIMIT 1",
+    )?;
+    let value = match later.query_row(change, kv).optional()? {
+        Some(written) => written,
+        None => db
+            .prepare_cached("SELECT key, value, create_revision, ?2 FROM fv_objects WHERE key = ?1")?
+            .query_row(change, kv)?,
+    };
+    Ok(Event { revision, key, value: Some(value), previous })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Keys that were created, changed, deleted and recreated, one change in each revision.
+    fn history(db: &Connection) {
+        let write = |revision: i64, key: &str, old: Option<i64>, new: bool| {
+            let previous = old.map(|old| format!("{key}@{old}").into_bytes());
+            db.execute(
+                "INSERT INTO fv_history VALUES (?1, ?2, ?3, ?4, ?5, ?5)",
+                params![revision, key.as_bytes(), !new, previous, old],
+            )
+            .unwrap();
+            db.execute("DELETE FROM fv_objects WHERE key = ?1", [key.as_bytes()]).unwrap();
+            if new {
+                let value = format!("{key}@{revision}").into_bytes();
+                db.execute("INSERT INTO fv_objects VALUES (?1, ?2, ?3, ?3)", params![key.as_bytes(), value, revision])
+                    .unwrap();
+            }
+        };
+        for (revision, key) in (1..=5).zip(["a", "b", "c", "d", "e"]) {
+            write(revision, key, None, true);
+        }
+        write(6, "b", Some(2), true);
+        write(7, "c", Some(3), false);
+        write(8, "b", Some(6), true);
+        write(9, "c", None, true);
+        write(10, "f", None, true);
+    }
+
+    #[test]
+    fn old_revisions_list_the_same_after_few_or_many_changes() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = crate::catalog::schema::open(&folder.path().join("catalog.db"), fluvial_model::catalog::PROJECTION)
+            .unwrap();
+        history(&db);
+        let at = |since, revision, limit| {
+            let sql = rows_sql(since, ">=", "key < ?2");
+            let rows = read_rows(&db, &sql, "a", Some(b"z"), revision, limit, usize::MAX).unwrap().0;
+            rows.into_iter().map(|kv| String::from_utf8(kv.value).unwrap()).collect::<Vec<_>>().join(" ")
+        };
+        for (revision, expected) in [
+            (5, "a@1 b@2 c@3 d@4 e@5"),
+            (6, "a@1 b@6 c@3 d@4 e@5"),
+            (7, "a@1 b@6 d@4 e@5"),
+            (8, "a@1 b@8 d@4 e@5"),
+            (10, "a@1 b@8 c@9 d@4 e@5 f@10"),
+        ] {
+            for since in [Since::Little, Since::TooMany] {
+                assert_eq!(at(since, revision, 9), expected, "{since:?}");
+            }
+        }
+        assert_eq!(at(Since::Little, 6, 3), "a@1 b@6 c@3");
+        assert_eq!((changes_since(&db, 9).unwrap(), changes_since(&db, 10).unwrap()), (Since::Little, Since::Little));
+    }
+}

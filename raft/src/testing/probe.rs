@@ -1,0 +1,54 @@
+//! Lets a simulation inspect a node's Raft state and catalog. Compiled only with debug assertions.
+
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver as _;
+
+use crate::catalog::position;
+use crate::node::RaftStore;
+use crate::simulation::{At, Probe, StateDigest};
+use crate::store::Store as _;
+
+impl RaftStore {
+    /// What Raft reports of this node.
+    pub fn probe(&self) -> Probe {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        Probe {
+            is_leader: metrics.state == ServerState::Leader,
+            vote: metrics.vote.into(),
+            last: metrics.last_log_index,
+            committed: metrics.local_committed.map(At::from),
+            applied: metrics.last_applied.map(At::from),
+            snapshot: metrics.snapshot.map(At::from),
+            purged: metrics.purged.map(At::from),
+            voters: metrics.membership_config.membership().voter_ids().collect(),
+            failed: self.failure().map(|failure| failure.reason).or(metrics
+                .running_state
+                .as_ref()
+                .err()
+                .map(ToString::to_string)),
+        }
+    }
+
+    /// A digest of the catalog's logical contents, and the log index it corresponds to.
+    pub fn state_digest(&self) -> Result<StateDigest, crate::StoreError> {
+        self.inner.shared.read(|db| {
+            let mut digest = 0;
+            for table in ["fv_objects", "fv_history", "fv_state"] {
+                let mut statement =
+                    db.prepare(&format!("SELECT * FROM {table} ORDER BY 1, 2")).map_err(crate::StoreError::storage)?;
+                let columns = statement.column_count();
+                let mut rows = statement.query([]).map_err(crate::StoreError::storage)?;
+                while let Some(row) = rows.next().map_err(crate::StoreError::storage)? {
+                    for column in 0..columns {
+                        let value = row.get_ref(column).map_err(crate::StoreError::storage)?;
+                        digest = crc32c::crc32c_append(digest, format!("{value:?}").as_bytes());
+                    }
+                }
+            }
+            let row = crate::catalog::schema::read_state(db).map_err(crate::StoreError::storage)?;
+            let at = position::Position::decode(row).map_err(crate::StoreError::storage)?;
+            Ok(StateDigest { entries: at.entries(), digest })
+        })
+    }
+}

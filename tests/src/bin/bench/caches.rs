@@ -1,0 +1,9 @@
+//! The benchmarks of mounts, engines and pods.
+
+pub(crate) mod bind;
+pub(crate) mod engines;
+pub(crate) mod idle_fs;
+pub(crate) mod model;
+pub(crate) mod mount;
+pub(crate) mod mounted;
+pub(crate) mod place;

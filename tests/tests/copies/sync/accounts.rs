@@ -1,0 +1,154 @@
+//! Verdicts about two places, and the accounts in SQL.
+
+use std::fs;
+use std::os::unix::net::UnixListener;
+
+use fluvial_tests::federation::{Api, Up};
+use fluvial_tests::servers::minio::Minio;
+use fluvial_tests::steps::s3_options;
+use serde_json::json;
+
+use super::{run, small_dataset};
+
+fn entries(api: &Api) -> Vec<String> {
+    let rows =
+        api.query("select storage || ' ' || class || ' ' || path as entry from copy_entries order by 1").unwrap();
+    rows.as_array().unwrap().iter().map(|row| row["entry"].as_str().unwrap().to_owned()).collect()
+}
+
+// Promise: accounts/sql
+// Promise: accounts/verdict
+// Promise: sync/old-source
+#[test]
+fn no_verdict_hides_an_entry_that_only_one_end_has() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = up.folder().join("odd");
+    let mirror = up.folder().join("one/odd");
+    small_dataset(api, up.folder());
+    fs::create_dir(&source).unwrap();
+    for name in ["stays", "leaves"] {
+        fs::write(source.join(name), name).unwrap();
+    }
+    run(api, &format!("dataset create odd --mount {} --option skip_unsupported=true --wait", source.display()), 0, "");
+    run(api, "sync odd --to one --wait", 0, "is up to date.");
+    assert_eq!(
+        api.query("select is_equal, copied from copy_accounts").unwrap(),
+        json!([{ "is_equal": 1, "copied": 2 }])
+    );
+
+    fs::remove_file(source.join("leaves")).unwrap();
+    run(api, "sync odd --to one --max-delete 0 --wait", 1, "TooManyDeletions");
+    assert_eq!(api.query("select is_equal from copy_accounts").unwrap(), json!([{ "is_equal": 0 }]));
+
+    UnixListener::bind(source.join("socket")).unwrap();
+    fs::write(mirror.join("theirs"), "theirs").unwrap();
+    let said =
+        run(api, "sync odd --to one --no-delete --name second --wait -v", 0, "is up to date, except for 3 entries");
+    for cause in ["1 left out: \"socket\"", "1 only at the target: \"leaves\"", "1 only at the target: \"theirs\""] {
+        assert!(said.contains(cause), "{said}");
+    }
+    run(api, "delete datamigrate second", 0, "");
+    assert_eq!(entries(api), ["one foreign theirs", "one left_out socket", "one retained leaves"]);
+    let totals = api.query("select is_equal, at_source, at_target from copy_accounts").unwrap();
+    assert_eq!(totals, json!([{ "is_equal": 0, "at_source": 2, "at_target": 3 }]));
+    assert_eq!(run(api, "dataset report odd", 0, "Unsupported socket").lines().count(), 1);
+    run(api, "verify odd", 0, "one/odd ended with 1 left out");
+
+    let comparison = format!("verify {} {}", source.display(), mirror.display());
+    run(api, &comparison, 1, "1 of the source's entries could not be compared");
+    run(api, &format!("{comparison} --allow-left-out"), 0, "1 left out");
+
+    let skips = r#"{"spec": {"options": {"skip_unsupported": "true"}}}"#;
+    api.kubectl(&["patch", "storage", "one", "--type=merge", "-p", skips]).unwrap();
+    let plan = api.fluvial(&["cutover", "odd", "--to", "one", "--dry-run"]).unwrap_or_else(|said| said);
+    assert!(plan.contains("the real run would stop: the source has entries that are not copied"), "{plan}");
+    run(api, "cutover odd --to one", 1, "--allow-left-out");
+    run(api, "cutover odd --to one --allow-left-out", 0, "source and copy are equal, except for 2 entries");
+    run(api, "verify odd --old-source", 0, "except for 1 entry");
+    fs::rename(source.join("socket"), source.join("another")).unwrap();
+    run(api, "verify odd --old-source", 1, "they are not the 1 that the cutover left out");
+    run(api, "verify odd --old-source --allow-left-out", 0, "another");
+
+    UnixListener::bind(mirror.join("late")).unwrap();
+    run(api, "cutover odd --undo", 0, "that no version holds were not counted (");
+}
+
+// Promise: inspections/one-location
+#[test]
+fn a_verdict_and_a_repair_concern_only_the_named_copy() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let folder = up.folder();
+    let at = folder.display();
+    fs::create_dir_all(folder.join("disk/monday")).unwrap();
+    fs::write(folder.join("disk/monday/theirs"), "theirs").unwrap();
+    fs::create_dir(folder.join("work")).unwrap();
+    fs::write(folder.join("work/file"), "first").unwrap();
+    run(api, &format!("sync {at}/work --to {at}/disk/monday"), 0, "except for 1 entry");
+    run(api, &format!("sync {at}/work --to {at}/disk/tuesday"), 0, "");
+    fs::write(folder.join("disk/monday/file"), "edited").unwrap();
+
+    let said = run(api, &format!("verify {at}/disk/tuesday --repair"), 0, "tuesday is intact");
+
+    assert!(!said.contains("monday"), "{said}");
+    assert_eq!(fs::read_to_string(folder.join("disk/monday/file")).unwrap(), "edited");
+    run(api, &format!("verify {at}/work"), 1, "monday is damaged");
+    let said = run(api, &format!("protect {at}/work --to {at}/disk/safe"), 0, "1 copy");
+    assert!(!said.contains("except"), "{said}");
+}
+
+// Promise: accounts/inherited-losses
+#[test]
+fn a_copy_of_a_copy_names_the_attributes_that_both_lack() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let folder = up.folder();
+    let at = folder.display();
+    fs::create_dir(folder.join("work")).unwrap();
+    fs::write(folder.join("work/file"), "linked").unwrap();
+    fs::hard_link(folder.join("work/file"), folder.join("work/link")).unwrap();
+
+    run(api, &format!("protect {at}/work --to {at}/one/work --to {at}/two/work"), 0, "2 copies");
+
+    let account = json!({ "is_equal": 0, "lost_attributes": 2 });
+    assert_eq!(api.query("select is_equal, lost_attributes from copy_accounts").unwrap(), json!([account, account]));
+    let rows = api.query("select storage, count(*) as n from copy_entries group by 1 order by 1").unwrap();
+    assert_eq!(rows, json!([{ "storage": "one", "n": 2 }, { "storage": "two", "n": 2 }]));
+}
+
+// Promise: sync/keys-of-copies
+#[test]
+fn a_bucket_that_joins_a_rule_with_a_folder_gets_the_markers_of_the_source() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let minio = Minio::start();
+    ["old", "new"].into_iter().for_each(|bucket| minio.create_bucket(bucket));
+    minio.put_object("old", "file", b"1");
+    minio.put_with("old/logs/", &[("x-amz-meta-team", "vision")], b"");
+    let protect = format!("protect s3://old {} --to {}/disk/old", s3_options(&minio).join(" "), up.folder().display());
+    run(api, &protect, 0, "1 copy");
+
+    run(api, &format!("{protect} --to s3://new/copy"), 0, "2 copies");
+
+    assert_eq!(minio.headers("new/copy/logs/", ["x-amz-meta-team"]), ["vision"]);
+    run(api, &format!("verify s3://new/copy {}", s3_options(&minio).join(" ")), 0, "1 of its keys");
+}
+
+// Promise: sync/abandoned-changes
+#[test]
+fn an_undo_notices_changes_that_no_version_shows() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    small_dataset(api, up.folder());
+    let copy = up.folder().join("one/d");
+    run(api, "cutover d --to one", 0, "source and copy are equal");
+    let time = copy.join("0").metadata().unwrap().modified().unwrap();
+    fs::write(copy.join("0"), "FILE 0").unwrap();
+    fs::File::open(copy.join("0")).unwrap().set_modified(time).unwrap();
+    run(api, "cutover d --undo", 1, "would abandon the changes");
+
+    std::os::unix::fs::symlink("/nowhere", copy.join("link")).unwrap();
+    run(api, "cutover d --undo", 1, "at least one entry was added that no version can hold");
+    run(api, "cutover d --undo --abandon-changes", 0, "could not be counted");
+}

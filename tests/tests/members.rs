@@ -1,0 +1,8 @@
+//! Fleets of clusters: joining, monitoring and upgrading them.
+
+pub(crate) mod fleet;
+pub(crate) mod monitoring;
+pub(crate) mod old_agents;
+pub(crate) mod registration;
+pub(crate) mod service_units;
+pub(crate) mod upgrade;
