@@ -346,13 +346,11 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
     }
     let mut object = held.object;
     drop_finalizer(&mut object, NAMESPACE_FINALIZER);
-    let gone = stored::finalizers(&object).is_empty();
-    let mut txn = if gone {
-        Txn::delete(key, held.revision)
-    } else {
-        let value = stored::encode(objects, kind, &key, &object)?;
-        Txn::replace(key, held.revision, value)
-    };
+    // The namespace stays until the owners of other finalizers have removed theirs.
+    if !stored::finalizers(&object).is_empty() {
+        return Ok(false);
+    }
+    let mut txn = Txn::delete(key, held.revision);
     txn.ops.push(crate::namespaces::tombstone(name, stored::meta(&object, "uid")));
-    Ok(gone && matches!(objects.store.txn(txn).await?, TxnOutcome::Committed { .. }))
+    Ok(matches!(objects.store.txn(txn).await?, TxnOutcome::Committed { .. }))
 }
