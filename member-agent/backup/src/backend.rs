@@ -8,6 +8,7 @@ use fluvial_transfer::TransferError;
 use rustic_core::{BytesList, FileType, Id, ReadBackend, RusticResult, WriteBackend};
 
 use crate::files::{Files, Folder, RepositoryPath};
+use crate::packs::damage_behind;
 use crate::stop::Stop;
 
 pub(crate) struct Backend {
@@ -69,7 +70,12 @@ impl ReadBackend for Backend {
 
     fn read_partial(&self, kind: FileType, id: &Id, _: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
         self.blob_reads.fetch_add(1, Ordering::Relaxed);
-        self.convert_error(self.files.read_range(located(kind, &name_of(id)), offset.into(), length.into()))
+        // Only packs are read in parts. The first recorded error is kept, so damage is reported as such.
+        let read = self.files.read_range(located(kind, &name_of(id)), offset.into(), length.into());
+        if let Some(damage) = read.as_ref().err().and_then(|error| damage_behind(error, self.files.backend(), id)) {
+            self.stop.fail(damage);
+        }
+        self.convert_error(read)
     }
 
     fn warmup_path(&self, kind: FileType, id: &Id) -> String {

@@ -18,6 +18,7 @@ mod error;
 mod files;
 mod lock;
 mod meter;
+mod packs;
 mod repository;
 mod restore;
 mod save;

@@ -337,6 +337,7 @@ impl Repository {
             Some(BackupError::Transfer(TransferError::NotFound { path, .. })) => {
                 problems.push(format!("{path} is missing"))
             }
+            Some(BackupError::Damaged { what, .. }) => problems.push(what),
             Some(error) => return Err(error),
             None => {}
         }

@@ -33,6 +33,7 @@ use crate::backend::Backend;
 use crate::catalog::{SavedDigests, saved_report};
 use crate::entry::{Dataset, Entry};
 use crate::lock::Lock;
+use crate::packs::Packs;
 use crate::repository::{Repository, Snapshot, Target, entry, summarize};
 use crate::tree::{Indexed, Node, Walk, entry_of, is_restored, mode_from_restic, read_directory};
 
@@ -171,7 +172,9 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
         _ => None,
     };
     let mut contents = Contents::create(blocks)?;
-    let root = blocks.in_batches(|put| select(&indexed, top.tree, digests, &job.paths, &mut contents, put, &backend));
+    let packs = Packs::list(&repository.files)?;
+    let tree = SnapshotTree { indexed: &indexed, packs: &packs, top: top.tree, backend: &backend };
+    let root = blocks.in_batches(|put| select(tree, digests, &job.paths, &mut contents, put));
     let root = repository.stop.settle(root)?;
     if let (Some(entry), Some(root), true) = (&entry, root, job.paths.is_empty())
         && entry.root != root.to_string()
@@ -233,19 +236,28 @@ fn foreign_top(indexed: &Indexed, root: TreeId, path: &Path, backend: &str) -> R
     Ok(top)
 }
 
+/// The tree that is restored, and the repository that it is read from.
+#[derive(Clone, Copy)]
+struct SnapshotTree<'a> {
+    indexed: &'a Arc<Indexed>,
+    packs: &'a Packs,
+    top: TreeId,
+    /// The snapshot's name in messages.
+    backend: &'a str,
+}
+
 /// Adds the selected entries to `contents`, and checks that every selected path exists. Returns the root of their manifest if
 /// the snapshot has digests.
 ///
 /// The manifest is built in any case, because that refuses a name that occurs twice and an entry below a link.
 fn select(
-    indexed: &Arc<Indexed>,
-    top: TreeId,
+    tree: SnapshotTree<'_>,
     mut digests: Option<SavedDigests>,
     paths: &[RelativePath],
     contents: &mut Contents,
     put: &dyn Fn(Vec<u8>) -> Result<(), TransferError>,
-    backend: &str,
 ) -> Result<Option<Root>, BackupError> {
+    let SnapshotTree { indexed, top, backend, .. } = tree;
     let digested = digests.is_some();
     let selection = Selection::new(paths);
     let mut missing = BTreeSet::from_iter(paths);
@@ -265,7 +277,7 @@ fn select(
         let entry = entry_of(&node, &path, backend, digest)?;
         let pushed = builder.push(&path, entry.clone());
         pushed.map_err(|error| TransferError::Build { why: error.to_string() })?;
-        add_chunks(indexed, &path, &node, contents, backend)?;
+        add_chunks(tree, &path, &node, contents)?;
         contents.push(Listed { path, entry: entry.without_digest(), tag: tag_of(&node), mount: 0 })?;
     }
     contents.flush()?;
@@ -276,20 +288,13 @@ fn select(
     Ok(digested.then_some(built.root))
 }
 
-fn add_chunks(
-    indexed: &Indexed,
-    path: &RelativePath,
-    node: &Node,
-    contents: &Contents,
-    backend: &str,
-) -> Result<(), BackupError> {
+fn add_chunks(tree: SnapshotTree<'_>, path: &RelativePath, node: &Node, contents: &Contents) -> Result<(), BackupError> {
     let mut start = 0;
     for id in &node.content {
-        let Ok(blob) = indexed.get_index_entry(id) else {
+        let Some(length) = tree.packs.find(tree.indexed, id)? else {
             let what = format!("{path:?} cannot be restored: the index lacks its blob {id}");
-            return Err(BackupError::Damaged { backend: backend.to_owned(), what });
+            return Err(BackupError::Damaged { backend: tree.backend.to_owned(), what });
         };
-        let length = blob.data_length();
         if length > 0 {
             contents.push_chunk(path, &Chunk { id: id.to_hex().as_str().to_owned(), start, length })?;
         }

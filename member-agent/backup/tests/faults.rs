@@ -201,3 +201,29 @@ async fn retention_counts_each_dataset_by_itself_and_forgets_nothing_without_a_p
     let kept = kept.await.unwrap().0;
     assert_eq!(kept.iter().map(|snapshot| &snapshot.id).collect::<Vec<_>>(), [&ids[2], &ids[0]]);
 }
+
+// Promise: backups/lost-pack
+#[tokio::test]
+async fn a_lost_pack_fails_backups_and_restores_until_the_index_is_repaired() {
+    let bench = Bench::new().await;
+    let source = bench.path("source");
+    fs::write(source.join("f"), noise(1, 1 << 20)).unwrap();
+    bench.save(&source).await.unwrap();
+    let packs = files_below(&bench.path("repository/data"));
+    let pack = packs.iter().max_by_key(|pack| pack.metadata().unwrap().len()).unwrap();
+    let is_reported = |error: BackupError, fault: &str| {
+        assert!(matches!(&error, BackupError::Damaged { what, .. } if what.contains(fault)), "{error}");
+    };
+    fs::File::options().write(true).open(pack).unwrap().set_len(1000).unwrap();
+    is_reported(bench.save(&source).await.unwrap_err(), "is cut short");
+    fs::remove_file(pack).unwrap();
+    is_reported(bench.save(&source).await.unwrap_err(), "is missing");
+    is_reported(bench.restore("early", "latest", &[]).await.unwrap_err(), "is missing");
+    assert_eq!(files_below(&bench.path("repository/snapshots")).len(), 1);
+
+    // This is the earlier name of `repair index`, which every release of restic knows.
+    bench.restic(&["rebuild-index"]).unwrap();
+    bench.save(&source).await.unwrap();
+    bench.restore("restored", "latest", &[]).await.unwrap();
+    assert!(fs::read(bench.path("restored/f")).unwrap() == noise(1, 1 << 20));
+}

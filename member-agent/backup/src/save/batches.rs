@@ -108,8 +108,9 @@ impl<'a> Batches<'a> {
         let mount = self.mounts[row.mount].clone();
         let needs_lookup = !self.is_pinned && mount.backend.source_detail() == Detail::Tags;
         let parent = self.parent.as_mut().map(|parent| parent.seek(&row.path)).transpose()?.flatten();
-        // A repository that has lost chunks gets them back.
-        let parent = parent.filter(|parent| parent.content.iter().all(|chunk| packer.had(chunk)));
+        // If a repair has dropped chunks of the file from the index, the file is read and stored again.
+        let has_all_chunks = parent.as_ref().map_or(Ok(false), |parent| packer.had_all(&parent.content))?;
+        let parent = parent.filter(|_| has_all_chunks);
         let is_known =
             |parent: &ParentFile| parent.is_unchanged(&row) || (needs_lookup && parent.has_contents_of(&row));
         let is_known = parent.as_ref().is_some_and(is_known);

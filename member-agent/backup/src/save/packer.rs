@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use fluvial_base::poison::Locked as _;
 use rustic_core::repofile::{BlobType, SnapshotSummary};
-use rustic_core::{DataId, Id, TreeId};
+use rustic_core::{DataId, Id, PackedId, TreeId};
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use zstd::bulk::Compressor;
@@ -14,6 +14,7 @@ use super::pack::{Encoded, Pack};
 use super::pack_writer::PackWriter;
 use crate::BackupError;
 use crate::cipher::Cipher;
+use crate::packs::Packs;
 use crate::repository::Repository;
 use crate::tree::Indexed;
 
@@ -24,6 +25,7 @@ const LARGEST_BLOB: usize = u32::MAX as usize - (64 << 20);
 
 pub(super) struct Packer {
     indexed: Arc<Indexed>,
+    packs: Packs,
     backend: String,
     cipher: Cipher,
     /// The zstd level; `None` if the repository is not compressed.
@@ -58,6 +60,7 @@ impl Packer {
         let compression = repository.convert_error("back up", config.zstd())?;
         Ok(Self {
             indexed,
+            packs: Packs::list(&repository.files)?,
             backend: repository.files.backend().to_owned(),
             cipher: repository.cipher.clone(),
             compression,
@@ -70,14 +73,22 @@ impl Packer {
         })
     }
 
-    /// Whether the repository had this chunk when the backup began.
-    pub(super) fn had(&self, chunk: &DataId) -> bool {
-        self.indexed.get_index_entry(chunk).is_ok()
+    /// Whether the repository had this blob when the backup began.
+    ///
+    /// # Errors
+    /// If the blob's pack is lost. Storing the blob again would not help, because a restore could follow either entry of
+    /// the index.
+    fn had(&self, blob: &impl PackedId) -> Result<bool, BackupError> {
+        Ok(self.packs.find(&self.indexed, blob)?.is_some())
+    }
+
+    pub(super) fn had_all(&self, chunks: &[DataId]) -> Result<bool, BackupError> {
+        chunks.iter().try_fold(true, |had_earlier, chunk| Ok(had_earlier && self.had(chunk)?))
     }
 
     pub(super) fn add_chunk(&self, chunk: &[u8]) -> Result<DataId, BackupError> {
         let id = Id::new(Sha256::digest(chunk).into());
-        if !self.had(&id.into()) {
+        if !self.had(&DataId::from(id))? {
             self.add(&self.data, BlobType::Data, id, chunk)?;
         }
         Ok(id.into())
@@ -85,7 +96,7 @@ impl Packer {
 
     pub(super) fn add_tree(&self, json: &[u8]) -> Result<TreeId, BackupError> {
         let id = Id::new(Sha256::digest(json).into());
-        if self.indexed.get_index_entry(&TreeId::from(id)).is_err() {
+        if !self.had(&TreeId::from(id))? {
             self.add(&self.trees, BlobType::Tree, id, json)?;
         }
         Ok(id.into())
