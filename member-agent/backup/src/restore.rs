@@ -75,7 +75,8 @@ pub struct Restored {
     pub copy: CopyReport,
     /// The mode of the top directory, if the snapshot records one.
     pub top_mode: Option<u32>,
-    /// The files among the chosen paths that the backup could not save. The report's rows are in the block store.
+    /// The entries among the chosen paths that the backup could not save, or that a dataset cannot hold. The report's
+    /// rows are in the block store.
     pub lacks: Summary,
     /// How many directories and chunks were read from the repository.
     pub blob_reads: u64,
@@ -176,6 +177,10 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     let tree = SnapshotTree { indexed: &indexed, packs: &packs, top: top.tree, backend: &backend };
     let root = blocks.in_batches(|put| select(tree, digests, &job.paths, &mut contents, put));
     let root = repository.stop.settle(root)?;
+    // Only another program's snapshot can have entries that a dataset cannot hold, and it has no saved report.
+    if entry.is_none() {
+        lacks = contents.listing.store_report(blocks)?;
+    }
     if let (Some(entry), Some(root), true) = (&entry, root, job.paths.is_empty())
         && entry.root != root.to_string()
     {
@@ -264,8 +269,11 @@ fn select(
     let mut builder = TreeBuilder::new(|_, bytes| put(bytes));
     // Digests are stored in path order for all files, so walk the whole tree.
     let all = if digested { Selection::default() } else { selection.clone() };
-    for step in Walk::new(indexed.clone(), top, all, backend)? {
-        let (path, node) = step?;
+    let mut walk = Walk::new(indexed.clone(), top, all, backend)?;
+    loop {
+        let step = walk.next().transpose()?;
+        walk.unnamed.drain(..).try_for_each(|name| contents.leave_out(&name, "its name is not UTF-8"))?;
+        let Some((path, node)) = step else { break };
         let digest: Option<Digest> = match (&mut digests, &node.kind) {
             (Some(digests), NodeType::File) => digests.next()?,
             _ => None,
@@ -274,7 +282,13 @@ fn select(
             continue;
         }
         missing.remove(&path);
-        let entry = entry_of(&node, &path, backend, digest)?;
+        let entry = match entry_of(&node, digest) {
+            Ok(entry) => entry,
+            Err(why) => {
+                contents.leave_out(path.as_str(), &why)?;
+                continue;
+            }
+        };
         let pushed = builder.push(&path, entry.clone());
         pushed.map_err(|error| TransferError::Build { why: error.to_string() })?;
         add_chunks(tree, &path, &node, contents)?;

@@ -81,37 +81,25 @@ fn time_from_restic(time: Option<jiff::Timestamp>) -> i64 {
     i64::try_from(nanoseconds).unwrap_or(if nanoseconds < 0 { i64::MIN } else { i64::MAX })
 }
 
-/// Converts a node to a manifest entry.
-///
-/// # Errors
-/// If a dataset cannot hold it.
-pub(crate) fn entry_of(
-    node: &Node,
-    path: &RelativePath,
-    backend: &str,
-    digest: Option<Digest>,
-) -> Result<Entry, TransferError> {
-    let refuse = |why: &str| TransferError::BadEntry {
-        backend: backend.to_owned(),
-        name: path.as_str().escape_debug().to_string(),
-        why: why.to_owned(),
-    };
+/// Converts a node to a manifest entry, or says why a dataset cannot hold it.
+pub(crate) fn entry_of(node: &Node, digest: Option<Digest>) -> Result<Entry, String> {
     match &node.kind {
         NodeType::File => {
-            let mode = mode_from_restic(node.mode.unwrap_or(0o644));
+            // restic leaves the mode out if it is 0.
+            let mode = mode_from_restic(node.mode.unwrap_or(0));
             Ok(Entry::File(File { size: node.size, mtime_ns: node.mtime_ns, mode, digest }))
         }
         NodeType::Dir => {
             Ok(node.mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode: mode_from_restic(mode) }))
         }
         NodeType::Symlink { .. } => {
-            let target = node.kind.to_link().to_str().ok_or_else(|| refuse("the target of the link is not UTF-8"))?;
-            check_link_target(target).map_err(|why| refuse(&why))?;
+            let target = node.kind.to_link().to_str().ok_or("the target of the link is not UTF-8")?;
+            check_link_target(target)?;
             Ok(Entry::Symlink { target: target.to_owned() })
         }
-        NodeType::Fifo => Err(refuse("it is a fifo")),
-        NodeType::Socket => Err(refuse("it is a socket")),
-        NodeType::Dev { .. } | NodeType::Chardev { .. } => Err(refuse("it is a device")),
+        NodeType::Fifo => Err("it is a fifo".to_owned()),
+        NodeType::Socket => Err("it is a socket".to_owned()),
+        NodeType::Dev { .. } | NodeType::Chardev { .. } => Err("it is a device".to_owned()),
     }
 }
 
@@ -129,6 +117,8 @@ pub(crate) struct Walk {
     open: Vec<(RelativePath, std::vec::IntoIter<Node>)>,
     backend: String,
     ended: bool,
+    /// The selected entries that were passed over because their names are not UTF-8. The caller takes them out.
+    pub(crate) unnamed: Vec<String>,
 }
 
 impl Walk {
@@ -138,7 +128,8 @@ impl Walk {
         selection: Selection,
         backend: &str,
     ) -> Result<Self, BackupError> {
-        let mut walk = Self { repository, selection, open: Vec::new(), backend: backend.to_owned(), ended: false };
+        let backend = backend.to_owned();
+        let mut walk = Self { repository, selection, open: Vec::new(), backend, ended: false, unnamed: Vec::new() };
         walk.enter(RelativePath::root(), tree)?;
         Ok(walk)
     }
@@ -156,16 +147,20 @@ impl Walk {
                 self.open.pop();
                 continue;
             };
-            let name = &node.name;
-            let joined = match name.to_str() {
-                Some(name) => directory.join(name).map_err(|error| error.to_string()),
-                None => Err("its name is not UTF-8".to_owned()),
+            let is_selected = self.selection.contains(directory);
+            let shown = || {
+                let separator = if directory.is_root() { "" } else { "/" };
+                format!("{}{separator}{}", directory.as_str(), node.name.as_encoded_bytes().escape_ascii())
             };
-            let path = match joined {
+            let Some(name) = node.name.to_str() else {
+                self.unnamed.extend(is_selected.then(shown));
+                continue;
+            };
+            let path = match directory.join(name) {
                 Ok(path) => path,
-                Err(why) if self.selection.contains(directory) => {
-                    let name = format!("{directory}/{}", name.to_string_lossy().escape_debug());
-                    return Err(TransferError::BadEntry { backend: self.backend.clone(), name, why }.into());
+                Err(why) if is_selected => {
+                    let backend = self.backend.clone();
+                    return Err(TransferError::BadEntry { backend, name: shown(), why: why.to_string() }.into());
                 }
                 Err(_) => continue,
             };

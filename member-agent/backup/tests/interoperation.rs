@@ -1,6 +1,8 @@
 //! Interoperability with Debian's `restic`, in both directions.
 
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 
 use fluvial_backup::{BackupError, Retention};
@@ -111,6 +113,24 @@ async fn restic_backup_is_restored() {
     let meter = std::sync::Arc::default();
     fluvial_backup::save(save, &bench.blocks, meter, tokio_util::sync::CancellationToken::new()).await.unwrap();
     restic(&theirs, "other", &["check", "--read-data"]).unwrap();
+}
+
+// Promise: backups/special-files
+#[tokio::test]
+async fn what_a_dataset_cannot_hold_is_left_out_of_restics_snapshot_and_reported() {
+    let bench = Bench::new().await;
+    let source = bench.path("source");
+    fs::write(source.join(OsStr::from_bytes(b"caf\xe9")), "text").unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(source.join("fifo")).status().unwrap().success());
+    fs::write(source.join("shadow"), "").unwrap();
+    fs::set_permissions(source.join("shadow"), fs::Permissions::from_mode(0o000)).unwrap();
+    bench.restic(&["backup", source.to_str().unwrap()]).unwrap();
+
+    let restored = bench.restore("restored", "latest", &[]).await.unwrap();
+    let found: Vec<_> = fs::read_dir(bench.path("restored")).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    assert_eq!(found, ["shadow"]);
+    assert_eq!(bench.path("restored/shadow").metadata().unwrap().permissions().mode() & 0o777, 0);
+    assert_eq!((restored.lacks.left_out, restored.lacks.failed), (2, 0), "{:?}", restored.lacks);
 }
 
 // Promise: backups/incremental

@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::poison::Locked as _;
 use fluvial_transfer::records::listing::{Listed, Listing};
@@ -62,6 +63,11 @@ impl Contents {
     pub(super) fn push(&mut self, row: Listed) -> Result<(), TransferError> {
         self.unwritten.push(row);
         if self.unwritten.len() < BATCH { Ok(()) } else { self.flush() }
+    }
+
+    /// Reports an entry of the snapshot that is not restored.
+    pub(super) fn leave_out(&self, path: &str, why: &str) -> Result<(), TransferError> {
+        self.listing.report(&ReportedFile::new(path, FileReason::Unsupported, why))
     }
 
     pub(super) fn flush(&mut self) -> Result<(), TransferError> {

@@ -352,8 +352,10 @@ fn complete(
     let is_incomplete = files.failed > 0;
     let lacks = files.line();
     let mut message = format!("snapshot {id} is restored and verified");
-    if !lacks.is_empty() {
+    if is_incomplete {
         message += &format!("; it lacks files: in its backup, {lacks}");
+    } else {
+        message += &files.remark();
     }
     status.operation.report = files.non_empty();
     let (phase, reason) = if is_incomplete {
