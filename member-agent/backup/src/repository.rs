@@ -184,6 +184,17 @@ impl Repository {
         Lock::take(self.files.clone(), self.cipher.clone(), exclusive, self.stop.clone())
     }
 
+    /// Takes a shared lock for work that only reads. A repository that cannot be written, such as a full or
+    /// write-protected disk, is read without one. A prune elsewhere can then fail the work, but cannot falsify its data.
+    pub(crate) fn lock_to_read(&self) -> Result<Option<Lock>, BackupError> {
+        match self.lock(false) {
+            Err(BackupError::Transfer(
+                TransferError::ReadOnly { .. } | TransferError::NoSpace { .. } | TransferError::Denied { .. },
+            )) => Ok(None),
+            taken => taken.map(Some),
+        }
+    }
+
     /// Runs `work` under a shared lock, or an exclusive one if `exclusive`.
     pub fn locked<T>(&self, exclusive: bool, work: impl FnOnce() -> T) -> Result<T, BackupError> {
         let lock = self.lock(exclusive)?;
@@ -319,7 +330,7 @@ impl Repository {
     /// # Errors
     /// If the check cannot run. Corruption is returned as a result, not an error.
     pub fn check(&self, read_data: bool) -> Result<Checked, BackupError> {
-        let _shared = self.lock(false)?;
+        let _shared = self.lock_to_read()?;
         let mut options = CheckOptions::default();
         options.read_data = read_data;
         let results = match retry_if_index_in_use(|| self.inner.check(options)) {

@@ -128,7 +128,7 @@ struct Opened {
     root: Option<Root>,
     top_mode: Option<u32>,
     lacks: Summary,
-    lock: Lock,
+    lock: Option<Lock>,
     store: Arc<Backend>,
 }
 
@@ -142,7 +142,7 @@ struct Top {
 
 fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: CancellationToken) -> Result<Opened, BackupError> {
     let repository = Repository::open(&job.repository, handle, cancel)?;
-    let lock = repository.lock(false)?;
+    let lock = repository.lock_to_read()?;
     let snapshot = repository.find(&job.snapshot, &job.dataset, &job.incarnations)?;
     let indexed = repository.indexed()?;
     let at = repository.files.backend();
@@ -302,7 +302,12 @@ fn select(
     Ok(digested.then_some(built.root))
 }
 
-fn add_chunks(tree: SnapshotTree<'_>, path: &RelativePath, node: &Node, contents: &Contents) -> Result<(), BackupError> {
+fn add_chunks(
+    tree: SnapshotTree<'_>,
+    path: &RelativePath,
+    node: &Node,
+    contents: &Contents,
+) -> Result<(), BackupError> {
     let mut start = 0;
     for id in &node.content {
         let Some(length) = tree.packs.find(tree.indexed, id)? else {

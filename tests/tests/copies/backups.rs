@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, stdout_of};
+use fluvial_tests::machines::disk::Disk;
 use fluvial_tests::machines::proxy::{Fault, Plan, Proxy};
 use fluvial_tests::mount::Mounted;
 use fluvial_tests::servers::minio::Minio;
@@ -240,6 +241,30 @@ fn retention_check_and_repository_errors_are_reported() {
     assert!(damaged.contains("is damaged"), "{damaged}");
     let condition = api.get("backuprepository", "disk").unwrap()["status"]["conditions"][0].clone();
     assert_eq!((&condition["status"], &condition["reason"]), (&"False".into(), &"Damaged".into()));
+}
+
+// Promise: backups/read-only-repository
+#[test]
+fn a_repository_on_a_full_or_read_only_disk_is_restored_and_checked() {
+    let up = Up::start(1, &["a"]);
+    let path = |name: &str| up.folder().join(name).to_str().unwrap().to_owned();
+    let run = |words: &[&str]| up.api.fluvial(words).unwrap();
+    let disk = Disk::new(path("image").into(), path("disk").into(), 32);
+    fs::create_dir(path("source")).unwrap();
+    fs::write(path("source/file"), "text").unwrap();
+    run(&["repository", "create", "safe", "--uri", &path("disk/repository"), "--password", "secret"]);
+    run(&["dataset", "create", "set", "--source", &path("source"), "--wait"]);
+    run(&["backup", "set", "--repository", "safe", "--wait"]);
+    let restore_to = |target: &str| {
+        let directory = path(target);
+        run(&["restore", "set", "--repository", "safe", "--directory", &directory, "--path", "./file", "--wait"]);
+        assert_eq!(fs::read_to_string(format!("{directory}/file")).unwrap(), "text");
+    };
+    disk.fill();
+    restore_to("from-full");
+    disk.set_read_only(true);
+    restore_to("from-read-only");
+    assert!(run(&["repository", "check", "safe"]).contains("no problems"));
 }
 
 // Promise: backups/late-secret

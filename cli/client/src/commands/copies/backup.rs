@@ -66,9 +66,9 @@ pub struct Restore {
     #[arg(long, value_name = "TARGET", conflicts_with = "directory")]
     to: Option<String>,
     /// Restore into this empty or new directory on a member instead; Fluvial does not track it.
-    #[arg(long, requires = "cluster")]
+    #[arg(long)]
     directory: Option<PathBuf>,
-    /// The member that has the directory.
+    /// The member that has the directory. Optional if the fleet has only one.
     #[arg(long, requires = "directory")]
     cluster: Option<String>,
     /// A file or directory to restore; everything if none is given.
@@ -77,7 +77,7 @@ pub struct Restore {
     /// Parallel streams; 16 if not given.
     #[arg(long)]
     parallelism: Option<u32>,
-    /// Only show what would be restored, and where to.
+    /// Only show the plan. For a backup, this reads neither the snapshot nor the target.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -150,16 +150,20 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
         return Err(usage_error(&format!("for a file, write ./{name}; the backup of a dataset needs --repository")));
     };
     if arguments.to.is_none() && arguments.directory.is_none() {
-        return Err(usage_error("a backup needs --to STORAGE, or --directory with --cluster"));
+        return Err(usage_error("a backup needs --to STORAGE or --directory"));
     }
     let client = client::connect(kubeconfig).await?;
-    let directory = match (arguments.directory, arguments.cluster) {
-        (Some(directory), Some(cluster)) => {
+    let directory = match arguments.directory {
+        Some(directory) => {
+            let cluster = match arguments.cluster {
+                Some(cluster) => cluster,
+                None => crate::commands::fleet::cluster::only(&client).await?,
+            };
             let path = std::path::absolute(&directory).context("reading the directory")?;
             let Some(path) = path.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
             Some(MemberDirectory { cluster, path: path.to_owned() })
         }
-        _ => None,
+        None => None,
     };
     let operation::ScheduleFields { policy, schedule, trigger } = arguments.schedule.fields();
     let spec = DataRestoreSpec {
@@ -167,7 +171,7 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
         repository,
         snapshot: arguments.snapshot.unwrap_or_default(),
         from_dataset: arguments.from.unwrap_or_default(),
-        paths: arguments.paths,
+        paths: arguments.paths.iter().map(|path| path.trim_start_matches("./").to_owned()).collect(),
         storage: arguments.to.unwrap_or_default(),
         directory,
         parallelism: arguments.parallelism,
