@@ -31,6 +31,7 @@ use crate::tenancy::folders;
 use crate::tenancy::residency::Scope;
 use crate::uri::Uri;
 
+mod damage;
 pub mod repository;
 pub mod restore;
 
@@ -253,6 +254,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     if spec.common.dry_run {
         return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, "planned only: nothing was written");
     }
+    // In a damaged repository, the older snapshots may be the only ones that can be restored.
+    let keeps_all = repository.is_retention_paused() || damage::distrust(repository).is_some();
     let work = BackupWork {
         dataset: DatasetKey {
             namespace: dataset.metadata.namespace.clone(),
@@ -265,7 +268,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         root: route.source.root.clone(),
         sources: with_all_links(&route.source.endpoints, route.source.root.is_some()),
         catalog: catalog(dataset, inputs.placements),
-        retention: if repository.is_retention_paused() { None } else { repository.spec.retention.clone() },
+        retention: if keeps_all { None } else { repository.spec.retention.clone() },
         check: spec.check,
         expects_files: route.source.root.is_none() && rescan::expects_files(dataset),
         folders: match route.source.root {
@@ -411,15 +414,14 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         operation.report = written.files.clone().or(scan_report);
         message.extend(operation.report.iter().map(Summary::remark));
         status.snapshot = Some(written.snapshot.clone());
-        let plan = match &written.check_problems {
-            Some(problems) if !problems.is_empty() => {
-                let message = format!("{message}; the check found: {}", problems.join("; "));
-                finish(inputs, status, OperationPhase::Failed, Reason::Damaged, &message)
-            }
-            _ if written.files.as_ref().is_some_and(|files| files.failed > 0) => {
-                finish(inputs, status, OperationPhase::Failed, Reason::Incomplete, &message)
-            }
-            _ => finish(inputs, status, OperationPhase::Complete, Reason::BackedUp, &message),
+        let problems = written.check_problems.as_ref().filter(|problems| !problems.is_empty());
+        let found_now = problems.map(|problems| format!("the check found: {}", problems.join("; ")));
+        let plan = if let Some(why) = found_now.or_else(|| damage::distrust(inputs.repository?)) {
+            finish(inputs, status, OperationPhase::Failed, Reason::Damaged, &format!("{message}; {why}"))
+        } else if written.files.as_ref().is_some_and(|files| files.failed > 0) {
+            finish(inputs, status, OperationPhase::Failed, Reason::Incomplete, &message)
+        } else {
+            finish(inputs, status, OperationPhase::Complete, Reason::BackedUp, &message)
         };
         return Plan { dataset: dataset.and_then(|dataset| with_snapshot(dataset, written)), ..plan };
     }

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use super::{answers, endpoint, retention_paused};
+use super::{answers, damage, endpoint, retention_paused};
 use crate::copies::overlaps::{self, Registry, Role, Target};
 use crate::grants::Need;
 use crate::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
 use crate::kinds::{BackupRepository, BackupRepositoryStatus, CheckResult, Cluster};
 use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::protocol::desired::{DatasetKey, RepositoryTask, RepositoryWork};
-use crate::protocol::report::{Problem, RepositoryReport};
+use crate::protocol::report::RepositoryReport;
 use crate::reason::Reason;
 use crate::tenancy::residency::{Scope, maintenance_clusters};
 
@@ -183,7 +183,6 @@ fn fold(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, work: &Reposit
         status.snapshots.clone_from(&found.newest);
         status.snapshot_count = found.count;
         status.observed_generation = inputs.repository.metadata.generation;
-        ready(inputs, status, ConditionStatus::True, "Opened", "the repository can be used");
     } else if report.problem.is_none() {
         return;
     }
@@ -198,17 +197,18 @@ fn fold(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, work: &Reposit
         }
         RepositoryTask::Check { read_data } => {
             status.check_handled = handled(&work.request);
-            let failed = |p: &Problem| vec![format!("{}: {}", p.reason, p.message)];
-            let problems = report.problems.clone().or_else(|| report.problem.as_ref().map(failed)).unwrap_or_default();
-            if let Some(first) = problems.first() {
-                ready(inputs, status, ConditionStatus::False, Reason::Damaged.as_str(), first);
+            // A check that could not run has no findings, and says nothing about damage.
+            if let Some(problems) = report.problems.clone() {
+                let request = handled(&work.request);
+                let check = CheckResult { request, read_data: *read_data, time: inputs.now, problems };
+                damage::record_check(status, check, inputs.repository.metadata.generation);
             }
-            status.last_check = Some(CheckResult {
-                request: handled(&work.request),
-                read_data: *read_data,
-                time: inputs.now,
-                problems,
-            });
+        }
+    }
+    if report.found.is_some() {
+        match damage::known(status).map(|damage| damage.message.clone()) {
+            Some(damage) => ready(inputs, status, ConditionStatus::False, Reason::Damaged.as_str(), &damage),
+            None => ready(inputs, status, ConditionStatus::True, "Opened", "the repository can be used"),
         }
     }
 }

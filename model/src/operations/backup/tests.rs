@@ -446,6 +446,44 @@ fn a_repository_is_listed_then_pruned_then_checked_each_once_for_each_request() 
     );
 }
 
+// Promise: backups/known-damage
+#[test]
+fn damage_fails_backups_and_stops_retention_until_as_thorough_a_check_passes() {
+    let mut world = world("s3://bucket/r", "");
+    world.repository.metadata.generation = 1;
+    world.repository.spec.retention = Some(crate::kinds::Retention { keep_last: Some(1), ..Default::default() });
+    // Runs a check, or with `None` fails to. Returns how a backup then ends, and whether it applies the retention.
+    let mut check = |request: &str, problems: Option<&[&str]>| {
+        world.repository.metadata.annotations.insert(CHECK_REQUESTED.into(), request.into());
+        while let Some((cluster, work)) = world.maintenance_plan(None, None).assignment {
+            let report = RepositoryReport {
+                request: work.request.clone(),
+                found: problems.map(|_| FoundSnapshots::default()),
+                problems: problems.map(|problems| problems.iter().map(ToString::to_string).collect()),
+                problem: problems.is_none().then(|| Problem {
+                    reason: "Denied".into(),
+                    message: "no".into(),
+                    retrying: false,
+                }),
+            };
+            world.repository.status = Some(world.maintenance_plan(Some((&cluster, &work)), Some(&report)).status);
+        }
+        let (cluster, work) = world.backup(&operation(), None, None).assignment.unwrap();
+        let report = BackupReport { written: Some(WrittenSnapshot::default()), ..BackupReport::default() };
+        let done = world.backup(&operation(), Some((&cluster, &work)), Some(&report));
+        (done.status.operation.phase, work.retention.is_some())
+    };
+    let trusted = (OperationPhase::Complete, true);
+    let distrusted = (OperationPhase::Failed, false);
+    assert_eq!(check("1", Some(&["pack gone"])), distrusted);
+    assert_eq!(check("2", Some(&[])), trusted);
+    assert_eq!(check("3", None), trusted);
+    assert_eq!(check("data-4", Some(&["bytes changed"])), distrusted);
+    assert_eq!(check("5", Some(&[])), distrusted);
+    assert_eq!(check("data-6", None), distrusted);
+    assert_eq!(check("data-7", Some(&[])), trusted);
+}
+
 #[test]
 fn stale_report_is_ignored_and_failure_sets_the_condition() {
     let mut world = world("file:///r", "b");

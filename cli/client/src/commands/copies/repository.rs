@@ -146,7 +146,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let status = request_and_wait(&client, &name, CHECK_REQUESTED, &text, timeout, handled).await?;
             let check = status.last_check.unwrap_or_default();
             if let Some(first) = check.problems.first() {
-                bail!("repository \"{name}\" is damaged: {first}{}", more(&check.problems));
+                let again = if check.read_data { "check it again with --read-data" } else { "check it again" };
+                let more = more(&check.problems);
+                bail!("repository \"{name}\" is damaged: {first}{more}; repair it with `restic repair`, and {again}");
             }
             output::print(&format!(
                 "{name}: {}, no problems",

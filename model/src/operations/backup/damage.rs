@@ -1,0 +1,46 @@
+//! ⑧ The damage that checks have found in a repository, which is remembered until a check proves the repair.
+
+use crate::kinds::{BackupRepository, BackupRepositoryStatus, CheckResult};
+use crate::meta::{Condition, ConditionStatus};
+use crate::reason::Reason;
+
+/// A condition that is false from a check that found damage until a check proves the repair. At other times it is absent.
+const INTACT: &str = "Intact";
+/// The reason of [`INTACT`] if the check read the data. A check that does not read it cannot see such damage.
+const DATA_DAMAGED: &str = "DataDamaged";
+
+/// Records a check's result, unless the check could not have seen the damage that is already known.
+pub(super) fn record_check(status: &mut BackupRepositoryStatus, check: CheckResult, generation: i64) {
+    let misses_damage = !check.read_data && known(status).is_some_and(|damage| damage.reason == DATA_DAMAGED);
+    if misses_damage {
+        return;
+    }
+    status.conditions.retain(|condition| condition.kind != INTACT);
+    if let Some(first) = check.problems.first() {
+        // The repository was listed before its first check, so `Ready` stays the first condition.
+        status.conditions.push(Condition {
+            kind: INTACT.to_owned(),
+            status: ConditionStatus::False,
+            observed_generation: generation,
+            reason: if check.read_data { DATA_DAMAGED } else { Reason::Damaged.as_str() }.to_owned(),
+            message: first.clone(),
+            last_transition_time: check.time,
+        });
+    }
+    status.last_check = Some(check);
+}
+
+pub(super) fn known(status: &BackupRepositoryStatus) -> Option<&Condition> {
+    status.conditions.iter().find(|condition| condition.kind == INTACT)
+}
+
+/// Why a new snapshot in this repository cannot be trusted, and what to do. `None` unless a check has found damage.
+pub(super) fn distrust(repository: &BackupRepository) -> Option<String> {
+    let damage = known(repository.status.as_ref()?)?;
+    let flag = if damage.reason == DATA_DAMAGED { " --read-data" } else { "" };
+    Some(format!(
+        "it may share damaged data, since a check found: {}; repair the repository with `restic repair`, then run \
+         `fluvial repository check {}{flag}`",
+        damage.message, repository.metadata.name
+    ))
+}
