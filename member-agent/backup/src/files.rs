@@ -198,6 +198,19 @@ impl Files {
         }
     }
 
+    /// Removes the temporary files of interrupted writes from a directory. Buckets have none.
+    pub(crate) fn remove_unfinished(&self) -> Result<(), TransferError> {
+        if !self.is_local() {
+            return Ok(());
+        }
+        for folder in [Folder::Data, Folder::Index, Folder::Snapshots] {
+            for (name, _) in self.list(folder)?.iter().filter(|(name, _)| is_unfinished(name)) {
+                self.remove(RepositoryPath::In(folder, name))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes a file. Succeeds if it does not exist.
     pub(crate) fn remove(&self, path: RepositoryPath<'_>) -> Result<(), TransferError> {
         let path = path.text();
@@ -268,6 +281,11 @@ fn list_store(backend: &Arc<dyn Reader>, handle: &Handle) -> Result<Vec<(String,
         tokio::try_join!(backend.list(Detail::Tags, sender), collect)?;
         Ok(found)
     })
+}
+
+/// Whether a name has the form that [`write_file`] and restic give to temporary files.
+fn is_unfinished(name: &str) -> bool {
+    name.split_once("-tmp-").is_some_and(|(id, _)| id.len() == 64 && hex::decode(id).is_ok())
 }
 
 /// Writes a temporary file, syncs it, renames it, and syncs the directory.

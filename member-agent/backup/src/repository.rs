@@ -322,6 +322,8 @@ impl Repository {
             self.convert_error("forget snapshots", self.inner.delete_snapshots(&forgotten))?;
         }
         self.convert_error("prune", self.inner.prune(&options, plan))?;
+        // Every writer holds a lock, so whatever is unfinished now was left by a process that has died.
+        self.files.remove_unfinished()?;
         Ok(forgotten.len())
     }
 

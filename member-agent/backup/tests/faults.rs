@@ -227,3 +227,16 @@ async fn a_lost_pack_fails_backups_and_restores_until_the_index_is_repaired() {
     bench.restore("restored", "latest", &[]).await.unwrap();
     assert!(fs::read(bench.path("restored/f")).unwrap() == noise(1, 1 << 20));
 }
+
+#[tokio::test]
+async fn a_prune_removes_the_unfinished_pack_of_a_killed_backup() {
+    let bench = Bench::new().await;
+    fs::create_dir_all(bench.path("repository/data/aa")).unwrap();
+    let unfinished = bench.path(&format!("repository/data/aa/{}-tmp-17e8ee4c", "a".repeat(64)));
+    let foreign = bench.path("repository/data/aa/aa-tmp-notes");
+    for file in [&unfinished, &foreign] {
+        fs::write(file, "text").unwrap();
+    }
+    bench.with_repository(|open| open.prune(&Retention::default(), None)).await.unwrap();
+    assert_eq!([unfinished.exists(), foreign.exists()], [false, true]);
+}
