@@ -91,7 +91,7 @@ pub enum BackupError {
         wanted: String,
     },
     /// A requested path does not exist in the snapshot.
-    #[error("snapshot {snapshot}: there is no {path:?} in it")]
+    #[error("{snapshot}: there is no {path:?} in it")]
     NoPath {
         /// The snapshot.
         snapshot: String,

@@ -70,8 +70,8 @@ impl Content {
     }
 
     fn holder(&self) -> String {
-        let how = if self.exclusive { "alone" } else { "with others" };
-        format!("process {} of {}, since {}, {how}", self.pid, self.hostname, self.time)
+        let kind = if self.exclusive { "an exclusive" } else { "a shared" };
+        format!("process {} of {}, which has held {kind} lock since {}", self.pid, self.hostname, self.time)
     }
 }
 

@@ -9,8 +9,8 @@ use fluvial_transfer::{Location, TransferError};
 use jiff::Timestamp;
 use rustic_core::repofile::{SnapshotFile, SnapshotId};
 use rustic_core::{
-    CheckOptions, ConfigOptions, Credentials, KeepOptions, KeyOptions, OpenStatus, PruneOptions, RepositoryBackends,
-    RepositoryOptions, jiff as library_time,
+    CheckOptions, ConfigOptions, Credentials, ErrorKind, KeepOptions, KeyOptions, OpenStatus, PruneOptions,
+    RepositoryBackends, RepositoryOptions, jiff as library_time,
 };
 use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Serialize};
@@ -344,7 +344,7 @@ impl Repository {
             }
         };
         let wrong = results.0.iter().filter(|(level, _)| format!("{level:?}") == "Error");
-        let mut problems: Vec<String> = wrong.map(|(_, problem)| problem.to_string()).collect();
+        let mut problems: Vec<String> = wrong.map(|(_, problem)| in_one_line(&problem.to_string())).collect();
         match self.stop.take() {
             // Missing data is a finding, not a failure of the check.
             Some(BackupError::Transfer(TransferError::NotFound { path, .. })) => {
@@ -360,6 +360,20 @@ impl Repository {
             problems.push(format!("and {more} more"));
         }
         Ok(Checked { problems })
+    }
+}
+
+/// Shortens a problem that the library's check has found. Its text may have a report of many lines about the cause, and
+/// advice about a program that our users do not have.
+fn in_one_line(problem: &str) -> String {
+    let line = problem.lines().next().unwrap_or_default().replace(" marked to-delete: false", "");
+    let line = line.split(" To repair:").next().unwrap_or_default();
+    match line.split_once(" : `rustic_core`") {
+        Some((what, _)) if line.contains(&ErrorKind::Cryptography.to_string()) => {
+            format!("{what}: the data cannot be decrypted")
+        }
+        Some((what, _)) => what.to_owned(),
+        None => line.trim_end_matches(['.', '!']).to_owned(),
     }
 }
 

@@ -39,14 +39,17 @@ async fn corrupt_pack_is_found_by_read_data_check() {
     let structure = bench.with_repository(|repository| repository.check(false)).await.unwrap();
     assert_eq!(structure.problems, [""; 0], "only reading the data detects the corruption");
     let data = bench.with_repository(|repository| repository.check(true)).await.unwrap();
-    assert!(!data.problems.is_empty());
+    let is_plain = |problems: &[String]| {
+        !problems.is_empty() && problems.iter().all(|problem| !problem.contains('\n') && !problem.contains("rustic"))
+    };
+    assert!(is_plain(&data.problems), "{data:?}");
     let error = bench.restore("restored", "latest", &[]).await.unwrap_err();
     assert!(matches!(&error, BackupError::Damaged { what, .. } if what.contains("cannot be restored")), "{error}");
     assert!(!bench.path("restored").exists(), "corrupt data must never be restored");
 
     fs::remove_file(pack).unwrap();
     let missing = bench.with_repository(|repository| repository.check(false)).await.unwrap();
-    assert!(!missing.problems.is_empty());
+    assert!(is_plain(&missing.problems), "{missing:?}");
 }
 
 // Promise: backups/locks

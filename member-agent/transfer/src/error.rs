@@ -250,7 +250,7 @@ pub enum TransferError {
         found: Root,
     },
     /// The target already exists.
-    #[error("copy to {backend}: the target already exists and was not created by this job")]
+    #[error("copy to {backend}: the target already exists and was not created by this job; name a new or empty one")]
     TargetExists {
         /// The target.
         backend: String,

@@ -84,28 +84,33 @@ pub struct Create {
     #[arg(long)]
     uri: String,
     /// The cluster that accesses it; a folder needs one, unless the fleet has only one.
-    #[arg(long, default_value = "")]
+    #[arg(long, default_value = "", hide_default_value = true)]
     cluster: String,
     /// The repository's password, kept in a Secret: env:NAME, file:PATH or @PATH.
     #[arg(long, value_name = "VALUE")]
     password: String,
     #[command(flatten)]
     options: Options,
-    /// Keep the last N snapshots of each dataset; the other --keep options work as in restic.
+    /// Keep the last N snapshots of each dataset. The --keep options work as in restic.
     #[arg(long, value_name = "N")]
     keep_last: Option<u32>,
+    /// Keep the last snapshot of each of the last N hours that have one.
     #[arg(long, value_name = "N")]
     keep_hourly: Option<u32>,
+    /// Keep the last snapshot of each of the last N days that have one.
     #[arg(long, value_name = "N")]
     keep_daily: Option<u32>,
+    /// Keep the last snapshot of each of the last N weeks that have one.
     #[arg(long, value_name = "N")]
     keep_weekly: Option<u32>,
+    /// Keep the last snapshot of each of the last N months that have one.
     #[arg(long, value_name = "N")]
     keep_monthly: Option<u32>,
+    /// Keep the last snapshot of each of the last N years that have one.
     #[arg(long, value_name = "N")]
     keep_yearly: Option<u32>,
     /// Keep all snapshots within this time of the newest, such as 30d.
-    #[arg(long, value_name = "DURATION", default_value = "")]
+    #[arg(long, value_name = "DURATION", default_value = "", hide_default_value = true)]
     keep_within: String,
     /// Do not wait until it can be used.
     #[arg(long, conflicts_with = "wait")]
