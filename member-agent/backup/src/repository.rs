@@ -244,8 +244,33 @@ impl Repository {
         Ok(snapshot)
     }
 
-    pub(crate) fn all(&self) -> Result<Vec<SnapshotFile>, BackupError> {
-        self.convert_error("list snapshots", self.inner.get_all_snapshots())
+    /// All snapshots. Fails if one cannot be read.
+    fn all(&self) -> Result<Vec<SnapshotFile>, BackupError> {
+        let (snapshots, damage) = self.readable()?;
+        damage.map_or(Ok(snapshots), Err)
+    }
+
+    /// The snapshots that can be read, and an error that names one that cannot.
+    pub(crate) fn readable(&self) -> Result<(Vec<SnapshotFile>, Option<BackupError>), BackupError> {
+        const OP: &str = "list snapshots";
+        // The library reads them in parallel, but gives up at the first damaged one, and does not name it.
+        match self.convert_error(OP, self.inner.get_all_snapshots()) {
+            Err(BackupError::Damaged { .. }) => {}
+            all => return Ok((all?, None)),
+        }
+        let mut snapshots = Vec::new();
+        let mut damage = None;
+        for id in self.convert_error(OP, self.inner.list::<SnapshotId>())? {
+            let name = id.to_hex();
+            match self.convert_error(OP, self.inner.get_snapshots(&[name.as_str()])) {
+                Err(BackupError::Damaged { backend, .. }) => {
+                    let what = format!("snapshots/{} cannot be read; put it back, or remove it", name.as_str());
+                    damage = Some(BackupError::Damaged { backend, what });
+                }
+                read => snapshots.extend(read?),
+            }
+        }
+        Ok((snapshots, damage))
     }
 
     /// Finds a snapshot by id prefix or by `latest`. `latest` is the dataset's newest snapshot or, if it has none, the
@@ -262,7 +287,13 @@ impl Repository {
     ) -> Result<SnapshotFile, BackupError> {
         let backend = self.backend().to_owned();
         let summary = wanted.to_owned();
-        let mut all = self.all()?;
+        let (mut all, damage) = self.readable()?;
+        // A snapshot that cannot be read may be the wanted one, and it may always be the latest.
+        let is_wanted =
+            |snapshot: &SnapshotFile| !wanted.is_empty() && snapshot.id.to_hex().as_str().starts_with(wanted);
+        if let Some(damage) = damage.filter(|_| !all.iter().any(is_wanted)) {
+            return Err(damage);
+        }
         let own = |snapshot: &SnapshotFile| Dataset::of_tags(&snapshot.tags).as_ref() == Some(dataset);
         let has_own = all.iter().any(own);
         all.retain(|snapshot| {
@@ -283,7 +314,7 @@ impl Repository {
                 .max_by(|a, b| a.time.cmp(&b.time))
                 .ok_or(BackupError::NoSnapshot { backend, wanted });
         }
-        all.retain(|snapshot| !wanted.is_empty() && snapshot.id.to_hex().as_str().starts_with(wanted));
+        all.retain(is_wanted);
         match all.len() {
             0 => Err(BackupError::NoSnapshot { backend, wanted: summary + hint }),
             1 => Ok(all.remove(0)),

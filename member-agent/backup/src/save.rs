@@ -321,7 +321,8 @@ fn written_before(
     blocks: &BlockStore,
 ) -> Result<Option<Saved>, BackupError> {
     let tag = operation_tag(&job.id);
-    let Some(written) = repository.all()?.into_iter().find(|snapshot| snapshot.tags.contains(&tag)) else {
+    let (snapshots, _) = repository.readable()?;
+    let Some(written) = snapshots.into_iter().find(|snapshot| snapshot.tags.contains(&tag)) else {
         return Ok(None);
     };
     let backend = repository.files.backend();

@@ -243,3 +243,18 @@ async fn a_prune_removes_the_unfinished_pack_of_a_killed_backup() {
     bench.with_repository(|open| open.prune(&Retention::default(), None)).await.unwrap();
     assert_eq!([unfinished.exists(), foreign.exists()], [false, true]);
 }
+
+// Promise: backups/damaged-snapshot
+#[tokio::test]
+async fn a_damaged_snapshot_file_is_named_and_blocks_neither_backups_nor_other_snapshots() {
+    let bench = Bench::new().await;
+    let source = bench.path("source");
+    fs::write(source.join("f"), "text").unwrap();
+    let damaged = bench.save(&source).await.unwrap().snapshot.id;
+    fs::write(bench.path(&format!("repository/snapshots/{damaged}")), "").unwrap();
+    let sound = bench.save(&source).await.unwrap().snapshot.id;
+    bench.restore("by-id", &sound, &[]).await.unwrap();
+    let latest = bench.restore("latest", "latest", &[]).await.unwrap_err();
+    assert!(latest.to_string().contains(&damaged), "{latest}");
+    bench.with_repository(|open| open.prune(&Retention::default(), None)).await.unwrap_err();
+}
