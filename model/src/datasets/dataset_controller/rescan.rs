@@ -243,7 +243,10 @@ fn scanner<'a>(status: &'a DatasetStatus, clusters: &BTreeMap<String, Cluster>) 
     {
         return Err(never.message.clone());
     }
-    let name = status.source_cluster.as_deref().ok_or("no cluster has ever listed them")?;
+    let name = status
+        .source_cluster
+        .as_deref()
+        .ok_or("no cluster has ever listed them; `fluvial dataset rescan` asks for that")?;
     match clusters.get(name).map(Cluster::state) {
         Some(ClusterState::Ready | ClusterState::Suspect) => Ok(name),
         _ => Err(format!("cluster {name} is not connected")),

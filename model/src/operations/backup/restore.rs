@@ -410,7 +410,15 @@ fn complete(
         None if !work.copy.dataset.uid.is_empty() => {
             return Err((Reason::DatasetNotFound, "the dataset was deleted meanwhile".to_owned()));
         }
-        None => recreated_dataset(inputs, report.catalog.as_deref(), &version, copy),
+        None => {
+            let recreated = recreated_dataset(inputs, report.catalog.as_deref(), &version, copy);
+            if !recreated.spec.mounts.is_empty() {
+                let name = &spec.dataset;
+                message +=
+                    &format!("; backups and syncs ignore the sources until you run `fluvial dataset rescan {name}`");
+            }
+            recreated
+        }
     };
     let restored = dataset.status.get_or_insert_default();
     restored.top_mode = report.top_mode;
