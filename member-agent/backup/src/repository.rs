@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
+use std::time::Duration;
 
 use fluvial_base::incarnation::Incarnation;
 use fluvial_transfer::{Location, TransferError};
@@ -15,6 +16,7 @@ use rustic_core::{
 use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
 use crate::BackupError;
@@ -152,6 +154,7 @@ impl Repository {
             bare.and_then(|bare| bare.open(&Credentials::password(password)))
                 .map_err(|error| BackupError::library("open", &backend, &error))
         };
+        let turn = wait_for_key_derivation(handle);
         let mut opened = open(target.password.expose_secret());
         let untrimmed = target.untrimmed_password.iter().map(ExposeSecret::expose_secret);
         for password in untrimmed.flat_map(|text| [text.trim_end_matches(['\n', '\r']), text]) {
@@ -159,6 +162,7 @@ impl Repository {
                 opened = open(password);
             }
         }
+        drop(turn);
         let inner = stop.settle(opened)?;
         let version = inner.config().version;
         if !(1..=2).contains(&version) {
@@ -420,6 +424,14 @@ fn retry_if_index_in_use<T>(mut check: impl FnMut() -> T) -> T {
         }
     }
     check()
+}
+
+/// Deriving a key from a password takes 128 MiB, so a process opens one repository at a time. The wait is short, because
+/// opening also reads from a store, and one that hangs must not hold up the others.
+fn wait_for_key_derivation(handle: &Handle) -> Option<SemaphorePermit<'static>> {
+    const LONGEST_WAIT: Duration = Duration::from_secs(10);
+    static TURN: Semaphore = Semaphore::const_new(1);
+    handle.block_on(async { tokio::time::timeout(LONGEST_WAIT, TURN.acquire()).await.ok()?.ok() })
 }
 
 fn backends(store: &Arc<Backend>) -> RepositoryBackends {
