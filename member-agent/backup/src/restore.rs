@@ -159,8 +159,9 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
         );
         return Err(BackupError::NoSnapshot { backend: at.to_owned(), wanted });
     }
-    let entry = owner.as_ref().map(|owner| entry(&indexed, &snapshot, owner, at)).transpose()?.flatten();
-    let top = top(&repository, &indexed, &snapshot, owner.as_ref())?;
+    let entry = owner.as_ref().map(|owner| entry(&indexed, &snapshot, owner, at)).transpose();
+    let entry = repository.stop.settle(entry)?.flatten();
+    let top = repository.stop.settle(top(&repository, &indexed, &snapshot, owner.as_ref()))?;
     let mut summary = summarize(&snapshot);
     let mut lacks = Summary::default();
     if let (Some(owner), Some(entry)) = (&owner, &entry) {
@@ -171,7 +172,9 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     }
     let backend = format!("snapshot {} in {at}", snapshot.id);
     let digests = match &owner {
-        Some(owner) if entry.is_some() => Some(SavedDigests::open(&indexed, &snapshot, owner, at)?),
+        Some(owner) if entry.is_some() => {
+            Some(repository.stop.settle(SavedDigests::open(&indexed, &snapshot, owner, at))?)
+        }
         _ => None,
     };
     let mut contents = Contents::create(blocks)?;
