@@ -260,7 +260,8 @@ fn a_repository_on_a_full_or_read_only_disk_is_restored_and_checked() {
         run(&["restore", "set", "--repository", "safe", "--directory", &directory, "--path", "./file", "--wait"]);
         assert_eq!(fs::read_to_string(format!("{directory}/file")).unwrap(), "text");
     };
-    let refused = up.api.fluvial(&["restore", "set", "--repository", "safe", "--directory", &path("disk"), "--wait"]);
+    let _spare = Disk::new(path("spare-image").into(), path("spare").into(), 32);
+    let refused = up.api.fluvial(&["restore", "set", "--repository", "safe", "--directory", &path("spare"), "--wait"]);
     assert!(refused.as_ref().is_err_and(|error| error.contains("it is a mount point")), "{refused:?}");
     disk.fill();
     restore_to("from-full");
