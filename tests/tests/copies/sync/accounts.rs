@@ -148,7 +148,7 @@ fn an_undo_notices_changes_that_no_version_shows() {
     fs::File::open(copy.join("0")).unwrap().set_modified(time).unwrap();
     run(api, "cutover d --undo", 1, "would abandon the changes");
 
-    std::os::unix::fs::symlink("/nowhere", copy.join("link")).unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(copy.join("pipe")).status().unwrap().success());
     run(api, "cutover d --undo", 1, "at least one entry was added that no version can hold");
     run(api, "cutover d --undo --abandon-changes", 0, "could not be counted");
 }
