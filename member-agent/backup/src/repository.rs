@@ -492,7 +492,8 @@ pub(crate) fn entry(
     serde_json::from_slice(&text).map(Some).map_err(what)
 }
 
-fn owns(namespace: &Incarnation, snapshot: &SnapshotFile) -> bool {
+/// Whether this incarnation of a namespace has made the snapshot.
+pub(crate) fn owns(namespace: &Incarnation, snapshot: &SnapshotFile) -> bool {
     namespace.owns(maker(&snapshot.tags).as_ref(), summarize(snapshot).time)
 }
 

@@ -42,9 +42,9 @@ use self::parent::{Parent, revision};
 use self::tree_writer::TreeWriter;
 use crate::BackupError;
 use crate::catalog::{self, saved_report};
-use crate::entry::{Dataset, FORMAT, INCOMPLETE_TAG, maker, maker_tag, operation_tag};
+use crate::entry::{Dataset, FORMAT, INCOMPLETE_TAG, maker_tag, operation_tag};
 use crate::meter::Meter;
-use crate::repository::{Repository, Snapshot, Target, entry, summarize};
+use crate::repository::{Repository, Snapshot, Target, entry, owns, summarize};
 use crate::stop::CANCELLED;
 use crate::tree::{Indexed, time_to_restic};
 
@@ -132,10 +132,14 @@ fn run(
 ) -> Result<Saved, BackupError> {
     let repository = Repository::open(&job.repository, &handle, cancel)?;
     let _shared = repository.lock(false)?;
+    // The snapshots are read before the index, so that the index has the blobs of each. A damaged snapshot does not stop
+    // a backup, which needs none of the earlier ones.
+    let (snapshots, _damage) = repository.readable()?;
     let indexed = repository.indexed()?;
-    if let Some(saved) = written_before(&repository, &indexed, &job, &blocks)? {
+    if let Some(saved) = written_before(&repository, &indexed, &snapshots, &job, &blocks)? {
         return Ok(saved);
     }
+    let previous = previous_snapshot(snapshots, &job);
     let mut snapshot = new_snapshot(&repository, &job)?;
     let listing = handle.block_on(repository.stop.unless_cancelled(list(&job, scratch, &blocks)))?;
     let listed = listing.sums()?;
@@ -145,7 +149,6 @@ fn run(
     meter.files_total.store(listed.files, Ordering::Relaxed);
     meter.bytes_total.store(listed.bytes, Ordering::Relaxed);
 
-    let previous = previous_snapshot(&repository, &job.dataset, &snapshot);
     snapshot.parent = previous.as_ref().map(|previous| previous.id);
     let open_parent = |previous| Parent::open(&indexed, &previous, &job.dataset, repository.files.backend());
     let parent = repository.stop.settle(previous.map(open_parent).transpose())?.flatten();
@@ -206,11 +209,11 @@ fn new_snapshot(repository: &Repository, job: &Save) -> Result<SnapshotFile, Bac
     Ok(snapshot)
 }
 
-/// The dataset's newest snapshot that the namespace of the `new` one has made.
-fn previous_snapshot(repository: &Repository, dataset: &Dataset, new: &SnapshotFile) -> Option<SnapshotFile> {
-    let own = maker(&new.tags).into_iter().map(|maker| (dataset.namespace.clone(), maker)).collect();
-    let latest = repository.find("latest", dataset, &own).ok();
-    latest.filter(|latest| Dataset::of_tags(&latest.tags).as_ref() == Some(dataset))
+/// The dataset's newest snapshot, apart from those that an earlier namespace of the same name has made.
+fn previous_snapshot(snapshots: Vec<SnapshotFile>, job: &Save) -> Option<SnapshotFile> {
+    let is_of_dataset = |snapshot: &SnapshotFile| Dataset::of_tags(&snapshot.tags).as_ref() == Some(&job.dataset);
+    let is_own = |snapshot: &SnapshotFile| job.incarnation.as_ref().is_none_or(|namespace| owns(namespace, snapshot));
+    snapshots.into_iter().filter(is_of_dataset).filter(is_own).max_by_key(|snapshot| snapshot.time.timestamp())
 }
 
 /// What a snapshot holds.
@@ -317,23 +320,23 @@ fn check_vanished(handle: &Handle, mounts: &[OpenMount], vanished: u64, listed: 
 fn written_before(
     repository: &Repository,
     indexed: &Indexed,
+    snapshots: &[SnapshotFile],
     job: &Save,
     blocks: &BlockStore,
 ) -> Result<Option<Saved>, BackupError> {
     let tag = operation_tag(&job.id);
-    let (snapshots, _) = repository.readable()?;
-    let Some(written) = snapshots.into_iter().find(|snapshot| snapshot.tags.contains(&tag)) else {
+    let Some(written) = snapshots.iter().find(|snapshot| snapshot.tags.contains(&tag)) else {
         return Ok(None);
     };
     let backend = repository.files.backend();
-    let Some(entry) = repository.stop.settle(entry(indexed, &written, &job.dataset, backend))? else { return Ok(None) };
+    let Some(entry) = repository.stop.settle(entry(indexed, written, &job.dataset, backend))? else { return Ok(None) };
     let damaged =
         |_| BackupError::Damaged { backend: backend.to_owned(), what: format!("root {:?} of an entry", entry.root) };
     let root: Root = entry.root.parse().map_err(damaged)?;
-    let mut snapshot = summarize(&written);
+    let mut snapshot = summarize(written);
     snapshot.files = entry.totals.files;
     snapshot.bytes = entry.totals.bytes;
     snapshot.root = Some(entry.root.clone());
-    let files = saved_report(repository, indexed, &written, &job.dataset, &[], blocks)?;
+    let files = saved_report(repository, indexed, written, &job.dataset, &[], blocks)?;
     Ok(Some(Saved { snapshot, root, totals: entry.totals, bytes_read: 0, files }))
 }
