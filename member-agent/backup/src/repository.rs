@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_base::incarnation::Incarnation;
+use fluvial_base::manifest::Totals;
 use fluvial_transfer::{Location, TransferError};
 use jiff::Timestamp;
 use rustic_core::repofile::{SnapshotFile, SnapshotId};
@@ -93,6 +94,13 @@ pub struct Snapshot {
     pub bytes: u64,
     /// The bytes that the snapshot added to the repository.
     pub added_bytes: u64,
+}
+
+impl Snapshot {
+    /// Adds what the manifest of the snapshot's files says. restic's own totals also count the catalog files.
+    pub(crate) fn with_manifest(self, root: String, totals: Totals) -> Self {
+        Self { root: Some(root), files: totals.files, bytes: totals.bytes, ..self }
+    }
 }
 
 /// What a check found.
@@ -220,21 +228,19 @@ impl Repository {
         all.sort_by(|a, b| b.time.cmp(&a.time).then_with(|| a.id.cmp(&b.id)));
         let count = all.len();
         all.truncate(MAX_SNAPSHOTS);
-        let ours = all.iter().any(|snapshot| Dataset::of_tags(&snapshot.tags).is_some());
-        let indexed = if ours { Some(self.indexed()?) } else { None };
-        let summarize = |snapshot: &SnapshotFile| {
-            let mut summary = summarize(snapshot);
-            if let (Some(indexed), Some(dataset)) = (&indexed, &summary.dataset) {
+        // Loading the index is slow, and only Fluvial's snapshots have an entry to read with it.
+        let has_entries = all.iter().any(|snapshot| Dataset::of_tags(&snapshot.tags).is_some());
+        let indexed = if has_entries { Some(self.indexed()?) } else { None };
+        let describe = |snapshot: &SnapshotFile| {
+            let summary = summarize(snapshot);
+            let (Some(indexed), Some(dataset)) = (&indexed, &summary.dataset) else { return summary };
+            match entry(indexed, snapshot, dataset, self.backend()) {
+                Ok(Some(entry)) => summary.with_manifest(entry.root, entry.totals),
                 // An unreadable snapshot is listed without its root; `check` reports the cause.
-                if let Ok(Some(entry)) = entry(indexed, snapshot, dataset, self.backend()) {
-                    summary.files = entry.totals.files;
-                    summary.bytes = entry.totals.bytes;
-                    summary.root = Some(entry.root);
-                }
+                Ok(None) | Err(_) => summary,
             }
-            summary
         };
-        Ok((all.iter().map(summarize).collect(), count))
+        Ok((all.iter().map(describe).collect(), count))
     }
 
     /// Writes a snapshot whose trees and contents are durable, and returns it with its id.

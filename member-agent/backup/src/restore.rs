@@ -36,7 +36,7 @@ use crate::entry::{Dataset, Entry};
 use crate::lock::Lock;
 use crate::packs::Packs;
 use crate::repository::{Repository, Snapshot, Target, entry, summarize};
-use crate::tree::{Indexed, Node, Walk, entry_of, is_restored, mode_from_restic, read_directory};
+use crate::tree::{Indexed, Node, Step, Walk, entry_of, is_restored, mode_from_restic, read_directory};
 
 /// What to restore, and where.
 #[derive(Debug, Clone)]
@@ -120,6 +120,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
     .boxed()
 }
 
+/// A snapshot that is ready to be copied, and what the result of the restore says about it.
 struct Opened {
     /// The repository's name in messages.
     repository: String,
@@ -141,60 +142,71 @@ struct Top {
     mode: Option<u32>,
 }
 
+/// Opens the repository, chooses the snapshot, and lists what is restored from it.
 fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: CancellationToken) -> Result<Opened, BackupError> {
     refuse_mount_point(&job.target)?;
     let repository = Repository::open(&job.repository, handle, cancel)?;
     let lock = repository.lock_to_read()?;
+    let snapshot = choose_snapshot(job, &repository)?;
+    // The library hides the errors of the repository's storage, so prefer one that was recorded meanwhile.
+    repository.stop.settle(read_snapshot(job, &repository, &snapshot, lock, blocks))
+}
+
+/// The snapshot that the job names, if the job may read it.
+fn choose_snapshot(job: &Restore, repository: &Repository) -> Result<SnapshotFile, BackupError> {
     let snapshot = repository.find(&job.snapshot, &job.dataset, &job.incarnations)?;
-    let indexed = repository.indexed()?;
-    let at = repository.files.backend();
-    let owner = Dataset::of_tags(&snapshot.tags);
-    if let (Some(owner), Some(allowed)) = (&owner, &job.namespaces)
+    if let (Some(owner), Some(allowed)) = (Dataset::of_tags(&snapshot.tags), &job.namespaces)
         && !allowed.contains(&owner.namespace)
     {
-        let wanted = format!(
-            "{} of namespace {}; for another, name its dataset with --from",
-            job.snapshot,
-            allowed.join(" or ")
-        );
-        return Err(BackupError::NoSnapshot { backend: at.to_owned(), wanted });
+        let namespaces = allowed.join(" or ");
+        let wanted = format!("{} of namespace {namespaces}; for another, name its dataset with --from", job.snapshot);
+        return Err(BackupError::NoSnapshot { backend: repository.files.backend().to_owned(), wanted });
     }
-    let entry = owner.as_ref().map(|owner| entry(&indexed, &snapshot, owner, at)).transpose();
-    let entry = repository.stop.settle(entry)?.flatten();
-    let top = repository.stop.settle(top(&repository, &indexed, &snapshot, owner.as_ref()))?;
-    let mut summary = summarize(&snapshot);
-    let mut lacks = Summary::default();
+    Ok(snapshot)
+}
+
+/// Walks the snapshot's trees, and makes the selected entries the source of a copy.
+fn read_snapshot(
+    job: &Restore,
+    repository: &Repository,
+    snapshot: &SnapshotFile,
+    lock: Option<Lock>,
+    blocks: &BlockStore,
+) -> Result<Opened, BackupError> {
+    let indexed = repository.indexed()?;
+    let place = repository.files.backend();
+    let owner = Dataset::of_tags(&snapshot.tags);
+    let entry = owner.as_ref().map(|owner| entry(&indexed, snapshot, owner, place)).transpose()?.flatten();
+    let top = top(repository, &indexed, snapshot, owner.as_ref())?;
+
+    // Only Fluvial's snapshots have an entry, a report and digests.
+    let mut summary = summarize(snapshot);
+    let mut saved_lacks = None;
+    let mut digests = None;
     if let (Some(owner), Some(entry)) = (&owner, &entry) {
-        summary.files = entry.totals.files;
-        summary.bytes = entry.totals.bytes;
-        summary.root = Some(entry.root.clone());
-        lacks = saved_report(&repository, &indexed, &snapshot, owner, &job.paths, blocks)?;
+        summary = summary.with_manifest(entry.root.clone(), entry.totals);
+        saved_lacks = Some(saved_report(repository, &indexed, snapshot, owner, &job.paths, blocks)?);
+        digests = Some(SavedDigests::open(&indexed, snapshot, owner, place)?);
     }
-    let backend = format!("snapshot {} in {at}", snapshot.id);
-    let digests = match &owner {
-        Some(owner) if entry.is_some() => {
-            Some(repository.stop.settle(SavedDigests::open(&indexed, &snapshot, owner, at))?)
-        }
-        _ => None,
-    };
+
+    let name = format!("snapshot {} in {place}", snapshot.id);
     let mut contents = Contents::create(blocks)?;
     let packs = Packs::list(&repository.files)?;
-    let tree = SnapshotTree { indexed: &indexed, packs: &packs, top: top.tree, backend: &backend };
-    let root = blocks.in_batches(|put| select(tree, digests, &job.paths, &mut contents, put));
-    let root = repository.stop.settle(root)?;
+    let tree = SnapshotTree { indexed: &indexed, packs: &packs, top: top.tree, backend: &name };
+    let root = blocks.in_batches(|put| select(tree, digests, &job.paths, &mut contents, put))?;
     // Only another program's snapshot can have entries that a dataset cannot hold, and it has no saved report.
-    if entry.is_none() {
-        lacks = contents.listing.store_report(blocks)?;
-    }
-    if let (Some(entry), Some(root), true) = (&entry, root, job.paths.is_empty())
+    let lacks = saved_lacks.map_or_else(|| contents.listing.store_report(blocks), Ok)?;
+    if let (Some(entry), Some(root)) = (&entry, root)
+        && job.paths.is_empty()
         && entry.root != root.to_string()
     {
         let what = format!("snapshot {} has manifest root {root}, but its entry records {}", snapshot.id, entry.root);
-        return Err(BackupError::Damaged { backend: at.to_owned(), what });
+        return Err(BackupError::Damaged { backend: place.to_owned(), what });
     }
+
     let top_mode = top.mode;
     let backend = SnapshotBackend(Arc::new(snapshot_backend::Snapshot {
-        name: backend,
+        name,
         repository: indexed,
         is_local: repository.files.is_local(),
         contents,
@@ -202,7 +214,7 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
         stop: repository.stop.clone(),
     }));
     let store = repository.store.clone();
-    Ok(Opened { repository: at.to_owned(), backend, snapshot: summary, entry, root, top_mode, lacks, lock, store })
+    Ok(Opened { repository: place.to_owned(), backend, snapshot: summary, entry, root, top_mode, lacks, lock, store })
 }
 
 /// Refuses a target that is a mount point. The files would be written beside it, to the other file system, and could not
@@ -287,12 +299,15 @@ fn select(
     let mut missing = BTreeSet::from_iter(paths);
     let mut builder = TreeBuilder::new(|_, bytes| put(bytes));
     // Digests are stored in path order for all files, so walk the whole tree.
-    let all = if digested { Selection::default() } else { selection.clone() };
-    let mut walk = Walk::new(indexed.clone(), top, all, backend)?;
-    loop {
-        let step = walk.next().transpose()?;
-        walk.unnamed.drain(..).try_for_each(|name| contents.leave_out(&name, "its name is not UTF-8"))?;
-        let Some((path, node)) = step else { break };
+    let walked = if digested { Selection::default() } else { selection.clone() };
+    for step in Walk::new(indexed.clone(), top, walked, backend)? {
+        let (path, node) = match step? {
+            Step::Node(path, node) => (path, node),
+            Step::NotUtf8(path) => {
+                contents.leave_out(&path, "its name is not UTF-8")?;
+                continue;
+            }
+        };
         let digest: Option<Digest> = match (&mut digests, &node.kind) {
             (Some(digests), NodeType::File) => digests.next()?,
             _ => None,
@@ -321,6 +336,7 @@ fn select(
     Ok(digested.then_some(built.root))
 }
 
+/// Records where each chunk of a file begins. Fails if the repository lacks one, so that no write begins in vain.
 fn add_chunks(
     tree: SnapshotTree<'_>,
     path: &RelativePath,

@@ -180,10 +180,7 @@ fn run(
     if report.failed > 0 {
         snapshot.tags.add(INCOMPLETE_TAG.to_owned());
     }
-    let mut snapshot = summarize(&repository.commit(snapshot)?);
-    snapshot.files = built.totals.files;
-    snapshot.bytes = built.totals.bytes;
-    snapshot.root = Some(built.root.to_string());
+    let snapshot = summarize(&repository.commit(snapshot)?).with_manifest(built.root.to_string(), built.totals);
     let bytes_read = backup.meter.counts.bytes_read.load(Ordering::Relaxed);
     Ok(Saved { snapshot, root: built.root, totals: built.totals, bytes_read, files: report })
 }
@@ -333,10 +330,7 @@ fn written_before(
     let damaged =
         |_| BackupError::Damaged { backend: backend.to_owned(), what: format!("root {:?} of an entry", entry.root) };
     let root: Root = entry.root.parse().map_err(damaged)?;
-    let mut snapshot = summarize(written);
-    snapshot.files = entry.totals.files;
-    snapshot.bytes = entry.totals.bytes;
-    snapshot.root = Some(entry.root.clone());
+    let snapshot = summarize(written).with_manifest(entry.root.clone(), entry.totals);
     let files = saved_report(repository, indexed, written, &job.dataset, &[], blocks)?;
     Ok(Some(Saved { snapshot, root, totals: entry.totals, bytes_read: 0, files }))
 }

@@ -117,8 +117,13 @@ pub(crate) struct Walk {
     open: Vec<(RelativePath, std::vec::IntoIter<Node>)>,
     backend: String,
     ended: bool,
-    /// The selected entries that were passed over because their names are not UTF-8. The caller takes them out.
-    pub(crate) unnamed: Vec<String>,
+}
+
+/// What a [`Walk`] finds.
+pub(crate) enum Step {
+    Node(RelativePath, Node),
+    /// The escaped path of a selected entry whose name is not UTF-8. If it is a directory, it is not entered.
+    NotUtf8(String),
 }
 
 impl Walk {
@@ -129,7 +134,7 @@ impl Walk {
         backend: &str,
     ) -> Result<Self, BackupError> {
         let backend = backend.to_owned();
-        let mut walk = Self { repository, selection, open: Vec::new(), backend, ended: false, unnamed: Vec::new() };
+        let mut walk = Self { repository, selection, open: Vec::new(), backend, ended: false };
         walk.enter(RelativePath::root(), tree)?;
         Ok(walk)
     }
@@ -140,7 +145,8 @@ impl Walk {
         Ok(())
     }
 
-    fn step(&mut self) -> Result<Option<(RelativePath, Node)>, BackupError> {
+    /// Moves to the next selected entry; `None` after the last.
+    fn step(&mut self) -> Result<Option<Step>, BackupError> {
         loop {
             let Some((directory, nodes)) = self.open.last_mut() else { return Ok(None) };
             let Some(node) = nodes.next() else {
@@ -152,9 +158,10 @@ impl Walk {
                 let separator = if directory.is_root() { "" } else { "/" };
                 format!("{}{separator}{}", directory.as_str(), node.name.as_encoded_bytes().escape_ascii())
             };
-            let Some(name) = node.name.to_str() else {
-                self.unnamed.extend(is_selected.then(shown));
-                continue;
+            let name = match node.name.to_str() {
+                Some(name) => name,
+                None if is_selected => return Ok(Some(Step::NotUtf8(shown()))),
+                None => continue,
             };
             let path = match directory.join(name) {
                 Ok(path) => path,
@@ -171,14 +178,14 @@ impl Walk {
                 self.enter(path.clone(), tree)?;
             }
             if is_restored(&self.selection, &path, &node) {
-                return Ok(Some((path, node)));
+                return Ok(Some(Step::Node(path, node)));
             }
         }
     }
 }
 
 impl Iterator for Walk {
-    type Item = Result<(RelativePath, Node), BackupError>;
+    type Item = Result<Step, BackupError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.ended {

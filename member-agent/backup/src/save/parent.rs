@@ -12,7 +12,7 @@ use rustic_core::repofile::{NodeType, SnapshotFile};
 use crate::BackupError;
 use crate::catalog::SavedDigests;
 use crate::entry::Dataset;
-use crate::tree::{Indexed, Walk};
+use crate::tree::{Indexed, Step, Walk};
 
 /// A file in the parent snapshot.
 pub(super) struct ParentFile {
@@ -83,8 +83,10 @@ impl Parent {
     /// Moves to the next file, and returns the one before it.
     fn advance(&mut self) -> Result<Option<ParentFile>, BackupError> {
         let passed = self.next.take().map(|(_, file)| file);
-        while let Some((path, node)) = self.walk.next().transpose()? {
-            if node.kind == NodeType::File {
+        while let Some(step) = self.walk.next().transpose()? {
+            if let Step::Node(path, node) = step
+                && node.kind == NodeType::File
+            {
                 let file = ParentFile {
                     size: node.size,
                     mtime_ns: node.mtime_ns,
