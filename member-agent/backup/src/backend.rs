@@ -29,6 +29,16 @@ impl Backend {
             Stop::placeholder_error()
         })
     }
+
+    /// Converts the result of a read. A pack that is missing or cut short is recorded first, and thus as damage.
+    fn convert_read(&self, kind: FileType, id: &Id, read: Result<Bytes, TransferError>) -> RusticResult<Bytes> {
+        if let (FileType::Pack, Err(error)) = (kind, &read)
+            && let Some(damage) = damage_behind(error, self.files.backend(), id)
+        {
+            self.stop.fail(damage);
+        }
+        self.convert_error(read)
+    }
 }
 
 fn name_of(id: &Id) -> String {
@@ -65,17 +75,13 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.convert_error(self.files.read(located(kind, &name_of(id))))
+        self.convert_read(kind, id, self.files.read(located(kind, &name_of(id))))
     }
 
     fn read_partial(&self, kind: FileType, id: &Id, _: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
         self.blob_reads.fetch_add(1, Ordering::Relaxed);
-        // Only packs are read in parts. The first recorded error is kept, so damage is reported as such.
         let read = self.files.read_range(located(kind, &name_of(id)), offset.into(), length.into());
-        if let Some(damage) = read.as_ref().err().and_then(|error| damage_behind(error, self.files.backend(), id)) {
-            self.stop.fail(damage);
-        }
-        self.convert_error(read)
+        self.convert_read(kind, id, read)
     }
 
     fn warmup_path(&self, kind: FileType, id: &Id) -> String {

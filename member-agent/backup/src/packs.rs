@@ -41,7 +41,7 @@ impl Packs {
     }
 }
 
-/// The damage that the failed read of a part of a pack shows, if any.
+/// The damage that a failed read of a pack shows, if any.
 pub(crate) fn damage_behind(error: &TransferError, backend: &str, pack: &Id) -> Option<BackupError> {
     match error {
         TransferError::NotFound { .. } => Some(lost(backend, pack, MISSING)),

@@ -388,9 +388,6 @@ impl Repository {
         let mut problems: Vec<String> = wrong.map(|(_, problem)| in_one_line(&problem.to_string())).collect();
         match self.stop.take() {
             // Missing data is a finding, not a failure of the check.
-            Some(BackupError::Transfer(TransferError::NotFound { path, .. })) => {
-                problems.push(format!("{path} is missing"))
-            }
             Some(BackupError::Damaged { what, .. }) => problems.push(what),
             Some(error) => return Err(error),
             None => {}

@@ -223,6 +223,9 @@ async fn a_lost_pack_fails_backups_and_restores_until_the_index_is_repaired() {
     is_reported(bench.save(&source).await.unwrap_err(), "is missing");
     is_reported(bench.restore("early", "latest", &[]).await.unwrap_err(), "is missing");
     assert_eq!(files_below(&bench.path("repository/snapshots")).len(), 1);
+    let problems = bench.with_repository(|open| open.check(true)).await.unwrap().problems;
+    let pack_id = &pack.file_name().unwrap().to_str().unwrap()[..8];
+    assert!(problems.iter().any(|problem| problem.contains(pack_id)), "{problems:?}");
 
     // This is the earlier name of `repair index`, which every release of restic knows.
     bench.restic(&["rebuild-index"]).unwrap();

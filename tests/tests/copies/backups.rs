@@ -163,6 +163,37 @@ fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
     assert_eq!(tree::difference(&source, &folder(&other.api.home("tree", "disk"))), "");
 }
 
+// Promise: backups/lost-pack
+#[test]
+fn a_pack_that_a_bucket_has_lost_is_named_and_can_be_put_back() {
+    let minio = Minio::start();
+    minio.create_bucket("backups");
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = up.folder().join("source");
+    fs::create_dir(&source).unwrap();
+    fs::write(source.join("file"), tree::bytes(1, 1 << 20)).unwrap();
+    api.path_dataset("set", &source);
+    s3_repository(api, "vault", "backups/fluvial", &minio);
+    backup(api, "set", "vault", "first");
+
+    let packs = minio.keys("backups").into_iter().filter(|key| key.starts_with("fluvial/data/"));
+    let packs = packs.map(|key| (minio.get_object("backups", &key), key));
+    let (contents, key) = packs.max_by_key(|(contents, _)| contents.len()).unwrap();
+    minio.delete(&format!("backups/{key}"));
+    let pack = key.rsplit('/').next().unwrap();
+    let target = up.folder().join("restored");
+    let restore = ["restore", "set", "--repository", "vault", "--directory", target.to_str().unwrap(), "--wait"];
+    for command in [&["backup", "set", "--repository", "vault", "--wait"][..], &restore] {
+        let failure = api.fluvial(command).unwrap_err();
+        assert!(failure.contains(&format!("pack {pack} is missing")), "{failure}");
+    }
+
+    minio.put_object("backups", &key, &contents);
+    api.fluvial(&restore).unwrap();
+    assert_eq!(tree::difference(&source, &target), "");
+}
+
 // Promise: backups/restic
 #[test]
 fn restic_reads_our_repository_and_its_snapshots_become_datasets_and_directories() {
