@@ -105,21 +105,13 @@ impl CacheTasks {
                 prefetched.page_cache_left_out, prefetched.page_cache_budget
             );
         }
-        if let Some(mut message) = prefetched.without_space {
-            if let Some(quota) = quota {
-                message +=
-                    &format!("; a Quota or the runtime's tieredstore limits the dataset to {quota} bytes on each node");
-            }
+        // A path that the dataset lacks fails the load only now, so that the other paths have been loaded.
+        last.problem = failure(missing_target, prefetched.without_space, quota);
+        if last.problem.is_some() {
             last.phase = LoadPhase::Failed;
-            last.problem = Some(Problem { reason: Reason::NoSpace, message, retrying: false });
         }
         if is_native {
             self.report_cache(&work.dataset).await?;
-        }
-        // A path that the dataset lacks fails the load only now, so that the other paths have been loaded.
-        if let Some(problem) = missing_target {
-            last.phase = LoadPhase::Failed;
-            last.problem = Some(problem);
         }
         Ok(Report::Load(last))
     }
@@ -184,6 +176,19 @@ impl CacheTasks {
     }
 }
 
+/// Why a load that has fetched what it could has failed. If a path is missing and space is short too, it says both.
+fn failure(missing_target: Option<Problem>, without_space: Option<String>, quota: Option<u64>) -> Option<Problem> {
+    let Some(mut message) = without_space else { return missing_target };
+    if let Some(quota) = quota {
+        message += &format!("; a Quota or the runtime's tieredstore limits the dataset to {quota} bytes on each node");
+    }
+    Some(match missing_target {
+        Some(missing) => Problem { message: format!("{}; also, {message}", missing.message), ..missing },
+        None => Problem { reason: Reason::NoSpace, message, retrying: false },
+    })
+}
+
+/// The report of a load that has been running for the time `took`.
 #[allow(clippy::cast_precision_loss, reason = "the rate is for display only")]
 fn report(work: &LoadWork, prefetched: &PrefetchProgress, took: Duration) -> LoadReport {
     let rate = if took.is_zero() { 0.0 } else { prefetched.bytes_done as f64 / took.as_secs_f64() };

@@ -255,6 +255,9 @@ fn a_load_fetches_what_it_can_before_it_fails() {
         assert!(failure.contains(reason), "{failure}");
         api.wait_until("cachelocation", "set.a", "/status/cachedBytes", |bytes| *bytes == cached);
     }
+    let both = api.fluvial(&["load", "set", "--path", "absent", "--path", "large", "--wait", "--timeout", "60s"]);
+    let both = both.unwrap_err();
+    assert!(both.contains("has no \"/absent\"") && both.contains("; also, "), "{both}");
 }
 
 // Promise: clusters/removal
