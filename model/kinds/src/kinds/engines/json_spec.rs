@@ -27,7 +27,7 @@ use crate::kinds::source::EncryptOption;
 
 /// A test checks that the file parses and that its references resolve.
 static SCHEMAS: LazyLock<Value> =
-    LazyLock::new(|| serde_json::from_str(include_str!("../json_spec.json")).unwrap_or_default());
+    LazyLock::new(|| serde_json::from_str(include_str!("json_spec.json")).unwrap_or_default());
 
 /// Declares a wrapper of JSON for each named schema.
 macro_rules! json_spec {
