@@ -43,6 +43,7 @@ pub(crate) fn write(
     Ok(files)
 }
 
+/// Writes `pieces` to the file `name` in `scratch`, and opens it for reading.
 fn spool<T: AsRef<[u8]>>(
     scratch: &Path,
     name: &'static str,

@@ -248,11 +248,12 @@ fn size_of(entry: &Entry) -> u64 {
     entry.totals().bytes
 }
 
-fn list_directory(directory: &Path, spread: bool) -> io::Result<Vec<(String, u64)>> {
+/// The names and sizes of a directory's files. With `has_fan_out`, also those of the directories directly below it.
+fn list_directory(directory: &Path, has_fan_out: bool) -> io::Result<Vec<(String, u64)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        if spread && entry.file_type()?.is_dir() {
+        if has_fan_out && entry.file_type()?.is_dir() {
             found.extend(list_directory(&entry.path(), false)?);
         } else if entry.file_type()?.is_file()
             && let Ok(name) = entry.file_name().into_string()
@@ -267,6 +268,7 @@ fn list_directory(directory: &Path, spread: bool) -> io::Result<Vec<(String, u64
     Ok(found)
 }
 
+/// The names and sizes of all objects below a prefix.
 fn list_store(backend: &Arc<dyn Reader>, handle: &Handle) -> Result<Vec<(String, u64)>, TransferError> {
     let (sender, mut receiver) = mpsc::channel::<Found>(LISTING_QUEUE);
     handle.block_on(async {

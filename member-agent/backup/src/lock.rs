@@ -108,6 +108,7 @@ impl Lock {
         let name = shared.write()?;
         name.clone_into(&mut shared.name.locked());
         let mut lock = Self { shared: shared.clone(), renewer: None };
+        // Another process may have written its lock at the same moment. If so, dropping `lock` removes ours.
         std::thread::sleep(RECHECK_DELAY);
         shared.check_conflicts(&name)?;
         let renew = std::thread::Builder::new().name("repository-lock".to_owned()).spawn(move || shared.renew());
@@ -156,6 +157,7 @@ impl Shared {
         Ok(())
     }
 
+    /// Writes a lock file with the current time, and returns its name.
     fn write(&self) -> Result<String, BackupError> {
         let sealed = self.cipher.encrypt_json(&Content::own(self.exclusive), None);
         let name = file_name(&sealed);
@@ -181,13 +183,14 @@ impl Shared {
         HELD.locked().remove(name);
     }
 
+    /// Replaces the lock file periodically until the lock is released. Stops the work if that fails for too long.
     fn renew(&self) {
         let mut renewed = Instant::now();
         let mut name = self.name.locked();
         while !name.is_empty() {
-            let waited = self.given_up.wait_timeout(name, RENEW).ignore_poison();
-            name = waited.0;
-            if name.is_empty() || !waited.1.timed_out() {
+            let (current, wait) = self.given_up.wait_timeout(name, RENEW).ignore_poison();
+            name = current;
+            if name.is_empty() || !wait.timed_out() {
                 continue;
             }
             match self.write() {

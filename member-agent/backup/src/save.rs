@@ -122,6 +122,7 @@ pub fn save<'a>(
     .boxed()
 }
 
+/// The blocking part of a backup: lists the sources, stores their files and trees, and writes the snapshot last.
 fn run(
     job: Save,
     scratch: &Path,

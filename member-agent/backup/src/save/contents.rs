@@ -201,6 +201,7 @@ async fn store_large(
     read.map(|()| (content.ids, Digest::from_bytes(*hasher.finalize().as_bytes())))
 }
 
+/// Reads a file's parts in order, hashes them, and passes their chunks to `content`.
 async fn read_large(
     entry: &Prefetch,
     first_part: Bytes,

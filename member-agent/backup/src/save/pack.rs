@@ -55,6 +55,7 @@ impl Pack {
         let Self { mut bytes, blobs } = self;
         let mut header = Vec::new();
         for blob in &blobs {
+            // The type byte has bit 0 set for a tree, and bit 1 for a compressed blob.
             header.push(u8::from(blob.kind == BlobType::Tree) | (u8::from(blob.uncompressed_length.is_some()) << 1));
             header.extend(blob.length.to_le_bytes());
             header.extend(blob.uncompressed_length.into_iter().flat_map(u32::to_le_bytes));

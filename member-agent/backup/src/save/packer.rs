@@ -102,6 +102,7 @@ impl Packer {
         Ok(id.into())
     }
 
+    /// Adds a blob to the open pack of its type, unless this backup has added it already. A full pack is written.
     fn add(&self, blobs: &Mutex<NewBlobs>, kind: BlobType, id: Id, plain: &[u8]) -> Result<(), BackupError> {
         if !blobs.locked().ids.insert(id) {
             return Ok(());
@@ -118,6 +119,7 @@ impl Packer {
         Ok(())
     }
 
+    /// Encrypts a blob, after compressing it if that makes it smaller.
     fn encode(&self, plain: &[u8]) -> Result<Encoded, String> {
         if plain.len() > LARGEST_BLOB {
             return Err("a directory has more entries than a snapshot can hold, which is about ten million".to_owned());

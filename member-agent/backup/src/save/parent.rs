@@ -42,6 +42,7 @@ impl ParentFile {
 
 /// A hash of a version token that is never 0. A snapshot keeps it as the file's inode number.
 pub(super) fn revision(tag: &Tag) -> u64 {
+    // Seven bytes of the hash follow a leading 1, which keeps the number from being 0.
     blake3::hash(tag.0.as_bytes()).as_bytes()[..7].iter().fold(1, |all, byte| (all << 8) | u64::from(*byte))
 }
 

@@ -36,6 +36,7 @@ impl Prefetch {
             if self.is_pinned || !matches!(outcome, Err(TransferError::Changed { .. })) {
                 break;
             }
+            // A random pause keeps the attempts from falling into step with the program that writes the file.
             tokio::time::sleep(Duration::from_millis(rand::random_range(0..10)) * (attempt - 1)).await;
             self.needs_lookup = true;
             outcome = self.attempt().await;
@@ -55,6 +56,7 @@ impl Prefetch {
         read_part(&self.mount, &self.row, 0).await.map(Some)
     }
 
+    /// Replaces the row's metadata by what the source has now. A file that has become a directory counts as gone.
     async fn look_up(&mut self) -> Result<(), TransferError> {
         let backend = &self.mount.backend;
         let path = self.mount.below(&self.row.path);

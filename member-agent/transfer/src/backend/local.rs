@@ -159,15 +159,8 @@ impl LocalBackend {
         self.run("open", path, |inner, full| {
             let file = inner.resolved(full, write::open_inside)?;
             let found = Some(file.metadata()?).filter(Metadata::is_file).ok_or(io::ErrorKind::NotFound)?;
-            Ok((
-                file,
-                File {
-                    size: found.len(),
-                    mtime_ns: mtime_of(&found),
-                    mode: walk::mode_of(inner, full, &found)?,
-                    digest: None,
-                },
-            ))
+            let mode = walk::mode_of(inner, full, &found)?;
+            Ok((file, File { size: found.len(), mtime_ns: mtime_of(&found), mode, digest: None }))
         })
         .await
     }

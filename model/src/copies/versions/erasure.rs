@@ -92,6 +92,7 @@ pub fn erase(
     Ok(erasure)
 }
 
+/// Refuses an erasure while a source or a copy still has the path, or while a version or a copy that it affects is in use.
 fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<(), Refusal> {
     let has_path = |version: &&Version| rewritten.contains_key(&version.root);
     if let Some(version) = status.kept_versions().filter(has_path).find(|version| version.in_use) {
@@ -133,6 +134,7 @@ fn replace_root(copy: &mut DatasetCopy, path: &RelativePath, old: &String, new: 
 
 /// Gives `version` the tags, the restore point and the periods of `other`, which has the same files.
 fn merge(version: &mut Version, other: Version, current: u64) {
+    // Rebuild the version's start, gaps and end from the union of the periods in which either of the two was current.
     let mut periods: Vec<_> = version.periods(version.number == current).chain(other.periods(false)).collect();
     periods.sort_by_key(|period| *period.start());
     version.gaps.clear();

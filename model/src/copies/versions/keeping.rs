@@ -38,6 +38,7 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     if !storages.is_empty() {
         return Keeping::Kept(storages.into_iter().collect());
     }
+    // No copy keeps the files yet. The rest decides whether one still may, and otherwise what the user can do.
     let is_at_sources = status.version_at_sources().is_some_and(|other| other.number == version.number);
     let mut homes = status.homes.iter().filter(|copy| copy.state == CopyState::Ready && !dataset.has_source_in(copy));
     if !version.tags.is_empty()

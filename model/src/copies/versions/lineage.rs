@@ -44,6 +44,7 @@ pub struct Graph {
     renamed: BTreeMap<String, (String, String)>,
 }
 
+/// Gives `namespace` to the ids that have none.
 fn in_namespace(ids: &mut [VersionId], namespace: &str) {
     ids.iter_mut().filter(|id| id.namespace.is_empty()).for_each(|id| namespace.clone_into(&mut id.namespace));
 }
@@ -53,6 +54,7 @@ fn versions_of(run: &mut Run) -> impl Iterator<Item = &mut VersionId> {
 }
 
 impl Graph {
+    /// The graph's entry for a job of `namespace`. It is added if it is new.
     fn run(&mut self, job: &Producer, namespace: &str) -> &mut Run {
         let reporter = if job.reported { job.creator.clone() } else { String::new() };
         self.runs.entry((job.uid.clone(), reporter)).or_insert_with(|| {
@@ -118,6 +120,7 @@ pub fn versions_in(lineage: &mut Lineage) -> impl Iterator<Item = &mut VersionId
     lineage.upstream.iter_mut().chain(&mut lineage.downstream).flat_map(versions_of)
 }
 
+/// Selects the versions that a job has read, or those that it has written.
 type Side = fn(&Run) -> Vec<&VersionId>;
 
 /// Finds jobs by a breadth-first search from a version. A job is entered through its `near` versions, and the search

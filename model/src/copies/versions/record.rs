@@ -79,6 +79,7 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
         if !is_named {
             version.aliases.push(root.clone());
         }
+        // If the hubs lack the manifest of the version's main root, this root takes its place and that one becomes an alias.
         if std::mem::take(&mut version.lacks_manifest) {
             version.aliases.iter_mut().filter(|alias| *alias == root).for_each(|alias| alias.clone_from(&version.root));
             version.root = root.clone();
@@ -86,11 +87,13 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
         }
         return version.number;
     }
+    // New contents with the listing of an earlier version mean that a file has changed but kept its size and time.
     if status.version_listed_as(found.listed_as.unwrap_or(root)).is_some() {
         record_rewrite(status);
     }
     let number = status.versions.last().map_or(1, |last| last.number + 1).max(status.next_version);
     let listing = listing_hash(found.listed_as.unwrap_or(root));
+    // A backup may have seen these files before any scan did. Its root then names the new version too.
     let backup = status.unscanned_backup.take_if(|backup| backup.listing == listing);
     let alias = backup.map(|backup| backup.alias).filter(|alias| !digested && status.version_of(alias).is_none());
     status.versions.push(Version {

@@ -66,11 +66,13 @@ pub enum Place {
     Location(String),
 }
 
+/// Shortens text to at most `limit` bytes, at a character boundary.
 fn cut(text: &str, limit: usize) -> String {
     text[..text.floor_char_boundary(limit)].to_owned()
 }
 
 impl EventDataset {
+    /// Interprets OpenLineage's namespace and name as one of our datasets, or else as a URI.
     fn place(&self) -> Place {
         let name = self.name.trim_matches('/');
         if let Some(namespace) = self.namespace.strip_prefix("fluvial://") {
@@ -231,9 +233,8 @@ pub fn record(
 pub fn record_scanned(status: &mut DatasetStatus) {
     let Some(number) = status.version_at_sources().map(|version| version.number) else { return };
     let listed = status.scan.listed_changes;
-    for ReportedRun { run, .. } in
-        Vec::from_iter(status.reported_runs.extract_if(.., |reported| reported.awaited_scan <= listed))
-    {
+    let scanned: Vec<_> = status.reported_runs.extract_if(.., |reported| reported.awaited_scan <= listed).collect();
+    for ReportedRun { run, .. } in scanned {
         if run.start_version != Some(number) {
             add_producer(status, number, &run);
         }

@@ -128,6 +128,7 @@ pub fn tag(status: &mut DatasetStatus, tag: &str, reference: Option<&str>, force
     Ok(number)
 }
 
+/// The number of the version that has this tag.
 fn tagged(status: &DatasetStatus, tag: &str) -> Option<u64> {
     Some(status.versions.iter().find(|version| version.tags.iter().any(|own| own == tag))?.number)
 }
@@ -208,6 +209,7 @@ pub fn release(status: &mut DatasetStatus, now: Timestamp) -> u64 {
     status.version
 }
 
+/// Makes a version the current one, also in the status fields that Fluid's clients read.
 fn show(status: &mut DatasetStatus, number: u64, now: Timestamp) {
     switch_to(status, number, now);
     status.ufs_total = fluid_bytes(status.total_bytes);

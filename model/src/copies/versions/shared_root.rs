@@ -12,7 +12,7 @@ use crate::protocol::report;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pass<'a> {
     pub(crate) operation: &'a str,
-    /// The root that the pass was told to copy.
+    /// The root that the pass was asked to copy.
     pub(crate) source_root: Option<&'a str>,
     /// Whether the pass has replaced a file by one with other contents but the same size and time.
     pub(crate) has_rewrites: bool,
@@ -49,6 +49,7 @@ pub(crate) fn share_root(status: &mut DatasetStatus, found: &Found<'_>, pass: Pa
     if !is_better || names_another || status.homes.iter().any(depends_on_old) {
         return report::Version { root: old, totals: manifest.totals, digested: version.digested };
     }
+    // The new root wins: the version, its copies and the dataset take it, and the old root stays as an alias.
     for version in status.versions.iter_mut().filter(|version| version.number == number) {
         version.aliases.retain(|alias| *alias != manifest.root);
         version.aliases.push(std::mem::replace(&mut version.root, manifest.root.clone()));

@@ -22,6 +22,7 @@ pub fn is_due(status: &DatasetStatus) -> bool {
     status.versions.iter().any(|version| awaits_inheritance(status, version) || awaits_sources(status, version))
 }
 
+/// Whether it has yet to be decided which jobs of earlier versions this version inherits.
 fn awaits_inheritance(status: &DatasetStatus, version: &Version) -> bool {
     version.inherits.is_none() && makers_before(status, version).next().is_some()
 }
@@ -115,6 +116,7 @@ fn root(version: &Version) -> Option<Root> {
     version.root.parse().ok().filter(|_| !version.lacks_manifest)
 }
 
+/// The earlier versions whose jobs have written a file that `version` still has.
 fn inheritance(
     status: &DatasetStatus,
     version: &Version,
@@ -158,6 +160,7 @@ fn keeps_written_file(
     Ok(false)
 }
 
+/// Whether `other` has every file of `version` unchanged, apart from its mode. False if that cannot be known.
 fn has_all_files(
     version: &Version,
     other: &Version,

@@ -23,6 +23,7 @@ pub(super) fn narrowed(path: &Path, mode: u32) -> io::Result<u32> {
         Err(error) => return Err(error),
     };
     let (entries, _) = acl.get(HEADER_BYTES..).unwrap_or_default().as_chunks::<ENTRY_BYTES>();
+    // The rights follow the two bytes of the tag, and fit in one byte.
     let rights = entries.iter().find(|entry| entry.starts_with(&OWNING_GROUP)).map_or(0, |entry| entry[2]);
     Ok(mode & (!GROUP_BITS | (u32::from(rights) << 3)))
 }

@@ -115,6 +115,7 @@ fn with_temporary_in<T>(directory: &Directory, fill: impl FnOnce(&str) -> io::Re
     fill(&temporary).inspect_err(|_| drop(directory.remove(&temporary)))
 }
 
+/// Writes a file under a temporary name, compares it with `data`, and renames it to `path`.
 fn write_whole(
     open: &mut OpenDirectory,
     root: &Path,

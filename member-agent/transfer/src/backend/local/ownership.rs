@@ -25,6 +25,7 @@ fn ownership_of(found: &Metadata) -> Ownership {
     Ownership { uid: found.uid(), gid: found.gid(), mode: found.mode(), mtime_ns: mtime_of(found), size }
 }
 
+/// An entry's owner, mode and time; `None` if it is gone or the agent may not inspect it.
 pub(super) fn read(inner: &Inner, path: &RelativePath) -> io::Result<Option<Ownership>> {
     let full = inner.full(path);
     let stat =
@@ -42,6 +43,8 @@ pub(super) fn read(inner: &Inner, path: &RelativePath) -> io::Result<Option<Owne
     }
 }
 
+/// Gives an entry the wanted owner, mode and time, and returns its new tag. `None` if the entry is gone, or is no longer
+/// the one that the change is meant for.
 pub(super) fn set(root: &Path, change: &OwnerChange) -> io::Result<Option<Tag>> {
     let wanted = change.ownership;
     let kind = wanted.mode & S_IFMT;

@@ -77,7 +77,9 @@ pub(super) fn walk_prefixes(
     'directories: for (path, (names, starts)) in wanted {
         let mut directory = RelativePath::root();
         for name in path.split_terminator('/') {
-            let (Ok(next), waiting) = (directory.join(name), walk.open.len()) else { return Ok(false) };
+            let Ok(next) = directory.join(name) else { return Ok(false) };
+            // `look_up` queues an entry that is a directory. It is taken out again below, so that it is listed but not read.
+            let waiting = walk.open.len();
             if inner.view.selector.skips(next.as_str(), true) || !walk.look_up(&directory, &next)? {
                 continue 'directories;
             }
@@ -290,6 +292,7 @@ impl<'a> Walk<'a> {
         metadata.uid() == self.user && metadata.mode() & needed == needed
     }
 
+    /// Lists a file or link unless it cannot be read. A directory is queued, and is listed when it has been opened.
     fn accept(&mut self, found: Found, full: &Path, metadata: &Metadata) -> Result<(), TransferError> {
         let is_own = self.reads_as_owner(metadata);
         match found.entry {
@@ -323,6 +326,7 @@ impl<'a> Walk<'a> {
         self.pass.offer(found).map(|entries| self.send(entries))
     }
 
+    /// Queues entries for the receiver, and keeps temporary files from it.
     fn send(&mut self, entries: Vec<Found>) {
         for found in entries {
             let is_hidden = !found.entry.is_directory() && found.path.name().is_some_and(is_temporary);
@@ -345,6 +349,7 @@ impl<'a> Walk<'a> {
         self.inner.view.protected.covers(&full) || self.inner.view.protected.covers(&protected::real_path(&full))
     }
 
+    /// Skips or reports an entry that the agent may not read, or fails, as the backend's settings say.
     fn unreadable(&mut self, found: Found) -> Result<(), TransferError> {
         let inner = self.inner;
         let is_directory = found.entry.is_directory();

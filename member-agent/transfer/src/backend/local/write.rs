@@ -190,6 +190,7 @@ pub(super) fn evict(file: &FsFile) -> io::Result<()> {
 
 /// Writes data at `offset`, skipping whole runs of zeros, since the file starts out zero-filled.
 pub(super) fn write_sparse(file: &FsFile, offset: u64, data: &[u8]) -> io::Result<()> {
+    // Where the data that has not been written yet begins; `None` within a hole.
     let mut start = None;
     for (number, run) in data.chunks(ZERO_RUN).enumerate() {
         let at = number * ZERO_RUN;

@@ -68,6 +68,7 @@ impl Writers {
         receiver.await.ok()
     }
 
+    /// The work of one thread: runs writes until the queue is empty, and tracks how long one takes.
     fn drain(&self) {
         let mut directory = OpenDirectory::default();
         let mut state = self.state();
