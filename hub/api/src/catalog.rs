@@ -161,7 +161,7 @@ impl QueryEngine {
         let limits = self.limits;
         let for_postgres = self.translator(sql, Rules::Postgres);
         let memory = self.memory.empty(RESULTS);
-        let first =
+        let default_run =
             self.run(self.translator(sql, DEFAULT_RULES), row_filter, Arc::default(), move |statement, translation| {
                 let may_differ = translation.has_default_rules
                     && for_postgres().ok().is_none_or(|other| other.differs_from(translation));
@@ -169,13 +169,16 @@ impl QueryEngine {
                 let answer = collect(statement, translation, format, &limits, memory, |cell| fingerprint.add(cell))?;
                 Ok((answer, may_differ.then(|| fingerprint.finish())))
             });
-        let (answer, given) = first.await?;
-        let Some(given) = given else { return Ok((answer, None)) };
+        let (answer, original) = default_run.await?;
+        // `original` is the fingerprint of the answer. It is set only if the other rules may return other rows.
+        let Some(original) = original else { return Ok((answer, None)) };
         let warning = match self.fingerprint(sql, Rules::Postgres, row_filter).await {
-            Ok(other) if other == given => None,
+            Ok(other) if other == original => None,
             // If a second run under the default rules differs too, the data is changing, and the difference says
             // nothing about the rules.
-            Ok(_) if self.fingerprint(sql, DEFAULT_RULES, row_filter).await.is_ok_and(|again| again != given) => None,
+            Ok(_) if self.fingerprint(sql, DEFAULT_RULES, row_filter).await.is_ok_and(|again| again != original) => {
+                None
+            }
             other => Some(comparison::warning(other.as_ref().err())),
         };
         Ok((answer, warning))
@@ -231,12 +234,14 @@ impl QueryEngine {
         task.await.map_err(|_| QueryError::Ended)?
     }
 
+    /// Waits until `user` may use a connection. Fails with `Busy` if the wait exceeds its limit.
     async fn turn(&self, user: &str) -> Result<Turn, QueryError> {
         let waited = self.limits.wait();
         let turn = tokio::time::timeout(waited, self.connections.take(user)).await;
         turn.map_err(|_| QueryError::Busy { running: self.limits.connections - self.connections.free(), waited })
     }
 
+    /// Returns a closure that translates `sql` for SQLite, so that the translation can run on a blocking thread.
     fn translator(&self, sql: &str, rules: Rules) -> impl FnOnce() -> Result<Translation, QueryError> + use<> {
         let sql = sql.to_owned();
         let user = self.memory.user().to_owned();
@@ -249,6 +254,8 @@ impl QueryEngine {
         }
     }
 
+    /// Translates and prepares a statement on a blocking thread, and passes it to `read`. The connection is restricted
+    /// by `row_filter`, and returns to the pool if it is safe to reuse.
     async fn run<T: Send + 'static>(
         &self,
         translate: impl FnOnce() -> Result<Translation, QueryError> + Send + 'static,
@@ -309,6 +316,7 @@ impl QueryEngine {
     }
 }
 
+/// Prepares a statement, and refuses it unless it is a read-only query.
 fn select<'a>(connection: &'a RestrictedConnection, translation: &Translation) -> Result<Statement<'a>, Failure> {
     let statement = connection.prepare(translation)?;
     if statement.column_count() == 0 {
@@ -320,6 +328,8 @@ fn select<'a>(connection: &'a RestrictedConnection, translation: &Translation) -
     Ok(statement)
 }
 
+/// Runs a statement and encodes its rows in `format`, within the limits on rows, bytes and memory. `observe` is called
+/// with every cell.
 fn collect(
     statement: &mut Statement<'_>,
     translation: &Translation,
@@ -328,7 +338,7 @@ fn collect(
     mut memory: Reservation,
     mut observe: impl FnMut(ValueRef<'_>),
 ) -> Result<Answer, Failure> {
-    let over = |limit: String| Failure::Query(QueryError::Limit { limit });
+    let over_limit = |limit: String| Failure::Query(QueryError::Limit { limit });
     let columns = output::columns(statement, translation);
     let width = columns.len();
     let mut sink = output::sink(format, columns).map_err(Failure::Query)?;
@@ -337,13 +347,13 @@ fn collect(
     while let Some(row) = rows.next()? {
         count += 1;
         if count > limits.rows {
-            return Err(over(format!("more than {} rows; use LIMIT or an aggregate", limits.rows)));
+            return Err(over_limit(format!("more than {} rows; use LIMIT or an aggregate", limits.rows)));
         }
         let cells = (0..width).map(|i| row.get_ref(i)).collect::<rusqlite::Result<Vec<_>>>()?;
         cells.iter().copied().for_each(&mut observe);
         sink.row(&cells).map_err(Failure::Query)?;
         if sink.size() > limits.bytes {
-            return Err(over(format!("the answer has more than {} bytes; select less", limits.bytes)));
+            return Err(over_limit(format!("the answer has more than {} bytes; select less", limits.bytes)));
         }
         // A buffer doubles its capacity when it grows, and the Arrow format copies its cells at the end.
         if 2 * sink.size() > memory.bytes() {

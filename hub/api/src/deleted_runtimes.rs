@@ -21,17 +21,18 @@ const MAX_REMEMBERED: usize = 4096;
 pub struct DeletedRuntimes(Arc<Mutex<VecDeque<(String, Instant)>>>);
 
 impl DeletedRuntimes {
+    /// Records that the runtimes at these store keys were just deleted with their Datasets.
     pub(super) fn remember(&self, keys: impl IntoIterator<Item = String>) {
-        let mut known = self.0.locked();
-        known.extend(keys.into_iter().map(|key| (key, Instant::now())));
-        let excess = known.len().saturating_sub(MAX_REMEMBERED);
-        known.drain(..excess);
+        let mut deleted = self.0.locked();
+        deleted.extend(keys.into_iter().map(|key| (key, Instant::now())));
+        let excess = deleted.len().saturating_sub(MAX_REMEMBERED);
+        deleted.drain(..excess);
     }
 
     /// Whether the runtime at `key` was recently deleted with its Dataset. The runtime is forgotten afterwards.
     pub(super) fn take(&self, key: &str) -> bool {
-        let mut known = self.0.locked();
-        let position = known.iter().rposition(|(known, _)| known == key);
-        position.and_then(|position| known.remove(position)).is_some_and(|(_, since)| since.elapsed() < LIFETIME)
+        let mut deleted = self.0.locked();
+        let position = deleted.iter().rposition(|(deleted_key, _)| deleted_key == key);
+        position.and_then(|position| deleted.remove(position)).is_some_and(|(_, since)| since.elapsed() < LIFETIME)
     }
 }

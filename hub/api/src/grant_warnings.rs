@@ -25,6 +25,7 @@ impl Default for OtherGrants {
 }
 
 impl OtherGrants {
+    /// Updates the cache with a change in the store. `value` is `None` if the key was deleted.
     pub(super) fn apply(&mut self, key: &str, value: Option<&[u8]>) {
         if key == AccessGrant::INFO.key("", OPEN) {
             self.has_open = value.is_some();

@@ -21,6 +21,8 @@ use super::verbs::write::warn;
 /// The maximum number of objects that get a warning each, because clients limit the number of headers.
 const MAX_NAMED: usize = 20;
 
+/// Whether an object still does work: it is neither being deleted nor cancelled, and is not a one-time operation that
+/// has ended.
 fn is_running(info: &KindInfo, object: &Value) -> bool {
     let spec = &object["spec"];
     let is_operation = OPERATIONS.iter().any(|operation| operation.kind == info.kind);

@@ -88,6 +88,7 @@ pub async fn not_found(request: Request) -> Response {
     ApiError::NoSuchPath { path: printable(request.uri().path()) }.into_response()
 }
 
+/// Serves `/readyz`. The hub is ready if its store works, a leader is known, and it has finished starting.
 async fn ready(State(state): State<ApiState>, request: Request) -> Response {
     let is_starting = request.into_parts().0.extensions.get::<Starting>().is_some();
     let message = match state.objects.store.failure() {
@@ -114,6 +115,7 @@ async fn version() -> Response {
 pub const QUERY_RESOURCE: ActionTarget<'_> =
     ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "query", subresource: "", namespace: "", name: "" };
 
+/// Authorizes an SQL query and runs it with the caller's row filter.
 async fn query(State(state): State<ApiState>, request: Request) -> Response {
     let state = state.for_caller(request.extensions());
     let answer = async {
@@ -169,7 +171,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     if let Some(review) = describing::reviews::requested_review(group, version, &texts[skip..]) {
         return describing::reviews::answer(review, &parts, body, &state.memory).await;
     }
-    // Only a caller who may use discovery is told that a path does not exist.
+    // Only a caller who may use discovery learns that a path does not exist.
     let target = path::target(group, version, rest, &path).or_else(|error| may_discover().and(Err(error)))?;
     let options = Options::parse(parts.uri.query())?;
     let verb = verb(&parts.method, &target, &options)?;
@@ -230,6 +232,7 @@ fn verb(method: &Method, target: &Target, options: &Options) -> Result<Verb, Api
     })
 }
 
+/// Calls the handler of `verb` for an authorized request. The body is read only for verbs that take one.
 async fn act(
     state: &ApiState,
     target: &Target,
@@ -258,7 +261,7 @@ async fn act(
     }
 }
 
-/// Discovery and OpenAPI.
+/// Serves the discovery and OpenAPI documents.
 fn describe(parts: &Parts, path: &str, segments: &[&str]) -> Result<Response, ApiError> {
     let method = &parts.method;
     if !matches!(*method, Method::GET | Method::HEAD) {

@@ -34,12 +34,15 @@ struct NamespaceCache {
 }
 
 impl NamespaceCache {
+    /// Updates the cache with a change in the store. `existed` says whether the key had a value before, and `kv` is
+    /// `None` if it was deleted.
     fn apply(&mut self, key: &str, existed: bool, kv: Option<&KeyValue>) {
         self.namespace(key, kv);
         self.quota(key, existed, kv.is_some());
         self.grants.apply(key, kv.map(|kv| kv.value.as_slice()));
     }
 
+    /// If `key` belongs to a namespace, records its revision, or forgets the namespace if it is deleted or terminating.
     fn namespace(&mut self, key: &str, kv: Option<&KeyValue>) {
         let Some(name) = key.strip_prefix(&Namespace::INFO.prefix()) else { return };
         let active = kv.filter(|kv| {
@@ -51,11 +54,12 @@ impl NamespaceCache {
         }
     }
 
-    fn quota(&mut self, key: &str, was: bool, is: bool) {
+    /// If `key` belongs to a Quota, updates the number of Quotas in its namespace.
+    fn quota(&mut self, key: &str, existed: bool, exists: bool) {
         let place = key.strip_prefix(&Quota::INFO.prefix()).and_then(|place| place.split_once('/'));
         let Some((namespace, _)) = place else { return };
         let quotas = self.quotas.entry(namespace.to_owned()).or_default();
-        *quotas = (*quotas + usize::from(is)).saturating_sub(usize::from(was));
+        *quotas = (*quotas + usize::from(exists)).saturating_sub(usize::from(existed));
         if *quotas == 0 {
             self.quotas.remove(namespace);
         }
@@ -101,6 +105,7 @@ impl Namespaces {
         })
     }
 
+    /// Fills the cache from the store, and then keeps it up to date until a watch fails.
     async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {
         let mut known = NamespaceCache::default();
         let mut watches = Vec::new();

@@ -30,6 +30,7 @@ pub fn within_budget(response: Response, memory: &Account, is_read: bool) -> Res
     // Send the length, so that the client notices if the hub cuts the response short.
     parts.headers.insert(CONTENT_LENGTH, length.into());
     let pieces = body.into_data_stream().map(move |piece| {
+        // Captures the reservation, so that it lasts as long as the stream.
         let _held = &reservation;
         piece.unwrap_or_default()
     });

@@ -92,12 +92,15 @@ fn describe(column: &PrinterColumn) -> String {
     format!("The value at {}.", column.pointer.trim_start_matches('/').replace('/', "."))
 }
 
+/// The value at a JSON pointer. The form `PARENT/*/a|b` yields the first field `a` or `b` among the members of
+/// `PARENT`.
 fn find<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
     let Some((parent, fields)) = pointer.split_once("/*/") else { return object.pointer(pointer) };
     let mut members = object.pointer(parent)?.as_object()?.values();
     members.find_map(|member| fields.split('|').find_map(|field| member.get(field)))
 }
 
+/// An object's cell in a column. A date becomes an age, and a list or an object in a string column becomes text.
 fn cell(column: &PrinterColumn, object: &Value, now: Timestamp) -> Value {
     let value = find(object, column.pointer).unwrap_or(&Value::Null);
     match (column.kind, value) {

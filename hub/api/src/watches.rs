@@ -35,17 +35,17 @@ impl Watches {
     /// 429 if a limit is reached.
     pub fn enter(&self, user: &str) -> Result<WatchSlot, ApiError> {
         let mut table = self.table();
-        let own = table.get(user).copied().unwrap_or_default();
+        let user_count = table.get(user).copied().unwrap_or_default();
         let too_many = |who: &str, limit: usize| ApiError::TooManyRequests {
             message: format!("{who} already has the maximum of {limit} watches: close one first"),
         };
-        if own >= PER_USER {
+        if user_count >= PER_USER {
             return Err(too_many("this user", PER_USER));
         }
         if table.values().sum::<usize>() >= MAX {
             return Err(too_many("this hub's users", MAX));
         }
-        table.insert(user.to_owned(), own + 1);
+        table.insert(user.to_owned(), user_count + 1);
         Ok(WatchSlot { all: self.clone(), user: user.to_owned() })
     }
 }
@@ -53,9 +53,9 @@ impl Watches {
 impl Drop for WatchSlot {
     fn drop(&mut self) {
         let mut table = self.all.table();
-        if let Some(own) = table.get_mut(&self.user) {
-            *own -= 1;
-            if *own == 0 {
+        if let Some(user_count) = table.get_mut(&self.user) {
+            *user_count -= 1;
+            if *user_count == 0 {
                 table.remove(&self.user);
             }
         }

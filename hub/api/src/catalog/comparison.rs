@@ -13,6 +13,8 @@ use super::query::{Failure, QueryError};
 pub(super) struct Fingerprint(DefaultHasher);
 
 impl Fingerprint {
+    /// Adds a cell to the hash, after a tag for its kind. A whole float is hashed as an integer, and a fraction is
+    /// rounded to `f32`.
     pub fn add(&mut self, cell: ValueRef<'_>) {
         match cell {
             ValueRef::Null => 0.hash(&mut self.0),

@@ -35,18 +35,18 @@ pub(super) struct Outages(Mutex<Option<(u64, Connection)>>);
 impl Outages {
     /// Lists the pending outages. Blocks the thread briefly.
     pub(super) fn pending(&self, source: &dyn CatalogSource) -> Result<Vec<PendingOutage>, QueryError> {
-        let mut kept = self.0.locked();
+        let mut cached = self.0.locked();
         let generation = source.generation();
         let mut read = || {
-            let connection = match kept.take() {
-                Some((known, connection)) if known == generation => connection,
+            let connection = match cached.take() {
+                Some((cached_generation, connection)) if cached_generation == generation => connection,
                 _ => open(&source.path())?,
             };
             let outage = |row: &rusqlite::Row<'_>| {
                 Ok(PendingOutage { storage: row.get(0)?, message: row.get(1)?, since: row.get(2)? })
             };
             let outages = connection.prepare_cached(PENDING)?.query_map([], outage)?.collect::<Result<_, _>>()?;
-            *kept = Some((generation, connection));
+            *cached = Some((generation, connection));
             Ok(outages)
         };
         read().map_err(|error| QueryError::Open { path: source.path(), source: error })

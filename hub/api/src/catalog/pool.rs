@@ -17,13 +17,16 @@ pub(super) struct Pool {
 }
 
 impl Pool {
+    /// Takes the most recently used idle connection for `scope`. Also closes the connections to other generations of
+    /// the catalog.
     pub(super) fn take(&self, scope: &Scope) -> Option<RestrictedConnection> {
         let mut idle = self.idle.locked();
-        idle.retain(|(known, _)| known.generation == scope.generation);
-        let at = idle.iter().rposition(|(known, _)| known == scope)?;
+        idle.retain(|(idle_scope, _)| idle_scope.generation == scope.generation);
+        let at = idle.iter().rposition(|(idle_scope, _)| idle_scope == scope)?;
         Some(idle.remove(at).1)
     }
 
+    /// Adds an idle connection. If the pool is full, the least recently used one is closed.
     pub(super) fn put(&self, scope: Scope, connection: RestrictedConnection) {
         let mut idle = self.idle.locked();
         if idle.len() == MOST_IDLE {

@@ -72,11 +72,14 @@ impl Deadline {
         Self { limit, cancelled, source: Some(source), ..Self::passed() }
     }
 
+    /// A deadline that has already passed.
     pub fn passed() -> Self {
         let (cancelled, is_for_space) = Default::default();
         Self { started: Instant::now(), limit: Duration::ZERO, cancelled, source: None, is_for_space }
     }
 
+    /// Whether the statement must stop: its time is up, it was cancelled, or readers keep the write-ahead log from
+    /// being emptied.
     pub fn has_passed(&self) -> bool {
         let elapsed = self.started.elapsed();
         if elapsed > TIME_ON_FULL_DISK && self.source.as_ref().is_some_and(|source| source.is_held_by_readers()) {

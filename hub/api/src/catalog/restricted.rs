@@ -206,6 +206,8 @@ impl RestrictedConnection {
             .map_err(|source| QueryError::Open { path: path.to_owned(), source })
     }
 
+    /// Opens a read-only connection, adds the functions, file tables and filtering views, and then locks it down with
+    /// limits, an authorizer and a deadline check.
     fn prepare_connection(path: &Path, scope: &Scope, index: Option<Arc<FileIndex>>) -> rusqlite::Result<Self> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = Connection::open_with_flags_and_vfs(path, flags, DATABASE_VFS)?;
@@ -213,15 +215,15 @@ impl RestrictedConnection {
         // Sorting and intermediate tables go to files: memory stays bounded, and the deadline bounds the files.
         connection.pragma_update(None, "temp_store", "FILE")?;
         let deadline = Arc::new(Mutex::new(Deadline::passed()));
-        let until = Arc::clone(&deadline);
-        let is_late = move || until.locked().has_passed();
+        let shared_deadline = Arc::clone(&deadline);
+        let is_late = move || shared_deadline.locked().has_passed();
         functions::register(&connection, &is_late)?;
         let files = index.map(|index| FileAccess::new(index, scope.row_filter.clone(), Arc::clone(&deadline)));
         if let Some(access) = &files {
             files::register(&connection, access)?;
         }
-        let views = || FilterViews::put(&connection, &scope.row_filter, scope.is_inlined, &scope.outages);
-        let window = scope.has_own_views().then(views).transpose()?;
+        let create_views = || FilterViews::put(&connection, &scope.row_filter, scope.is_inlined, &scope.outages);
+        let filter_views = scope.has_own_views().then(create_views).transpose()?;
         connection.pragma_update(None, "query_only", true)?;
         connection.pragma_update(None, "trusted_schema", false)?;
         connection.pragma_update(None, "cell_size_check", true)?;
@@ -235,12 +237,14 @@ impl RestrictedConnection {
         // Load the schema before the authorizer is installed.
         connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get::<_, i64>(0))?;
         let denied = Arc::new(Mutex::new(None));
-        let note = Arc::clone(&denied);
-        connection.authorizer(Some(move |context: AuthContext<'_>| match problem(&context, window.as_ref()) {
-            None => Authorization::Allow,
-            Some(what) => {
-                note.locked().get_or_insert(what);
-                Authorization::Deny
+        let first_denial = Arc::clone(&denied);
+        connection.authorizer(Some(move |context: AuthContext<'_>| {
+            match problem(&context, filter_views.as_ref()) {
+                None => Authorization::Allow,
+                Some(what) => {
+                    first_denial.locked().get_or_insert(what);
+                    Authorization::Deny
+                }
             }
         }))?;
         connection.progress_handler(STEPS, Some(is_late))?;
@@ -319,7 +323,7 @@ fn is_limit(message: &str) -> bool {
 }
 
 /// The authorizer's decision: `None` if the action is allowed, and otherwise a description of the action.
-fn problem(context: &AuthContext<'_>, window: Option<&FilterViews>) -> Option<String> {
+fn problem(context: &AuthContext<'_>, filter_views: Option<&FilterViews>) -> Option<String> {
     match context.action {
         AuthAction::Select | AuthAction::Recursive => None,
         AuthAction::Read { table_name, column_name } => {
@@ -327,11 +331,11 @@ fn problem(context: &AuthContext<'_>, window: Option<&FilterViews>) -> Option<St
             let table = table_name.to_ascii_lowercase();
             let accessor = context.accessor.map(str::to_ascii_lowercase);
             let in_main = context.database_name.is_some_and(|name| name.eq_ignore_ascii_case("main"));
-            let may = match window {
+            let is_allowed = match filter_views {
                 None => may_read(accessor.as_deref(), &table, column_name),
-                Some(window) => window.may_read(accessor.as_deref(), in_main, &table, column_name),
+                Some(filter_views) => filter_views.may_read(accessor.as_deref(), in_main, &table, column_name),
             };
-            (!may).then(|| format!("it reads {table_name}.{column_name}"))
+            (!is_allowed).then(|| format!("it reads {table_name}.{column_name}"))
         }
         AuthAction::Function { function_name } => {
             let known = function_name.starts_with(functions::PREFIX)
@@ -355,14 +359,14 @@ fn may_read(accessor: Option<&str>, table: &str, column: &str) -> bool {
     if TABLE_FUNCTIONS.contains(&table) {
         return true;
     }
-    let behind = table.strip_prefix("fv_row_");
+    let stored_table = table.strip_prefix("fv_row_");
     if column.is_empty() {
         // A count reads no column. Its table may be a view, the stored table behind a view, or a subquery or CTE with
         // any name that the user chose.
         let contract = |name: &str| TABLES.iter().any(|contract| contract.name == name);
-        return behind.is_some_and(contract) || !RESERVED.iter().any(|prefix| table.starts_with(prefix));
+        return stored_table.is_some_and(contract) || !RESERVED.iter().any(|prefix| table.starts_with(prefix));
     }
-    let name = behind.filter(|name| accessor == Some(name)).unwrap_or(table);
+    let name = stored_table.filter(|name| accessor == Some(name)).unwrap_or(table);
     let Some(contract) = TABLES.iter().find(|contract| contract.name == name) else { return false };
     !contract.stored || contract.columns.iter().any(|known| known.name == column)
 }

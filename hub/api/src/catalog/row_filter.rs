@@ -43,6 +43,7 @@ pub struct Visible {
 }
 
 impl Visible {
+    /// Access to every object and file. An empty namespace or name in a `Reach` stands for all.
     fn everything() -> Self {
         let all = || [("", "")].into_iter().collect::<Reach>();
         let resources = TABLES.iter().flat_map(|table| table.rows);
@@ -70,11 +71,11 @@ impl RowFilter {
         let mut objects = BTreeMap::new();
         for rows in TABLES.iter().flat_map(|table| table.rows) {
             objects.entry((rows.group, rows.resource)).or_insert_with(|| {
-                let listed = reach(Verb::List, rows, "");
-                let got = reach(Verb::Get, rows, "");
+                let listable = reach(Verb::List, rows, "");
+                let gettable = reach(Verb::Get, rows, "");
                 // The right to `get` every object does not include the right to learn the objects' names.
-                let named = got.entries().filter(|(_, name)| !name.is_empty());
-                let entries = listed.entries().filter(|(_, name)| name.is_empty()).chain(named);
+                let named = gettable.entries().filter(|(_, name)| !name.is_empty());
+                let entries = listable.entries().filter(|(_, name)| name.is_empty()).chain(named);
                 // Cluster-scoped rows require a cluster-wide binding.
                 entries.filter(|(namespace, _)| rows.is_namespaced || namespace.is_empty()).collect::<Reach>()
             });
@@ -129,7 +130,8 @@ pub(super) struct FilterViews {
 }
 
 impl FilterViews {
-    /// Creates the views.
+    /// Creates a temporary table of the caller's rights and, for each stored table, two temporary views: a hidden one
+    /// that filters the rows, and one with the table's public name.
     pub(super) fn put(
         connection: &Connection,
         filter: &RowFilter,
@@ -168,7 +170,7 @@ impl FilterViews {
         Ok(views)
     }
 
-    /// The query of a hidden view.
+    /// The query of a table's hidden view, which selects only the rows that the caller may see.
     fn visible_rows(&self, table: &Table, visible: &Visible) -> String {
         let shown = |Column { name, kind, .. }: &Column| {
             match self.has_outages.then(|| outages::column(table.name, name, &self.outages())).flatten() {
@@ -228,14 +230,17 @@ impl FilterViews {
         )
     }
 
+    /// The secret name of the temporary table that lists what the caller may see.
     fn seen(&self) -> String {
         format!("{}seen", self.secret)
     }
 
+    /// The secret name of the temporary table of pending outages.
     fn outages(&self) -> String {
         format!("{}outages", self.secret)
     }
 
+    /// The secret name of the view that filters the rows of `table`.
     fn hidden(&self, table: &str) -> String {
         format!("{}{table}", self.secret)
     }

@@ -33,7 +33,7 @@ pub fn verbs(info: &KindInfo) -> &'static [&'static str] {
     }
 }
 
-/// `/version`
+/// The response to `/version`.
 pub fn version() -> Value {
     // The Kubernetes version tells clients what API behaviour to expect. The build metadata has Fluvial's version.
     json!({
@@ -44,7 +44,7 @@ pub fn version() -> Value {
     })
 }
 
-/// `/api`
+/// The response to `/api`: the versions of the core API group.
 pub fn core_versions() -> Value {
     json!({ "kind": "APIVersions", "apiVersion": "v1", "versions": ["v1"], "serverAddressByClientCIDRs": [] })
 }
@@ -54,13 +54,13 @@ fn group_value(group: &str, version: &str) -> Value {
     json!({ "name": group, "versions": [entry], "preferredVersion": entry })
 }
 
-/// `/apis`
+/// The response to `/apis`: all other API groups.
 pub fn group_list() -> Value {
     let groups: Vec<Value> = groups().iter().map(|(group, version)| group_value(group, version)).collect();
     json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups })
 }
 
-/// `/apis/GROUP`, if there is such a group.
+/// The response to `/apis/GROUP`, if there is such a group.
 pub fn group(name: &str) -> Option<Value> {
     let (group, version) = groups().into_iter().find(|(group, _)| *group == name)?;
     let mut value = group_value(group, version);
@@ -69,7 +69,8 @@ pub fn group(name: &str) -> Option<Value> {
     Some(value)
 }
 
-/// `/api/v1` or `/apis/GROUP/VERSION`, if there is such a version.
+/// The response to `/api/v1` or `/apis/GROUP/VERSION`: the resources and subresources of that version. `None` if there
+/// is no such version.
 pub fn resource_list(group: &str, version: &str) -> Option<Value> {
     let mut resources = Vec::new();
     let mut group_version = None;

@@ -168,6 +168,7 @@ fn parameter(name: &str, kind: &str, description: &str) -> Value {
     json!({ "name": name, "in": "query", "description": description, "schema": { "type": kind, "uniqueItems": true } })
 }
 
+/// The OpenAPI descriptions of the query parameters that `verb` accepts.
 fn parameters(verb: &str) -> Vec<Value> {
     let dry_run = parameter("dryRun", "string", "All: check everything, write nothing.");
     let field_manager =
@@ -208,6 +209,7 @@ fn parameters(verb: &str) -> Vec<Value> {
     }
 }
 
+/// The OpenAPI operation for `verb` on a kind, with its parameters, response and request body.
 fn operation(info: &KindInfo, verb: &str) -> Value {
     let reference = json!({ "$ref": format!("#/components/schemas/{}", schema_name(info)) });
     let returned = match verb {
@@ -244,6 +246,7 @@ fn operation(info: &KindInfo, verb: &str) -> Value {
     operation
 }
 
+/// Adds the OpenAPI paths of a kind: its collection, its objects and their status.
 fn add_paths(info: &KindInfo, paths: &mut Map<String, Value>) {
     let base = format!("/{}", path_of(info.group, info.version));
     let collection = match info.scope {
@@ -259,7 +262,7 @@ fn add_paths(info: &KindInfo, paths: &mut Map<String, Value>) {
     let mut on_collection = json!({ "get": operation(info, "list"), "parameters": common });
     common.push(path_parameter("name"));
     let mut on_object = json!({ "get": operation(info, "get"), "parameters": common });
-    for (verb, method, whole) in [
+    for (verb, method, is_on_collection) in [
         ("create", "post", true),
         ("deletecollection", "delete", true),
         ("update", "put", false),
@@ -267,8 +270,8 @@ fn add_paths(info: &KindInfo, paths: &mut Map<String, Value>) {
         ("delete", "delete", false),
     ] {
         if verbs(info).contains(&verb) {
-            let at = if whole { &mut on_collection } else { &mut on_object };
-            at[method] = operation(info, verb);
+            let path_item = if is_on_collection { &mut on_collection } else { &mut on_object };
+            path_item[method] = operation(info, verb);
         }
     }
     paths.insert(collection.clone(), on_collection);

@@ -25,7 +25,7 @@ use crate::request::checks::{allowed, caller, wrong_method};
 use crate::request::negotiate::content_type;
 use crate::request::protobuf;
 
-/// A review.
+/// The kind of access or identity review that a request asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Review<'a> {
     SelfAccess,
@@ -121,9 +121,9 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Acco
     let spec: Spec = serde_json::from_value(spec)
         .map_err(|error| ApiError::BadRequest(format!("the body is not a valid {kind}: spec: {error}")))?;
     let (caller, rights) = caller(&parts.extensions);
-    let own = caller.user_info().ok_or(ApiError::Unauthorized)?;
+    let caller_info = caller.user_info().ok_or(ApiError::Unauthorized)?;
     let status = match review {
-        Review::SelfAccess => may(&rights, own, &spec, None)?,
+        Review::SelfAccess => may(&rights, caller_info, &spec, None)?,
         Review::Access | Review::LocalAccess { .. } => {
             if spec.user.is_empty() && spec.groups.is_empty() {
                 return Err(ApiError::BadRequest(
@@ -133,10 +133,10 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Acco
             let who = UserInfo { user: &spec.user, groups: &spec.groups };
             may(&rights, who, &spec, (!namespace.is_empty()).then_some(namespace))?
         }
-        Review::SelfRules => rules(&rights, own, &spec.namespace),
+        Review::SelfRules => rules(&rights, caller_info, &spec.namespace),
         Review::Myself => {
-            let groups: Vec<&str> = own.groups.iter().map(String::as_str).chain([AUTHENTICATED]).collect();
-            json!({ "userInfo": { "username": own.user, "groups": groups } })
+            let groups: Vec<&str> = caller_info.groups.iter().map(String::as_str).chain([AUTHENTICATED]).collect();
+            json!({ "userInfo": { "username": caller_info.user, "groups": groups } })
         }
     };
     object["apiVersion"] = json!(format!("{group}/v1"));
@@ -152,20 +152,22 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Acco
 fn may(rights: &AuthorizationCache, who: UserInfo<'_>, spec: &Spec, inside: Option<&str>) -> Result<Value, ApiError> {
     let bad = |message: &str| Err(ApiError::BadRequest(message.to_owned()));
     let action = match (&spec.resource_attributes, &spec.non_resource_attributes) {
-        (Some(of), None) => {
-            if inside.is_some_and(|namespace| of.namespace != namespace) {
+        (Some(attributes), None) => {
+            if inside.is_some_and(|namespace| attributes.namespace != namespace) {
                 return bad("spec.resourceAttributes.namespace must be the namespace of the review");
             }
             let on = ActionTarget::Resource {
-                group: &of.group,
-                resource: &of.resource,
-                subresource: &of.subresource,
-                namespace: &of.namespace,
-                name: &of.name,
+                group: &attributes.group,
+                resource: &attributes.resource,
+                subresource: &attributes.subresource,
+                namespace: &attributes.namespace,
+                name: &attributes.name,
             };
-            Action { verb: &of.verb, on }
+            Action { verb: &attributes.verb, on }
         }
-        (None, Some(of)) if inside.is_none() => Action { verb: &of.verb, on: ActionTarget::Path(&of.path) },
+        (None, Some(attributes)) if inside.is_none() => {
+            Action { verb: &attributes.verb, on: ActionTarget::Path(&attributes.path) }
+        }
         _ => return bad("exactly one of spec.resourceAttributes and spec.nonResourceAttributes must be given"),
     };
     Ok(match rights.policy().decide(who, action) {
@@ -180,6 +182,8 @@ fn may(rights: &AuthorizationCache, who: UserInfo<'_>, spec: &Spec, inside: Opti
     })
 }
 
+/// The status of a rules review: the rules that apply to `who` in `namespace`, split into resource rules and path
+/// rules.
 fn rules(rights: &AuthorizationCache, who: UserInfo<'_>, namespace: &str) -> Value {
     let policy = rights.policy();
     let everything = [

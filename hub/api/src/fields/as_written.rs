@@ -77,6 +77,7 @@ pub(crate) fn restore(kind: &Kind, object: &mut Value) {
     }
 }
 
+/// Recursively copies into `object` the fields that only `manifest` has, and the manifest's spellings of equal numbers.
 fn add_missing(object: &mut Value, manifest: Value) {
     match (object, manifest) {
         (Value::Object(fields), Value::Object(manifest)) => {

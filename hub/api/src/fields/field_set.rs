@@ -28,6 +28,8 @@ impl FieldSet {
         Self::diff(old, new, MAX_DEPTH).unwrap_or_default()
     }
 
+    /// The fields that differ, down to `depth` levels, or `None` if none does. An empty set means that the value
+    /// differs as a whole.
     fn diff(old: &Value, new: &Value, depth: usize) -> Option<Self> {
         if depth == 0 || [old, new].iter().any(|value| !value.is_object() && !value.is_null()) {
             return (old != new).then(Self::default);
@@ -55,6 +57,8 @@ impl FieldSet {
         }
     }
 
+    /// Removes the fields of `other`. A field stays only if both sets list fields below it, and some of this set's
+    /// remain.
     pub(crate) fn subtract(&mut self, other: &Self) {
         self.0.retain(|key, below| {
             other.0.get(key).is_none_or(|other| {

@@ -60,6 +60,8 @@ impl Entry {
         }
     }
 
+    /// Whether the entry comes from a client-side apply: it has kubectl's manager name for that, or owns the
+    /// last-applied annotation.
     fn applies_client_side(&self) -> bool {
         let has_annotation = || !self.fields_v1.intersection(&last_applied_field()).is_empty();
         self.operation == UPDATE && (self.manager == KUBECTL_CLIENT_SIDE || has_annotation())
@@ -165,6 +167,7 @@ impl Manager {
         if self.applied.is_some() { APPLY } else { UPDATE }
     }
 
+    /// Whether `entry` belongs to this manager and its kind of operation.
     fn is(&self, entry: &Entry) -> bool {
         entry.manager == self.name && entry.operation == self.operation()
     }
@@ -202,6 +205,8 @@ impl Manager {
             entries = edited;
         }
         entries.retain(|entry| self.is(entry) || !self.succeeds(entry));
+        // The changed fields leave their earlier owners. Without `force`, taking one from another manager is a
+        // conflict.
         let content = ownable(new);
         let changed = FieldSet::changed(&ownable(old), &content);
         for entry in &mut entries {

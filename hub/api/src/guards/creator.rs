@@ -25,6 +25,7 @@ pub(crate) fn keep(old: &Value, new: &mut Value) {
     }
 }
 
+/// Sets an annotation, or removes it if `value` is `None`.
 pub(crate) fn annotate(object: &mut Value, key: &str, value: Option<&str>) {
     if let Some(value) = value {
         object["metadata"]["annotations"][key] = value.into();

@@ -42,7 +42,7 @@ pub(crate) fn check(
     if is(&Role::INFO) || is(&ClusterRole::INFO) {
         let rules: Vec<PolicyRule> =
             serde_json::from_value(new.get("rules").cloned().unwrap_or_default()).unwrap_or_default();
-        return if same("rules") { Ok(()) } else { writes(&rights, &caller, target, new, &rules) };
+        return if same("rules") { Ok(()) } else { check_may_write_role(&rights, &caller, target, new, &rules) };
     }
     if is(&RoleBinding::INFO) || is(&ClusterRoleBinding::INFO) {
         let role: RoleRef = serde_json::from_value(new.get("roleRef").cloned().unwrap_or_default()).unwrap_or_default();
@@ -64,7 +64,7 @@ fn role_on<'a>(plural: &'a str, namespace: &'a str, name: &'a str) -> ActionTarg
 }
 
 /// Checks that the caller may write a role with these rules.
-fn writes(
+fn check_may_write_role(
     rights: &AuthorizationCache,
     caller: &Caller,
     target: &Target,
@@ -119,6 +119,7 @@ fn within(
     ungranted(&owned, rules).map_or(Ok(()), Err)
 }
 
+/// The 403 error for a role or binding that would grant permissions that the caller lacks.
 fn refused(target: &Target, name: &str, caller: &Caller, missing: &Ungranted) -> ApiError {
     let subject = Subject::new(&target.kind.info, name);
     let user = caller.user_info().map(|who| printable(who.user)).unwrap_or_default();

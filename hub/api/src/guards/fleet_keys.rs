@@ -37,11 +37,12 @@ pub(crate) fn allows(extensions: &Extensions, target: &Target, verb: Verb) -> bo
 /// Whether `value` refers to `secret`, a namespace and a name, anywhere below a field with "secret" in its name. This
 /// also finds the references in embedded Kubernetes types. A reference without a namespace matches every namespace.
 fn names(value: &Value, secret: (&str, &str), is_reference: bool) -> bool {
+    let (secret_namespace, secret_name) = secret;
     match value {
-        Value::String(text) => is_reference && text == secret.1,
+        Value::String(text) => is_reference && text == secret_name,
         Value::Array(items) => items.iter().any(|item| names(item, secret, is_reference)),
         Value::Object(_)
-            if is_reference && value["namespace"].as_str().is_some_and(|namespace| namespace != secret.0) =>
+            if is_reference && value["namespace"].as_str().is_some_and(|namespace| namespace != secret_namespace) =>
         {
             false
         }
@@ -54,13 +55,16 @@ fn names(value: &Value, secret: (&str, &str), is_reference: bool) -> bool {
 
 /// Whether a stored value under `prefix` names the Secret below the JSON pointer `part`.
 async fn is_named(objects: &Objects, prefix: &str, part: &str, secret: (&str, &str)) -> Result<bool, ApiError> {
-    let is_user = |kv: &KeyValue| {
-        let text = str::from_utf8(&kv.value).ok().filter(|text| text.contains(secret.1));
+    let (_, secret_name) = secret;
+    let names_secret = |kv: &KeyValue| {
+        // Search the text first, so that most values need not be parsed.
+        let text = str::from_utf8(&kv.value).ok().filter(|text| text.contains(secret_name));
         let value = text.and_then(|text| serde_json::from_str::<Value>(text).ok());
         value.is_some_and(|value| value.pointer(part).is_some_and(|part| names(part, secret, false)))
     };
     let mut is_found = false;
-    visit_all(&*objects.store, prefix, Consistency::Linearizable, |page| is_found |= page.iter().any(is_user)).await?;
+    visit_all(&*objects.store, prefix, Consistency::Linearizable, |page| is_found |= page.iter().any(names_secret))
+        .await?;
     Ok(is_found)
 }
 

@@ -51,12 +51,15 @@ impl Wanted {
         Self { borrower: Borrower::default(), uri, options, secrets, access, source_of: None }
     }
 
+    /// A source of `dataset`, borrowed in that dataset's name.
     fn source(dataset: &Dataset, (mount, uri): (Mount, Uri), access: Access) -> Self {
         let meta = &dataset.metadata;
         let wanted = Self::new(uri, &mount.options, &mount.encrypt_options, access);
         Self { source_of: Some(meta.uid.clone()), ..wanted.by(&meta.namespace, &meta.name) }
     }
 
+    /// Sets the namespace and dataset that borrow the identity. A dataset name with a `${…}` reference is not known
+    /// yet, and is left empty.
     fn by(mut self, namespace: &str, dataset: &str) -> Self {
         self.borrower.namespace = namespace.to_owned();
         self.borrower.dataset = if dataset.contains(REFERENCE) { String::new() } else { dataset.to_owned() };
@@ -67,6 +70,7 @@ impl Wanted {
         Request { borrower: &self.borrower, uri: &self.uri, options: &self.options, access: self.access }
     }
 
+    /// The entry of an IdentityGrant that allows this location.
     fn granted(&self) -> GrantedLocation {
         GrantedLocation {
             uri: self.uri.to_string(),
@@ -165,6 +169,8 @@ async fn local_clusters(state: &ApiState, extensions: &Extensions) -> Result<Vec
     Ok(clusters.filter(Cluster::has_local_identity).map(|cluster| cluster.metadata.name).collect())
 }
 
+/// Builds an IdentityGrant that belongs to `object`, and lends the identities of `clusters` to its namespace for these
+/// locations.
 fn own_grant(info: &KindInfo, object: &Value, clusters: Vec<String>, locations: Vec<GrantedLocation>) -> IdentityGrant {
     let [namespace, name, uid] = ["namespace", "name", "uid"].map(|field| stored::meta(object, field).to_owned());
     let grant_name = owned_grants::name(info, &uid);
@@ -189,20 +195,20 @@ fn mentions_option(value: &Value) -> bool {
 /// The locations of a valid object that may ask for an identity.
 async fn wanted(state: &ApiState, info: &KindInfo, object: &Value) -> Result<Vec<Wanted>, ApiError> {
     let spec = &object["spec"];
-    let mut found = Vec::new();
+    let mut locations = Vec::new();
     if is::<Dataset>(info)
         && mentions_option(spec)
         && let Ok(dataset) = Dataset::from_value(object)
     {
         let is_writable = dataset.spec.access_modes.iter().any(|mode| mode.starts_with("ReadWrite"));
-        for source in dataset.spec.readable_mounts() {
-            let access = if is_writable && !source.0.read_only { Access::Write } else { Access::Read };
-            found.push(Wanted::source(&dataset, source, access));
+        for (mount, uri) in dataset.spec.readable_mounts() {
+            let access = if is_writable && !mount.read_only { Access::Write } else { Access::Read };
+            locations.push(Wanted::source(&dataset, (mount, uri), access));
         }
     } else if is::<Storage>(info) || is::<BackupRepository>(info) {
         let options = BTreeMap::deserialize(&spec["options"]).unwrap_or_default();
         let secrets = Vec::deserialize(&spec["encryptOptions"]).unwrap_or_default();
-        found
+        locations
             .extend(Uri::deserialize(&spec["uri"]).ok().map(|uri| Wanted::new(uri, &options, &secrets, Access::Write)));
     } else if is::<DataMigrate>(info) || is::<DataFlow>(info) {
         let steps =
@@ -218,25 +224,27 @@ async fn wanted(state: &ApiState, info: &KindInfo, object: &Value) -> Result<Vec
             let Ok(spec) = DataMigrateSpec::deserialize(&ends) else { continue };
             let migrate = Box::new(DataMigrate::new(stored::meta(object, "namespace"), "", spec));
             let invalid = |why| ApiError::invalid(Subject::new(info, stored::meta(object, "name")), "spec", why);
-            found.extend(external_ends(&migrate).map_err(invalid)?);
-            found.extend(import_target(state, &migrate).await?);
+            locations.extend(external_ends(&migrate).map_err(invalid)?);
+            locations.extend(import_target(state, &migrate).await?);
         }
     }
-    Ok(found)
+    Ok(locations)
 }
 
+/// The external locations that a migration reads from and writes to. Fails if one asks for an identity while its bucket
+/// or options contain a `${…}` reference.
 fn external_ends(migrate: &DataMigrate) -> Result<Vec<Wanted>, &'static str> {
     let dataset = migrate.dataset().unwrap_or_default().1;
-    let mut found = Vec::new();
+    let mut locations = Vec::new();
     for (end, access) in [(&migrate.spec.from, Access::Read), (&migrate.spec.to, Access::Write)] {
         let Some(end) = end.external_storage.as_ref().map(|end| end.normalized()) else { continue };
         // A `${…}` reference may expand to anything, so the location is the last directory before the first reference.
-        let fixed = end.uri.split_once(REFERENCE).map(|(start, _)| start.rsplit_once('/').unwrap_or_default().0);
-        let is_open = lending::restricted(&end.options).values().any(|value| value.contains(REFERENCE));
-        match Uri::parse(fixed.unwrap_or(&end.uri)) {
-            Ok(uri) if !is_open => {
+        let fixed_part = end.uri.split_once(REFERENCE).map(|(start, _)| start.rsplit_once('/').unwrap_or_default().0);
+        let has_variable_option = lending::restricted(&end.options).values().any(|value| value.contains(REFERENCE));
+        match Uri::parse(fixed_part.unwrap_or(&end.uri)) {
+            Ok(uri) if !has_variable_option => {
                 let wanted = Wanted::new(uri, &end.options, &end.encrypt_options, access);
-                found.push(wanted.by(&migrate.metadata.namespace, dataset));
+                locations.push(wanted.by(&migrate.metadata.namespace, dataset));
             }
             _ if end.options.contains_key(lending::OPTION) => {
                 return Err("with credentials=agent, the bucket and the options must be written out, without ${…}");
@@ -244,7 +252,7 @@ fn external_ends(migrate: &DataMigrate) -> Result<Vec<Wanted>, &'static str> {
             _ => {}
         }
     }
-    Ok(found)
+    Ok(locations)
 }
 
 /// The dataset's source that an import writes into. `None` after a cutover, when the Storage lends the identity

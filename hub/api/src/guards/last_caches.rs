@@ -30,6 +30,7 @@ struct Affected {
 }
 
 impl Affected {
+    /// The versions whose last copy is in a Placement's cache, split by whether they would outlive the Placement.
     async fn of_placement(state: &ApiState, placement: &Placement) -> Result<Self, ApiError> {
         let mut affected = Self::default();
         if placement.spec.version.is_empty() {
@@ -46,6 +47,7 @@ impl Affected {
         Ok(affected)
     }
 
+    /// The versions that are lost by removing `cluster`.
     async fn of_cluster(state: &ApiState, cluster: &str) -> Result<Self, ApiError> {
         let mut lost = Vec::new();
         visit_datasets(state, &Dataset::INFO.prefix(), |dataset| {
@@ -100,6 +102,7 @@ async fn visit_datasets(
     Ok(())
 }
 
+/// Joins the first `MAX_NAMED` names with commas, and counts the rest.
 fn list(names: &[String]) -> String {
     let named = names[..names.len().min(MAX_NAMED)].join(", ");
     if names.len() > MAX_NAMED { format!("{named} and {} more", names.len() - MAX_NAMED) } else { named }

@@ -57,6 +57,7 @@ pub(crate) fn record(extensions: &Extensions, target: &Target, object: &mut Valu
             })?;
         }
     }
+    // A caller who may restore in all namespaces needs no limit.
     let scope = may_restore_in("").is_err().then(|| Vec::from_iter(namespaces).join(","));
     annotate(object, RESTORE_SCOPE, scope.as_deref());
     Ok(())

@@ -37,6 +37,7 @@ pub(crate) async fn admit(
         return Ok(None);
     }
     let Some(UserInfo { user, groups }) = caller.user_info() else { return Ok(None) };
+    // Returns the dataset of a mount named `DATASET-SUFFIX`, if that dataset is shared with the caller.
     let shared_dataset = |mount: &str| {
         let (dataset, _) = mount.rsplit_once('-')?;
         let name = &format!("dataset:{dataset}");

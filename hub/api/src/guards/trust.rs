@@ -76,7 +76,9 @@ pub async fn withdraw(
         let runtimes = if is_dataset {
             Vec::from_iter(objects.store.get(&kind.info.key(namespace, name), Consistency::Stale).await?)
         } else {
-            stored::list_all(&objects.store, &kind.info.namespace_prefix(namespace), Consistency::Stale).await?.0
+            let prefix = kind.info.namespace_prefix(namespace);
+            let (all, _) = stored::list_all(&objects.store, &prefix, Consistency::Stale).await?;
+            all
         };
         for kv in runtimes {
             let mut runtime = stored::decode(objects, kind, &kv, kv.mod_revision)?;

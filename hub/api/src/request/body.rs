@@ -93,6 +93,8 @@ impl Received {
     }
 }
 
+/// Collects a body of at most `MAX_BODY` bytes. A body that grows beyond `SMALL` first waits for a permit, which is
+/// returned with it.
 async fn receive(mut body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {
     let mut bytes = BytesMut::new();
     let mut receiving = None;
@@ -110,6 +112,7 @@ async fn receive(mut body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>)
     Ok((bytes.freeze(), receiving))
 }
 
+/// Waits up to `PERMIT_TIMEOUT` for a permit, and fails with 429 otherwise.
 async fn permit(permits: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, ApiError> {
     match tokio::time::timeout(PERMIT_TIMEOUT, permits.clone().acquire_owned()).await {
         Ok(Ok(permit)) => Ok(permit),
@@ -163,11 +166,13 @@ pub fn parse(bytes: &[u8], notation: BodyFormat, secret: bool) -> Result<Value, 
             format!("nested deeper than {MAX_OPEN} levels, far beyond the maximum depth")
         }
         BodyFormat::Yaml => {
+            // Aliases begin with `*`, and can expand a small body without bound.
             if bytes.contains(&b'*') {
                 measure_yaml(bytes)?;
             }
             match serde_yaml_ng::from_slice(bytes) {
                 Ok(value) => return Ok(yaml::merged(value)),
+                // The parser's message may quote a Secret's value, so report only the position.
                 Err(error) if secret => match error.location() {
                     Some(at) => format!("at line {} column {}", at.line(), at.column()),
                     None => "not a YAML representation of an object".to_owned(),

@@ -38,6 +38,7 @@ pub fn shape(headers: &HeaderMap) -> Result<Shape, ApiError> {
         .ok_or(ApiError::NotAcceptable { offered: "application/json" })
 }
 
+/// The representation that one media range of `Accept` asks for, or `None` if the API cannot serve it.
 fn served(range: &str) -> Option<Shape> {
     let mut parts = range.split(';').map(str::trim);
     let media = parts.next()?.to_ascii_lowercase();

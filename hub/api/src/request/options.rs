@@ -130,8 +130,8 @@ impl Options {
     }
 }
 
-fn bad(key: &str, value: &str, right: &str) -> ApiError {
-    ApiError::BadRequest(format!("query parameter {key}: \"{}\" must be {right}", printable(value)))
+fn bad(key: &str, value: &str, expected: &str) -> ApiError {
+    ApiError::BadRequest(format!("query parameter {key}: \"{}\" must be {expected}", printable(value)))
 }
 
 #[cfg(test)]

@@ -70,6 +70,7 @@ pub fn apply(kind: PatchKind, object: &Value, patch: &Value) -> Result<Value, Pa
     Ok(result)
 }
 
+/// Applies a JSON patch one operation at a time, and checks the limits on depth and copied bytes before each.
 fn apply_json(object: &mut Value, patch: &Value) -> Result<(), PatchError> {
     let operations: Vec<PatchOperation> =
         serde_json::from_value(patch.clone()).map_err(|error| PatchError::Malformed(error.to_string()))?;
@@ -171,6 +172,8 @@ fn merge_strategic(object: &mut Value, patch: &Value, field: &str) -> Result<(),
     Ok(())
 }
 
+/// Merges a strategic patch's items into a list. Items are matched by the field `key`, or by value without one. An item
+/// with `$patch: delete` removes its match.
 fn merge_list(list: &mut Value, items: &[Value], key: Option<&str>) {
     let Value::Array(list) = list else { return };
     for item in items {

@@ -148,7 +148,7 @@ pub fn parse(info: &KindInfo, bytes: &[u8]) -> Option<Value> {
         if info.plural == Role::INFO.plural || info.plural == ClusterRole::INFO.plural {
             object["rules"] = rights::rules(&envelope.raw)?;
         } else {
-            (object["subjects"], object["roleRef"]) = rights::given(&envelope.raw)?;
+            (object["subjects"], object["roleRef"]) = rights::binding(&envelope.raw)?;
         }
     }
     Some(object)

@@ -75,8 +75,9 @@ impl Selection {
 
     /// The narrowest key prefix that can match, so that selecting by name does not scan the collection.
     pub fn prefix(&self, target: &Target) -> String {
-        let equal =
-            |pointer: &str| self.fields.iter().find(|t| t.equal && t.pointer == pointer).map(|t| t.value.as_str());
+        let equal = |pointer: &str| {
+            self.fields.iter().find(|term| term.equal && term.pointer == pointer).map(|term| term.value.as_str())
+        };
         let namespaced = target.kind.info.scope == fluvial_kinds::resource::Scope::Namespaced;
         let namespace = match target.namespace.as_deref() {
             None if namespaced => equal("/metadata/namespace"),
@@ -97,6 +98,8 @@ fn labels(object: &Value) -> Labels {
     entries.map(|map| map.iter().filter_map(pair).collect()).unwrap_or_default()
 }
 
+/// Parses a field selector such as `metadata.name=a,status.phase!=Failed`. Fails for a field that the kind cannot be
+/// selected by.
 fn parse_fields(text: &str, info: &KindInfo) -> Result<Vec<FieldTerm>, ApiError> {
     let is_event = info.plural == Event::INFO.plural && info.group == Event::INFO.group;
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());

@@ -39,6 +39,8 @@ struct DeleteOptions {
     dry_run: Option<Vec<String>>,
 }
 
+/// Reads a deletion's preconditions, propagation policy and dry-run flag. `DeleteOptions` in the body take precedence
+/// over query parameters.
 pub(crate) fn parse_deletion(options: &Options, headers: &HeaderMap, bytes: &[u8]) -> Result<Deletion, ApiError> {
     let body: DeleteOptions = if bytes.iter().all(u8::is_ascii_whitespace) {
         DeleteOptions::default()
@@ -84,7 +86,7 @@ fn may_delete(kind: &Kind) -> Result<(), ApiError> {
     })
 }
 
-/// `DELETE` of one object.
+/// Handles `DELETE` of one object. The response warns about what the deletion loses or leaves behind.
 pub async fn delete(
     state: &ApiState,
     target: &Target,
@@ -96,27 +98,29 @@ pub async fn delete(
     may_delete(target.kind)?;
     let deletion = parse_deletion(options, headers, bytes)?;
     let now = state.clock.now();
-    let mut kept = copies::within(state, &target.kind.info, name).await;
+    let mut remaining_copies = copies::within(state, &target.kind.info, name).await;
     let info = &target.kind.info;
     let namespace = target.namespace_text();
     if admission::is::<Secret>(info) && options.flag("requireUnused")? {
         Box::pin(fleet_keys::require_unused(&state.objects, namespace, name)).await?;
     }
-    let last_copies = Box::pin(last_caches::check_deletion(state, target, name, options)).await?;
+    let loss_warnings = Box::pin(last_caches::check_deletion(state, target, name, options)).await?;
     let is_dataset = admission::is::<Dataset>(info) && !deletion.dry_run && !deletion.orphan;
     let runtimes = if is_dataset { admission::runtimes_of(&state.objects, namespace, name).await? } else { Vec::new() };
     let is_namespace = admission::is::<Namespace>(info);
-    let left = if is_namespace { namespaces::deletion_warnings(&state.objects, name).await? } else { Vec::new() };
-    let fate = match delete_object(&state.objects, now, target.kind, namespace, name, &deletion).await {
+    let namespace_warnings =
+        if is_namespace { namespaces::deletion_warnings(&state.objects, name).await? } else { Vec::new() };
+    let outcome = match delete_object(&state.objects, now, target.kind, namespace, name, &deletion).await {
+        // A runtime that was just deleted with its Dataset counts as deleted by this request.
         Err(ApiError::NotFound(subject)) if state.deleted_runtimes.take(&info.key(namespace, name)) => {
             return Ok(json_response(StatusCode::OK, &deleted(&subject, "")));
         }
-        fate => fate?,
+        outcome => outcome?,
     };
     state.deleted_runtimes.remember(runtimes);
-    let (DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) = &fate;
-    kept.extend(describe_copies(&target.kind.info, object));
-    let mut response = match fate {
+    let (DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) = &outcome;
+    remaining_copies.extend(describe_copies(&target.kind.info, object));
+    let mut response = match outcome {
         DeleteOutcome::Gone(object) => {
             let subject = Subject::new(&target.kind.info, name);
             json_response(StatusCode::OK, &deleted(&subject, stored::meta(&object, "uid")))
@@ -129,9 +133,9 @@ pub async fn delete(
             answer(state, target, headers, options, StatusCode::OK, &object)?
         }
     };
-    warn(&mut response, &left);
-    warn(&mut response, &last_copies);
-    warn(&mut response, &copies::warnings(kept));
+    warn(&mut response, &namespace_warnings);
+    warn(&mut response, &loss_warnings);
+    warn(&mut response, &copies::warnings(remaining_copies));
     Ok(response)
 }
 
@@ -160,9 +164,9 @@ pub async fn delete_collection(
     }
     let mut memory = state.memory.empty("deleted objects");
     let mut items = Vec::new();
-    let mut kept = Vec::new();
+    let mut remaining_copies = Vec::new();
     for [namespace, name] in &names {
-        kept.extend(copies::within(state, info, name).await);
+        remaining_copies.extend(copies::within(state, info, name).await);
         let object =
             match delete_object(&state.objects, state.clock.now(), target.kind, namespace, name, &deletion).await {
                 Ok(DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) => object,
@@ -170,7 +174,7 @@ pub async fn delete_collection(
                 Err(ApiError::NotFound(_)) => continue,
                 Err(error) => return Err(error),
             };
-        kept.extend(describe_copies(info, &object));
+        remaining_copies.extend(describe_copies(info, &object));
         let fits = memory.grow(3 * Footprint::of_value(&object).memory).is_ok();
         let metadata = json!({ "namespace": namespace, "name": name, "uid": stored::meta(&object, "uid") });
         items.push(if fits {
@@ -184,6 +188,6 @@ pub async fn delete_collection(
         "kind": format!("{}List", info.kind), "apiVersion": info.api_version(), "metadata": metadata, "items": items,
     });
     let mut response = json_response(StatusCode::OK, &list);
-    warn(&mut response, &copies::warnings(kept));
+    warn(&mut response, &copies::warnings(remaining_copies));
     Ok(response)
 }

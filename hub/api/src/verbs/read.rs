@@ -119,10 +119,10 @@ pub async fn get(
 ) -> Result<Response, ApiError> {
     let key = target.kind.info.key(target.namespace_text(), name);
     let consistency = consistency(state, options.resource_version()?).await?;
-    let held = stored::get(&state.objects, target.kind, &key, consistency).await?;
-    let mut held = held.ok_or_else(|| ApiError::NotFound(Subject::new(&target.kind.info, name)))?;
-    add_outages(state, target.kind, std::slice::from_mut(&mut held.object)).await;
-    answer(state, target, headers, options, StatusCode::OK, &held.object)
+    let current = stored::get(&state.objects, target.kind, &key, consistency).await?;
+    let mut current = current.ok_or_else(|| ApiError::NotFound(Subject::new(&target.kind.info, name)))?;
+    add_outages(state, target.kind, std::slice::from_mut(&mut current.object)).await;
+    answer(state, target, headers, options, StatusCode::OK, &current.object)
 }
 
 /// `GET` of a collection.
@@ -143,7 +143,8 @@ pub async fn list(
     answer.finish(&pages.position)
 }
 
-/// A list in the requested representation. Each page becomes text at once, which takes a tenth of the objects' memory.
+/// A list in the requested representation. Each page immediately becomes text, which takes a tenth of the
+/// objects' memory.
 pub(crate) struct ListAnswer<'a> {
     state: &'a ApiState,
     kind: &'a Kind,
@@ -173,6 +174,7 @@ impl<'a> ListAnswer<'a> {
         })
     }
 
+    /// Renders a page of objects and appends their JSON text to the list, reserving memory for it.
     pub async fn add(&mut self, mut objects: Vec<Value>) -> Result<(), ApiError> {
         add_outages(self.state, self.kind, &mut objects).await;
         let (list, field) = self.render(objects, &Value::Null);
@@ -186,6 +188,8 @@ impl<'a> ListAnswer<'a> {
         Ok(())
     }
 
+    /// Builds the response by rendering an empty list with the final metadata, and splicing the collected items into
+    /// its array.
     pub fn finish(self, position: &Position) -> Result<Response, ApiError> {
         let mut metadata = json!({ "resourceVersion": position.revision.to_string() });
         if !position.next.is_empty() {
@@ -230,11 +234,11 @@ impl<'a> ListAnswer<'a> {
 /// after.
 async fn start(state: &ApiState, prefix: &str, options: &Options, limited: bool) -> Result<ListRequest, ApiError> {
     let version = options.resource_version()?;
-    let how = options.version_match()?;
+    let version_match = options.version_match()?;
     let mut request = ListRequest { prefix: prefix.to_owned(), ..ListRequest::default() };
     let bad = |message: &str| Err(ApiError::BadRequest(message.to_owned()));
     if let Some(token) = options.text("continue") {
-        if how.is_some() {
+        if version_match.is_some() {
             return bad("resourceVersionMatch is forbidden when continue is provided");
         }
         if version.is_some_and(|version| version != Revision(0)) {
@@ -247,13 +251,15 @@ async fn start(state: &ApiState, prefix: &str, options: &Options, limited: bool)
         request.consistency = Consistency::Stale;
         return Ok(request);
     }
-    match (version, how) {
+    match (version, version_match) {
         (None, Some(_)) => return bad("resourceVersionMatch is forbidden unless resourceVersion is provided"),
         (Some(Revision(0)), Some(VersionMatch::Exact)) => {
             return bad("resourceVersionMatch Exact is forbidden for resourceVersion 0");
         }
-        (Some(exact), how)
-            if exact != Revision(0) && (how == Some(VersionMatch::Exact) || (how.is_none() && limited)) =>
+        // As in Kubernetes, a version with a limit and no `resourceVersionMatch` also means exactly that version.
+        (Some(exact), version_match)
+            if exact != Revision(0)
+                && (version_match == Some(VersionMatch::Exact) || (version_match.is_none() && limited)) =>
         {
             at_least(state, exact).await?;
             request.revision = Some(exact);

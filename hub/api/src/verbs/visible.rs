@@ -54,17 +54,17 @@ pub(crate) async fn answer(
     let is_place =
         is::<Cluster>(info) || is::<Storage>(info) || is::<BackupRepository>(info) || is::<AccessGrant>(info);
     let is_everywhere = info.scope == Scope::Namespaced && target.namespace.is_none();
-    let own = namespaces(&request.extensions, if is_place { &Dataset::INFO } else { info });
-    if target.part != Part::Whole || !(is_place || is_everywhere) || own.is_empty() {
+    let own_namespaces = namespaces(&request.extensions, if is_place { &Dataset::INFO } else { info });
+    if target.part != Part::Whole || !(is_place || is_everywhere) || own_namespaces.is_empty() {
         return Ok(None);
     }
     let position = Position { revision: state.objects.store.revision(), ..Position::default() };
     let options = &options.without_paging();
     if is_everywhere {
         let mut answer = ListAnswer::new(state, target, options, &request.headers)?;
-        for namespace in own {
-            let there = Target { kind: target.kind, namespace: Some(namespace), name: None, part: Part::Whole };
-            let mut pages = read::pages(state, &there, options).await?;
+        for namespace in own_namespaces {
+            let in_namespace = Target { kind: target.kind, namespace: Some(namespace), name: None, part: Part::Whole };
+            let mut pages = read::pages(state, &in_namespace, options).await?;
             while let Some(objects) = pages.next(state).await? {
                 answer.add(objects).await?;
             }
@@ -72,18 +72,25 @@ pub(crate) async fn answer(
         return answer.finish(&position).map(Some);
     }
     let grants = grants::load_all(&state.objects, fluvial_raft::Consistency::Linearizable).await?;
-    let own = if own.contains(&String::new()) { grants.namespaces.keys().cloned().collect() } else { own };
+    let own_namespaces = if own_namespaces.contains(&String::new()) {
+        grants.namespaces.keys().cloned().collect()
+    } else {
+        own_namespaces
+    };
     if let Some(name) = &target.name {
         // A missing object is refused like another team's object, so that the response does not reveal which names
         // exist.
         let found = read::select_by_name(state, target, name, options).await?;
-        let Some(view) = found.and_then(|object| team_view(info, &object, &grants, &own)) else { return Ok(None) };
+        let Some(view) = found.and_then(|object| team_view(info, &object, &grants, &own_namespaces)) else {
+            return Ok(None);
+        };
         return read::answer(state, target, &request.headers, options, StatusCode::OK, &view).map(Some);
     }
     let mut answer = ListAnswer::new(state, target, options, &request.headers)?;
     let mut pages = read::pages(state, target, options).await?;
     while let Some(objects) = pages.next(state).await? {
-        answer.add(objects.iter().filter_map(|object| team_view(info, object, &grants, &own)).collect()).await?;
+        let views = objects.iter().filter_map(|object| team_view(info, object, &grants, &own_namespaces)).collect();
+        answer.add(views).await?;
     }
     answer.finish(&position).map(Some)
 }
@@ -101,8 +108,8 @@ fn team_view(info: &KindInfo, object: &Value, grants: &Grants, namespaces: &[Str
     } else {
         (GRANT, &|namespace| grants.of(namespace).any(|(grant, _)| grant == name))
     };
-    let users: Vec<&String> = namespaces.iter().filter(|namespace| is_granted(namespace)).collect();
-    if users.is_empty() {
+    let granted_namespaces: Vec<&String> = namespaces.iter().filter(|namespace| is_granted(namespace)).collect();
+    if granted_namespaces.is_empty() {
         return None;
     }
     let mut view = json!({ "spec": {} });
@@ -115,15 +122,15 @@ fn team_view(info: &KindInfo, object: &Value, grants: &Grants, namespaces: &[Str
         *endpoint = fluvial_kinds::uri::redacted(endpoint);
     }
     if is::<AccessGrant>(info) {
-        view["spec"]["namespaces"] = json!(users);
+        view["spec"]["namespaces"] = json!(granted_namespaces);
     } else if is::<BackupRepository>(info) {
         let namespace_of = |snapshot: &Value| Some(snapshot["dataset"].as_str()?.split_once('/')?.0.to_owned());
         let snapshots = object["status"]["snapshots"].as_array().into_iter().flatten();
-        let own: Vec<&Value> = snapshots
-            .filter(|snapshot| namespace_of(snapshot).is_some_and(|namespace| users.contains(&&namespace)))
+        let own_snapshots: Vec<&Value> = snapshots
+            .filter(|snapshot| namespace_of(snapshot).is_some_and(|namespace| granted_namespaces.contains(&&namespace)))
             .collect();
-        view["status"]["snapshotCount"] = json!(own.len());
-        view["status"]["snapshots"] = json!(own);
+        view["status"]["snapshotCount"] = json!(own_snapshots.len());
+        view["status"]["snapshots"] = json!(own_snapshots);
     } else if view["status"]["outage"].is_object() {
         view["status"]["outage"]["message"] = json!("no agent can read it at present");
     }

@@ -71,14 +71,16 @@ struct WatchState {
     _slot: Option<WatchSlot>,
 }
 
-/// `GET` with `watch=true`.
+/// Handles `GET` with `watch=true`: streams the changes to a collection, after its existing objects if the client wants
+/// them.
 ///
 /// # Errors
 /// Invalid options, or a store error before the first event. Later errors are sent as events.
 pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: &Parts) -> Result<Response, ApiError> {
     let shape = shape(&parts.headers)?;
     // Each caller may have only so many watches. The slot is held until the stream ends.
-    let slot = match caller(&parts.extensions).0.0 {
+    let (watcher, _) = caller(&parts.extensions);
+    let slot = match watcher.0 {
         Some(identity) => Some(state.watches.enter(&identity.path())?),
         None => None,
     };
@@ -125,7 +127,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         Err(error) => return Err(error.into()),
     };
     let now = Instant::now();
-    let mut stage = WatchState {
+    let mut stream = WatchState {
         state: state.clone(),
         target: target.clone(),
         selection,
@@ -145,8 +147,8 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         over: false,
         _slot: slot,
     };
-    first_page.iter().try_for_each(|object| stage.push("ADDED", object))?;
-    Ok(stream_response(futures::stream::unfold(stage, next).boxed()))
+    first_page.iter().try_for_each(|object| stream.push("ADDED", object))?;
+    Ok(stream_response(futures::stream::unfold(stream, next).boxed()))
 }
 
 fn stream_response(lines: BoxStream<'static, Bytes>) -> Response {
@@ -155,18 +157,21 @@ fn stream_response(lines: BoxStream<'static, Bytes>) -> Response {
     response
 }
 
-async fn next(mut stage: WatchState) -> Option<(Bytes, WatchState)> {
-    match stage.next_line().await {
-        Ok(line) => line.map(|line| (line, stage)),
+/// The next line of a watch's response. An error becomes the last line of the stream.
+async fn next(mut stream: WatchState) -> Option<(Bytes, WatchState)> {
+    match stream.next_line().await {
+        Ok(line) => line.map(|line| (line, stream)),
         Err(error) => {
-            stage.waiting.clear();
-            stage.over = true;
-            Some((error_line(&error), stage))
+            stream.waiting.clear();
+            stream.over = true;
+            Some((error_line(&error), stream))
         }
     }
 }
 
 impl WatchState {
+    /// Waits for the next event or bookmark, and checks the caller's rights again before returning it. Returns `None`
+    /// when the watch has ended.
     async fn next_line(&mut self) -> Result<Option<Bytes>, ApiError> {
         loop {
             if self.over && self.waiting.is_empty() {
@@ -206,6 +211,7 @@ impl WatchState {
         allowed(&self.extensions, Verb::Watch, self.target.on(), Some(subject))
     }
 
+    /// Queues an event of the type `kind`, such as `ADDED`, and reserves memory for it.
     fn push(&mut self, kind: &str, object: &Value) -> Result<(), ApiError> {
         let line = line(&self.state, &self.target, self.shape, self.include, kind, object);
         self.memory.grow(line.len())?;
@@ -234,9 +240,11 @@ impl WatchState {
         self.push("BOOKMARK", &bookmark(&self.target, self.seen, false))
     }
 
+    /// Queues a watch event for each change in the store that concerns a selected object.
     fn push_events(&mut self, events: &[std::sync::Arc<Event>]) -> Result<(), ApiError> {
         for event in events {
             self.seen = self.seen.max(event.revision);
+            // Decodes a value, if there is one, and pairs it with whether the selection matches it.
             let decode = |kv: &Option<fluvial_base::store::KeyValue>| {
                 let object = kv.as_ref().map(|kv| {
                     let object = stored::decode(&self.state.objects, self.target.kind, kv, event.revision)?;
@@ -268,6 +276,7 @@ fn bookmark(target: &Target, revision: Revision, initial_end: bool) -> Value {
     json!({ "kind": info.kind, "apiVersion": info.api_version(), "metadata": metadata })
 }
 
+/// Encodes a watch event of the type `kind` as a line of JSON, with its object in the requested representation.
 fn line(state: &ApiState, target: &Target, shape: Shape, include: Include, kind: &str, object: &Value) -> Bytes {
     let object = match shape {
         Shape::Object if kind == "BOOKMARK" => object.clone(),

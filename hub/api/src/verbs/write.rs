@@ -48,7 +48,8 @@ use crate::state::ApiState;
 /// How many random characters complete a `generateName`.
 const SUFFIX: usize = 5;
 
-fn hub_writes(target: &Target) -> Result<(), ApiError> {
+/// Fails with 405 if only the hub may write objects of this kind.
+fn require_user_writable(target: &Target) -> Result<(), ApiError> {
     match target.kind.info.writers {
         Writers::Users => Ok(()),
         Writers::Hub | Writers::HubUntilDeleted => Err(ApiError::MethodNotAllowed {
@@ -133,8 +134,8 @@ pub async fn create(
     parts: &Parts,
     bytes: &[u8],
 ) -> Result<Response, ApiError> {
-    let wanted = || incoming(target, options, &parts.headers, bytes, "");
-    insert(state, target, options, parts, &Manager::updating(options, &parts.headers), wanted).await
+    let decode_request = || incoming(target, options, &parts.headers, bytes, "");
+    insert(state, target, options, parts, &Manager::updating(options, &parts.headers), decode_request).await
 }
 
 /// Completes a new object with its defaults and with what the hub records about the caller. Fails if the object is
@@ -186,10 +187,10 @@ async fn insert(
     options: &Options,
     parts: &Parts,
     manager: &Manager,
-    wanted: impl Fn() -> Result<Incoming, ApiError>,
+    decode_request: impl Fn() -> Result<Incoming, ApiError>,
 ) -> Result<Response, ApiError> {
     let headers = &parts.headers;
-    hub_writes(target)?;
+    require_user_writable(target)?;
     if target.kind.info.scope == Scope::Namespaced && target.namespace.is_none() {
         let message = format!("{} are created inside a namespace", target.kind.info.plural);
         return Err(ApiError::MethodNotAllowed { message });
@@ -198,7 +199,7 @@ async fn insert(
     let mut subject = Subject::new(&target.kind.info, "");
     for round in 0..MAX_ATTEMPTS {
         // Each attempt starts from the request again, because the steps below change the object.
-        let Incoming { mut object, mut warnings } = wanted()?;
+        let Incoming { mut object, mut warnings } = decode_request()?;
         let generated = new_metadata(state, target, &mut object)?;
         let name = stored::meta(&object, "name").to_owned();
         let info = &target.kind.info;
@@ -221,8 +222,8 @@ async fn insert(
         if !is_administrator {
             warnings.extend(state.namespaces.grant_warnings(info, &object, None));
         }
-        let waiting = if admission::is::<Storage>(info) { "Storage" } else { "operation" };
-        warnings.extend(missing.iter().map(|missing| format!("{missing}; the {waiting} waits for it")));
+        let waiter = if admission::is::<Storage>(info) { "Storage" } else { "operation" };
+        warnings.extend(missing.iter().map(|missing| format!("{missing}; the {waiter} waits for it")));
         warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, None).await?);
         txn.compares.extend(compares);
         let grant = Box::pin(identities::admit(state, &parts.extensions, info, (&object, None), &mut warnings)).await?;
@@ -303,8 +304,8 @@ fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result
     }
     // Shorten the prefix if necessary, so that the name is still valid with its random suffix.
     let longest = info.name_rule.longest();
-    let kept: String = prefix.chars().take(longest - SUFFIX).collect();
-    let name = format!("{kept}{}", suffix());
+    let stem: String = prefix.chars().take(longest - SUFFIX).collect();
+    let name = format!("{stem}{}", suffix());
     metadata.insert("name".into(), json!(name));
     Ok(true)
 }
@@ -334,12 +335,13 @@ pub async fn update(
     bytes: &[u8],
 ) -> Result<Response, ApiError> {
     let headers = &parts.headers;
-    hub_writes(target)?;
+    require_user_writable(target)?;
     let manager = Manager::updating(options, &parts.headers);
     if let Some(paths) = target.scale() {
-        let wanted = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
-        let scaled = |held: &StoredObject| {
-            body::decode(target.kind, name, scale::apply(paths, &held.object, &wanted)?, options.field_validation()?)
+        let requested_scale = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
+        let scaled = |current: &StoredObject| {
+            let object = scale::apply(paths, &current.object, &requested_scale)?;
+            body::decode(target.kind, name, object, options.field_validation()?)
         };
         return change(state, target, name, options, parts, &manager, &scaled).await;
     }
@@ -363,7 +365,7 @@ pub async fn patch(
     bytes: &[u8],
 ) -> Result<Response, ApiError> {
     let headers = &parts.headers;
-    hub_writes(target)?;
+    require_user_writable(target)?;
     let media_type = content_type(headers);
     if media_type == ownership::MEDIA_TYPE {
         return Box::pin(apply(state, target, name, options, parts, bytes)).await;
@@ -379,8 +381,8 @@ pub async fn patch(
     })?;
     let validation = options.field_validation()?;
     let patch = body::parse(bytes, BodyFormat::Json, target.kind.info.secret)?;
-    change(state, target, name, options, parts, &Manager::updating(options, &parts.headers), &|held| {
-        let mut shown = held.object.clone();
+    change(state, target, name, options, parts, &Manager::updating(options, &parts.headers), &|current| {
+        let mut shown = current.object.clone();
         as_written::restore(target.kind, &mut shown);
         body::decode(target.kind, name, patched(target, kind, &shown, &patch)?, validation)
     })
@@ -420,8 +422,8 @@ async fn apply(
     let whole = target.part == Part::Whole;
     let manager =
         if whole { Manager::applying(options, &configuration)? } else { Manager::updating(options, &parts.headers) };
-    let merge = |held: &StoredObject| {
-        let mut object = held.object.clone();
+    let merge = |current: &StoredObject| {
+        let mut object = current.object.clone();
         manager.prune(&mut object);
         body::decode(target.kind, name, patched(target, PatchKind::Strategic, &object, &configuration)?, validation)
     };
@@ -435,8 +437,9 @@ async fn apply(
         }
         let collection = Target { name: None, ..target.clone() };
         allowed(&parts.extensions, Verb::Create, collection.on(), Some(subject.clone()))?;
-        let wanted = || body::decode(target.kind, name, configuration.clone(), validation);
-        match insert(state, target, options, parts, &manager, wanted).await {
+        let decode_request = || body::decode(target.kind, name, configuration.clone(), validation);
+        match insert(state, target, options, parts, &manager, decode_request).await {
+            // Another request has just created the object, so update it in the next round.
             Err(ApiError::AlreadyExists(_)) => {}
             created => return created,
         }
@@ -454,7 +457,7 @@ struct Computed {
     txn: Option<Txn>,
 }
 
-/// Updates an object to what `wanted` makes of the stored one. Retries if another write comes between.
+/// Updates an object to what `desired` makes of the stored one. Retries if another write comes between.
 async fn change(
     state: &ApiState,
     target: &Target,
@@ -462,67 +465,68 @@ async fn change(
     options: &Options,
     parts: &Parts,
     manager: &Manager,
-    wanted: &(dyn Fn(&StoredObject) -> Result<Incoming, ApiError> + Sync),
+    desired: &(dyn Fn(&StoredObject) -> Result<Incoming, ApiError> + Sync),
 ) -> Result<Response, ApiError> {
     let dry_run = options.dry_run()?;
     let info = &target.kind.info;
     let subject = Subject::new(info, name);
     let key = info.key(target.namespace_text(), name);
-    let computed = async |consistency| -> Result<Computed, ApiError> {
-        let held = stored::get(&state.objects, target.kind, &key, consistency).await?;
-        let held = held.ok_or_else(|| ApiError::NotFound(subject.clone()))?;
-        let Incoming { object: mut new, mut warnings } = wanted(&held)?;
+    // Reads the stored object, applies the update, runs all checks and builds the transaction.
+    let compute = async |consistency| -> Result<Computed, ApiError> {
+        let current = stored::get(&state.objects, target.kind, &key, consistency).await?;
+        let current = current.ok_or_else(|| ApiError::NotFound(subject.clone()))?;
+        let Incoming { object: mut new, mut warnings } = desired(&current)?;
         match_url(target, &mut new)?;
-        preconditions(&subject, &held, &new)?;
+        preconditions(&subject, &current, &new)?;
         let owners = if target.part == Part::Whole { new["metadata"]["managedFields"].clone() } else { Value::Null };
-        let mut object = merged(target, &subject, &held.object, new)?;
-        unreadable::replace(&subject, &held.object, &mut object, state.clock.now())?;
+        let mut object = merged(target, &subject, &current.object, new)?;
+        unreadable::replace(&subject, &current.object, &mut object, state.clock.now())?;
         manager
-            .record(&held.object, &owners, &mut object)
+            .record(&current.object, &owners, &mut object)
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
-        validate(target, name, &object, Some(&held.object))?;
-        escalation::check(&parts.extensions, target, &object, Some(&held.object))?;
-        flow_steps::check(&parts.extensions, info, &object, Some(&held.object))?;
-        trust::record(info, &parts.extensions, &mut object, Some(&held.object));
+        validate(target, name, &object, Some(&current.object))?;
+        escalation::check(&parts.extensions, target, &object, Some(&current.object))?;
+        flow_steps::check(&parts.extensions, info, &object, Some(&current.object))?;
+        trust::record(info, &parts.extensions, &mut object, Some(&current.object));
         let is_administrator = trust::is_administrator(&parts.extensions);
         let origin = Origin::Request {
             references: References::Awaited,
             namespace: CachedNamespace::default(),
             is_administrator,
         };
-        let admitted = admission::admit(&state.objects, target.kind, &mut object, Some(&held.object), origin).await;
+        let admitted = admission::admit(&state.objects, target.kind, &mut object, Some(&current.object), origin).await;
         let admitted = admitted.map_err(|error| refused(subject.clone(), error))?;
-        warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, Some(&held.object)).await?);
-        warnings.extend(Box::pin(crate::guards::last_caches::check_edit(state, info, &held.object, &object)).await?);
+        warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, Some(&current.object)).await?);
+        warnings.extend(Box::pin(crate::guards::last_caches::check_edit(state, info, &current.object, &object)).await?);
         if !is_administrator {
-            warnings.extend(state.namespaces.grant_warnings(info, &object, Some(&held.object)));
+            warnings.extend(state.namespaces.grant_warnings(info, &object, Some(&current.object)));
         }
-        let written = (&object, Some(&held.object));
+        let written = (&object, Some(&current.object));
         let grant = Box::pin(identities::admit(state, &parts.extensions, info, written, &mut warnings)).await?;
-        let txn = if dry_run || stored::same(&object, &held.object) {
+        let txn = if dry_run || stored::same(&object, &current.object) {
             None
         } else if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
             // The update removes the last finalizer, which completes the pending deletion.
-            let mut txn = Txn::delete(key.clone(), held.revision);
+            let mut txn = Txn::delete(key.clone(), current.revision);
             txn.ops.extend(admission::deletion_side_effect(&state.objects, info, &object, state.clock.now()).await?);
             Some(txn)
         } else {
             let value = stored::encode(&state.objects, target.kind, &key, &object)?;
-            let mut txn = Txn::replace(key.clone(), held.revision, value);
+            let mut txn = Txn::replace(key.clone(), current.revision, value);
             txn.compares.extend(admitted.compares);
             txn.ops.extend(admitted.ops.into_iter().chain(grant));
             Box::pin(trust::withdraw(&state.objects, &parts.extensions, info, written, &mut txn)).await?;
             Some(txn)
         };
-        Ok(Computed { object, warnings, revision: held.revision, txn })
+        Ok(Computed { object, warnings, revision: current.revision, txn })
     };
     for round in 0..MAX_ATTEMPTS {
         // The local replica may be stale, and only a transaction would reveal that. A refusal, or an update that writes
         // nothing, is therefore computed again from a linearizable read.
-        let from_replica = if round == 0 { computed(Consistency::Stale).await.ok() } else { None };
+        let from_replica = if round == 0 { compute(Consistency::Stale).await.ok() } else { None };
         let Computed { mut object, warnings, revision, txn } = match from_replica {
             Some(computed) if computed.txn.is_some() => computed,
-            _ => computed(Consistency::Linearizable).await?,
+            _ => compute(Consistency::Linearizable).await?,
         };
         let revision = match txn {
             None => revision,
@@ -540,21 +544,21 @@ async fn change(
 }
 
 /// Checks the caller's `resourceVersion` and `uid` against the stored object.
-fn preconditions(subject: &Subject, held: &StoredObject, new: &Value) -> Result<(), ApiError> {
+fn preconditions(subject: &Subject, current: &StoredObject, new: &Value) -> Result<(), ApiError> {
     let conflict = |message: &str| Err(ApiError::Conflict { subject: subject.clone(), message: message.to_owned() });
     let version = stored::meta(new, "resourceVersion");
     if !version.is_empty() {
         let version: u64 = version.parse().map_err(|_| {
             ApiError::invalid(subject.clone(), "metadata.resourceVersion", "must be a value returned by this API")
         })?;
-        if Revision(version) != held.revision {
+        if Revision(version) != current.revision {
             return conflict(
                 "the object has been modified; please apply your changes to the latest version and try again",
             );
         }
     }
     let uid = stored::meta(new, "uid");
-    if !uid.is_empty() && uid != stored::meta(&held.object, "uid") {
+    if !uid.is_empty() && uid != stored::meta(&current.object, "uid") {
         return conflict("the object was deleted and another was created under its name: the uid differs");
     }
     Ok(())

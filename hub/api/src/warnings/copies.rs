@@ -82,6 +82,7 @@ async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Optio
     Ok(None)
 }
 
+/// The number and size of the copies in each Storage, counting only the copies whose `column` equals `name`.
 async fn totals(state: &ApiState, column: &str, name: &str) -> Result<Vec<Total>, ApiError> {
     // A linearizable read makes sure that the catalog has every acknowledged write.
     state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;

@@ -55,21 +55,22 @@ impl Scan for Changes {
 }
 
 impl Changes {
-    /// The versions to compare. A dataset that is newer than the time asked for has no old version.
+    /// The pairs of old and new versions to compare. By default, the current version is compared with the one before
+    /// it. A dataset that is newer than the requested time has no old version.
     fn pairs<'a>(
         &mut self,
         head: &Head,
         status: &'a DatasetStatus,
     ) -> Result<Vec<(Option<&'a Version>, &'a Version)>, Failure> {
         let is_new = self.scope.asks_for_earlier_time("from_version", status);
-        let mut asked =
+        let mut requested_versions =
             |column| self.scope.asks_for(column).then(|| self.scope.versions(column, head, status)).transpose();
-        let olds = asked("from_version")?;
-        let news = asked("to_version")?;
+        let old_versions = requested_versions("from_version")?;
+        let new_versions = requested_versions("to_version")?;
         let mut pairs = Vec::new();
-        for to in news.unwrap_or_else(|| status.current_version().into_iter().collect()) {
+        for to in new_versions.unwrap_or_else(|| status.current_version().into_iter().collect()) {
             let previous = status.versions.iter().rfind(|version| version.number < to.number);
-            pairs.extend(olds.as_deref().unwrap_or(previous.as_slice()).iter().map(|from| (Some(*from), to)));
+            pairs.extend(old_versions.as_deref().unwrap_or(previous.as_slice()).iter().map(|from| (Some(*from), to)));
             pairs.extend(is_new.then_some((None, to)));
         }
         Ok(pairs)
@@ -126,7 +127,9 @@ impl Comparison {
         Ok(Self { from: from.map(|from| from.number), to: Arc::clone(name), old, new, differences })
     }
 
+    /// The next file or link that differs between the two versions. Changes of directories are skipped.
     fn next_row(&mut self, reading: &Reading) -> Result<Option<ChangeRow>, ReadError> {
+        // Without an old version, the old side is the empty tree, whose block is built here instead of read.
         let get = |hash: &BlockHash| match self.from {
             None if *hash == self.old.root.block() => Some(empty_tree().1),
             _ => reading.block(hash),

@@ -36,11 +36,12 @@ impl Prefix {
     /// `until`.
     fn allows_names(&self, directory: &str, from: &str, until: Option<&str>) -> bool {
         let [first, last] = [&self.first, &self.last].map(|text| text.get(directory.len()..).unwrap_or_default());
-        let begins_in_time = match last.split_once('/') {
+        let begins_early_enough = match last.split_once('/') {
             Some((name, _)) => from <= name,
             None => from <= last || from.starts_with(last),
         };
-        begins_in_time && until.is_none_or(|until| until > first.split('/').next().unwrap_or_default())
+        let first_name = first.split('/').next().unwrap_or_default();
+        begins_early_enough && until.is_none_or(|until| until > first_name)
     }
 }
 
@@ -51,6 +52,7 @@ struct Wanted {
 }
 
 impl Wanted {
+    /// Derives path prefixes and a maximum depth from the conditions on `path`, `parent` and `depth`.
     fn new(conditions: &Conditions) -> Self {
         let mut prefixes = Vec::new();
         let mut max_depth = f64::INFINITY;
@@ -113,6 +115,8 @@ impl Scan for Directories {
         Ok(Self { reading, scope, wanted, versions: Vec::new(), version: None, stack: Vec::new() })
     }
 
+    /// Returns the next directory. For each version of each dataset, the top directory comes first, and then the
+    /// directories below it.
     fn next_row(&mut self) -> Result<Option<DirectoryRow>, Failure> {
         loop {
             if let Some(version) = self.version.take() {
@@ -157,12 +161,8 @@ impl Directories {
                 Node::Index { children, .. } if at < children.len() => {
                     let directory = frame.directory.clone();
                     let until = children.get(at + 1).map(|next| next.first.as_str());
-                    if self
-                        .wanted
-                        .prefixes
-                        .iter()
-                        .all(|prefix| prefix.allows_names(&directory, &children[at].first, until))
-                    {
+                    let from = &children[at].first;
+                    if self.wanted.prefixes.iter().all(|prefix| prefix.allows_names(&directory, from, until)) {
                         self.descend(children[at].block, directory, depth);
                     }
                 }

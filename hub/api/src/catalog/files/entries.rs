@@ -69,6 +69,8 @@ impl Scan for Entries {
 }
 
 impl Entries {
+    /// Opens the per-file reports of all copies of a dataset, in reverse order, because they are read from the end of
+    /// the list.
     fn reports_of(&self, head: &Head) -> Result<Vec<Report>, Failure> {
         let (namespace, dataset) = &head.name;
         let mut reports = Vec::new();
@@ -95,6 +97,7 @@ impl Entries {
     }
 }
 
+/// The error for a copy's report that cannot be read. If the deadline has passed, that is reported instead.
 fn unreadable(reading: &Reading, copy: &CopyName, why: &dyn std::error::Error) -> Failure {
     let CopyName { namespace, dataset, storage, .. } = copy;
     let message = format!(

@@ -31,6 +31,7 @@ impl Head {
     }
 }
 
+/// Converts a row with the columns of `SELECT`.
 fn head(row: &Row<'_>) -> rusqlite::Result<Head> {
     let number = row.get::<_, Option<i64>>(2)?.map(i64::unsigned_abs);
     let contents = row.get::<_, Option<i64>>(4)?.map(i64::unsigned_abs).zip(row.get(5)?);
@@ -42,6 +43,7 @@ pub(super) fn get(catalog: &CatalogReader, (namespace, name): &DatasetName) -> r
     catalog.tables().prepare_cached(&sql)?.query_row([namespace, name], head).optional()
 }
 
+/// The whole stored object of a dataset. `None` if it does not exist or cannot be decoded.
 pub(super) fn dataset(catalog: &CatalogReader, (namespace, name): &DatasetName) -> rusqlite::Result<Option<Dataset>> {
     Ok(catalog.value(&Dataset::INFO.key(namespace, name))?.and_then(|value| Dataset::from_bytes(&value).ok()))
 }

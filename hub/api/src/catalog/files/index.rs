@@ -87,6 +87,7 @@ impl FileIndex {
         })
     }
 
+    /// The revision that the index has caught up with. `None` if it has none yet, or follows another catalog file.
     pub(super) fn revision_in(&self, catalog: &Path) -> Option<Revision> {
         self.position.locked().as_ref().filter(|(path, _)| path == catalog).map(|(_, revision)| *revision)
     }
@@ -98,6 +99,7 @@ impl FileIndex {
             let revision = self.revision_in(&path)?;
             let catalog = CatalogReader::open(&path).ok()?;
             let index = database::open_reader(&self.path, BUSY).ok()?;
+            // Datasets that were written since then count as indexed if their top block is in the index.
             for name in heads::changed(&catalog, revision).ok()?? {
                 if let Some(root) = heads::get(&catalog, &name).ok()?.and_then(|head| head.root) {
                     block_id(&index, &root.parse().ok()?).ok()??;
@@ -161,6 +163,8 @@ pub(super) struct Candidates {
 pub(super) struct IndexReader(Connection);
 
 impl IndexReader {
+    /// Begins a read transaction that is interrupted at `deadline`. Returns `None` if the index has not been verified
+    /// yet or has another format.
     pub fn open(index: &FileIndex, deadline: Deadline) -> rusqlite::Result<Option<Self>> {
         if !index.is_verified.load(Ordering::Acquire) {
             return Ok(None);
@@ -192,6 +196,7 @@ impl IndexReader {
         let limit = if let Key::Parts(_, Some(limit)) = key { *limit } else { usize::MAX };
         let is_partial = waiting.len() >= limit;
         let mut found = Candidates { datasets: datasets_at(&self.0, None)?, is_partial, ..Candidates::default() };
+        // Walk up from the matching pages, and collect every block above them and the datasets at the top.
         let mut seen = HashSet::new();
         while let Some(id) = waiting.pop() {
             if seen.insert(id) {
@@ -210,6 +215,7 @@ impl IndexReader {
         Ok(Some(found))
     }
 
+    /// Runs a query for block ids. Returns `None` if it reaches `MAX_MATCHES` rows.
     fn ids(&self, sql: &str, parameters: impl Params) -> rusqlite::Result<Option<Vec<i64>>> {
         let mut select = self.0.prepare_cached(sql)?;
         let ids: Vec<i64> =
@@ -227,6 +233,7 @@ impl IndexReader {
         if trigrams.is_empty() {
             return Ok(None);
         }
+        // SQLite treats a negative limit as no limit.
         let limit = limit.and_then(|limit| i64::try_from(limit).ok()).unwrap_or(-1);
         self.ids(
             "SELECT rowid FROM page_words WHERE page_words MATCH ?1 LIMIT ?2",

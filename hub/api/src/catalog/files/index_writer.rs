@@ -81,6 +81,7 @@ impl<'a> IndexWriter<'a> {
         Ok(self.db.execute_batch("COMMIT")?)
     }
 
+    /// Applies buffered insertions and deletions to `table`, in the order of their keys.
     fn write<K: Ord + ToSql>(&self, table: &str, mut edits: Vec<(K, i64, Edit)>) -> Result<(), IndexError> {
         edits.sort_unstable();
         let mut insert = self.db.prepare_cached(&format!("INSERT OR IGNORE INTO {table} VALUES (?1, ?2)"))?;
@@ -113,8 +114,9 @@ impl<'a> IndexWriter<'a> {
         let mut select = db.prepare_cached("SELECT block, twin FROM heads WHERE namespace = ?1 AND dataset = ?2")?;
         let row: Option<(Option<i64>, Option<i64>)> =
             select.query_row([namespace, name], |row| row.try_into()).optional()?;
-        let old = row.map(|row| row.0);
-        let twin = row.and_then(|row| row.1);
+        // In `old` and `new`, `None` means no row, and `Some(None)` a version that could not be indexed.
+        let old = row.map(|(block, _)| block);
+        let twin = row.and_then(|(_, twin)| twin);
         let new = root.map(|root| root.parse().map_or(Ok(None), |top| self.add(top))).transpose()?;
         if new == old {
             return Ok(());
@@ -122,6 +124,7 @@ impl<'a> IndexWriter<'a> {
         db.prepare_cached("DELETE FROM heads WHERE namespace = ?1 AND dataset = ?2")?.execute([namespace, name])?;
         if let Some(block) = new {
             let old = old.flatten();
+            // The twin is the last version of the other sort (with or without digests), and stays indexed.
             let twin = match (self.is_digested(old)?, self.is_digested(block)?) {
                 (Some(true), Some(false)) => old,
                 // Keep the old version only if the dataset already has a twin. A dataset that is copied just once needs
@@ -205,6 +208,8 @@ impl<'a> IndexWriter<'a> {
         Ok(())
     }
 
+    /// Buffers the insertion or deletion of the file names and digests of a manifest page, and commits when a batch is
+    /// full. An insertion also adds the page's names to the full-text table.
     fn edit_keys(&mut self, id: i64, node: Node, edit: Edit) -> Result<(), IndexError> {
         self.check_running()?;
         let Node::Page(entries) = node else { return Ok(()) };

@@ -99,6 +99,7 @@ impl Indexer {
                 outcome => return outcome,
             }
         }
+        // The index is missing or unusable: delete its files and build it again.
         self.db = None;
         *self.index.position.locked() = None;
         for suffix in ["", "-wal"] {
@@ -138,6 +139,8 @@ impl Indexer {
         Ok(())
     }
 
+    /// Indexes the datasets that changed since the last pass, or all datasets if the changes are unknown. At intervals,
+    /// it also retries the versions that could not be indexed.
     fn update(&mut self, stopped: &AtomicBool) -> Result<(), IndexError> {
         let db = self.db.take().map_or_else(|| index_writer::open(&self.index), Ok)?;
         let path = self.index.source.path();
@@ -165,6 +168,7 @@ impl Indexer {
     }
 }
 
+/// Updates the current version and the searchable texts of these datasets in the index.
 fn refresh(catalog: &CatalogReader, writer: &mut IndexWriter<'_>, names: &[DatasetName]) -> Result<(), IndexError> {
     for name in names {
         writer.set_head(name, heads::get(catalog, name)?.and_then(|head| head.root).as_deref())?;

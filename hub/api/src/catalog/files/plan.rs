@@ -42,6 +42,7 @@ impl Conditions {
         self.0.iter().filter(move |condition| condition.column == column)
     }
 
+    /// The value of the first condition that applies `test` to `column`.
     pub fn value(&self, column: &str, test: Test) -> Option<&str> {
         self.0
             .iter()
@@ -65,6 +66,7 @@ pub(super) const READS_UNCHOSEN_VERSION: c_int = 1;
 /// A condition before its value is known: the column's position, the test, and whether the value is literal.
 type Term = (usize, Test, bool);
 
+/// Converts SQLite's operator into a test. Returns `None` if that test on `column` cannot narrow a scan.
 fn test(column: &str, operator: &Op) -> Option<Test> {
     let test = match operator {
         Op::SQLITE_INDEX_CONSTRAINT_EQ => Test::Equal,
@@ -102,7 +104,8 @@ pub(super) fn choose(table: &Table, info: &mut IndexInfo) -> rusqlite::Result<()
     }
     // Put the conditions on versions first: SQLite can omit its own check only for the first 16 arguments.
     chosen.sort_by_key(|(_, (column, test, _))| (*test == Test::Later, !is_version(name(*column))));
-    for (argument, (at, (column, test, _))) in (1..).zip(&chosen).filter(|(_, (_, term))| term.1 != Test::Later) {
+    for (argument, (at, (column, test, _))) in (1..).zip(&chosen).filter(|(_, (_, (_, test, _)))| *test != Test::Later)
+    {
         let mut usage = info.constraint_usage(*at);
         usage.set_argv_index(argument);
         usage.set_omit(is_version(name(*column)) && *test == Test::Equal);

@@ -31,6 +31,7 @@ const FIRST_PAGES: usize = 500;
 /// How many missing manifests a search names.
 const MOST_WARNINGS: usize = 5;
 
+/// Searches for datasets, files or both, and cuts each list of hits to the request's limit.
 pub(in crate::catalog) fn run(access: &FileAccess, request: &Request) -> Result<Results, Failure> {
     let reading = &access.reading()?;
     let searcher = Searcher { reading, request, limit: request.limit.unwrap_or(DEFAULT_LIMIT).into() };
@@ -55,11 +56,13 @@ struct Searcher<'a> {
 }
 
 impl Searcher<'_> {
+    /// Whether a dataset is in the requested namespace and visible to the caller.
     fn is_searched(&self, (namespace, name): &DatasetName) -> bool {
         let is_asked = self.request.namespace.is_empty() || self.request.namespace == *namespace;
         is_asked && self.reading.filter.shows_dataset(namespace, name)
     }
 
+    /// The datasets that match the request's words, best first. Without a usable index, every dataset is checked.
     fn datasets(&self) -> Result<Vec<DatasetHit>, Failure> {
         let query = Query::new(&self.request.text);
         let mut hits = Vec::new();
@@ -76,13 +79,14 @@ impl Searcher<'_> {
             Some((changed, self.reading.ask_index(|index| Candidates::find(index.connection(), &query))?))
         });
         if let Some((changed, mut candidates)) = indexed {
-            let mut found = 0;
-            changed.iter().try_for_each(|name| check(name.clone()).map(|total| found = total))?;
-            let enough = found + self.limit + SPARE_CANDIDATES;
-            while found < enough {
+            let mut hit_count = 0;
+            // The index does not cover the latest writes, so those datasets are always checked.
+            changed.iter().try_for_each(|name| check(name.clone()).map(|total| hit_count = total))?;
+            let enough = hit_count + self.limit + SPARE_CANDIDATES;
+            while hit_count < enough {
                 let next = self.reading.ask_index(|index| candidates.next(index.connection(), self));
                 let Some(name) = next.ok_or_else(|| self.reading.index_failure())? else { break };
-                found = check(name)?;
+                hit_count = check(name)?;
             }
         } else {
             let mut page = heads::after(&self.reading.catalog.locked(), &DatasetName::default())?;
@@ -97,6 +101,8 @@ impl Searcher<'_> {
         Ok(hits.into_iter().map(|(_, hit)| hit).collect())
     }
 
+    /// Matches the query against those of a dataset's texts that the caller may read. Returns the score and the hit, or
+    /// `None` if the dataset is gone or does not match.
     fn hit(&self, query: &Query, name: &DatasetName) -> Result<Option<(u32, DatasetHit)>, Failure> {
         let Some(mut dataset) = heads::dataset(&self.reading.catalog.locked(), name)? else { return Ok(None) };
         let described = dataset.status.as_ref().and_then(|status| status.described_version()?.contents_root.as_ref());
@@ -115,16 +121,18 @@ impl Searcher<'_> {
         Ok(Some((score, hit)))
     }
 
+    /// The conditions that restrict a scan of files to the request's namespace and versions.
     fn conditions(&self) -> Conditions {
         let condition =
             |column, test, value: &str| Condition { column, test, is_literal: true, value: value.to_owned() };
         let Request { namespace, all_versions, .. } = self.request;
         let namespace = (!namespace.is_empty()).then(|| condition("namespace", Test::Equal, namespace));
-        Conditions(
-            namespace.into_iter().chain(all_versions.then(|| condition("version", Test::Greater, "0"))).collect(),
-        )
+        let every_version = all_versions.then(|| condition("version", Test::Greater, "0"));
+        Conditions(namespace.into_iter().chain(every_version).collect())
     }
 
+    /// The files whose names or paths match the request, best first. If the text begins with a digest, the files with
+    /// that digest come before all others.
     fn files(&self, warnings: &mut Vec<String>) -> Result<Vec<FileHit>, Failure> {
         let text = self.request.text.trim();
         let query = Query::for_files(text);
@@ -234,29 +242,34 @@ struct Candidates {
 }
 
 impl Candidates {
+    /// Looks up each word of the query, and queues the datasets that may contain all of them.
     fn find(db: &Connection, query: &Query) -> rusqlite::Result<Self> {
         let fields = query.words().iter().map(|word| words::find(db, word)).collect::<Result<_, _>>()?;
         let mut candidates = Self { fields, waiting: BinaryHeap::new() };
-        let fewest = candidates.fields.iter().min_by_key(|found| found.len()).into_iter().flat_map(HashMap::keys);
+        let with_rarest_word =
+            candidates.fields.iter().min_by_key(|found| found.len()).into_iter().flat_map(HashMap::keys);
         let entry = |document: &Document| {
             Some((candidates.weight(*document, true)?, Reverse(document.name_length()), Reverse(*document)))
         };
-        candidates.waiting = fewest.filter_map(entry).collect();
+        candidates.waiting = with_rarest_word.filter_map(entry).collect();
         Ok(candidates)
     }
 
+    /// The sum over all words of the weight of the best field that has the word. `None` if the dataset lacks a word.
     fn weight(&self, document: Document, may_see_contents: bool) -> Option<u32> {
         self.fields.iter().map(|found| words::weight(*found.get(&document)?, may_see_contents)).sum()
     }
 
+    /// The remaining candidate with the highest weight among those that the caller may see.
     fn next(&mut self, db: &Connection, searcher: &Searcher<'_>) -> rusqlite::Result<Option<DatasetName>> {
         while let Some((weight, length, Reverse(document))) = self.waiting.pop() {
             let Some(name) = document.name(db)?.filter(|name| searcher.is_searched(name)) else { continue };
             // Fields that the caller may not read must not improve a dataset's rank. Compute the weight again with the
             // caller's rights, and requeue the dataset if its weight has dropped.
             match self.weight(document, searcher.reading.filter.shows_contents(&name.0, &name.1)) {
-                Some(own) if own == weight => return Ok(Some(name)),
-                own => self.waiting.extend(own.map(|own| (own, length, Reverse(document)))),
+                Some(visible_weight) if visible_weight == weight => return Ok(Some(name)),
+                Some(lower) => self.waiting.push((lower, length, Reverse(document))),
+                None => {}
             }
         }
         Ok(None)

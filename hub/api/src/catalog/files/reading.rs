@@ -58,6 +58,7 @@ impl FileAccess {
         self.failure.locked().take()
     }
 
+    /// The current statement's snapshots of the catalog and the index. The first call opens them.
     pub(super) fn reading(&self) -> Result<Arc<Reading>, Failure> {
         let mut reading = self.reading.locked();
         if let Some(open) = &*reading {
@@ -136,6 +137,8 @@ impl Reading {
         Ok(Contents::read(root.parse()?, |hash| self.block(hash))?)
     }
 
+    /// Reads and decodes a manifest block through the statement's cache. Fails after the deadline, even for a cached
+    /// block.
     pub fn node(&self, block: BlockHash) -> Result<Arc<Node>, ReadError> {
         let nodes = &mut self.cache.locked().nodes;
         if let Some(node) = nodes.get(&block)
@@ -179,9 +182,10 @@ impl Reading {
         }
     }
 
+    /// A dataset's status, or an empty one if the dataset is gone. The last result is cached.
     pub fn status(&self, name: &DatasetName) -> Result<Arc<DatasetStatus>, Failure> {
         let cached = &mut self.cache.locked().status;
-        if let Some((_, status)) = cached.as_ref().filter(|(of, _)| of == name) {
+        if let Some((_, status)) = cached.as_ref().filter(|(cached_name, _)| cached_name == name) {
             return Ok(Arc::clone(status));
         }
         let dataset = heads::dataset(&self.catalog.locked(), name)?;
@@ -210,9 +214,10 @@ impl Reading {
     /// The blocks and datasets where `key` can match, or `None` if the index cannot narrow the search.
     pub fn candidates(&self, key: &Key) -> Option<Arc<Candidates>> {
         let cached = &mut self.cache.locked().candidates;
-        cached.take_if(|(of, _)| of != key);
-        let ask = || (key.clone(), self.ask_index(|index| index.candidates(key)).flatten().map(Arc::new));
-        cached.get_or_insert_with(ask).1.clone()
+        cached.take_if(|(cached_key, _)| cached_key != key);
+        let look_up = || (key.clone(), self.ask_index(|index| index.candidates(key)).flatten().map(Arc::new));
+        let (_, candidates) = cached.get_or_insert_with(look_up);
+        candidates.clone()
     }
 
     /// The datasets whose current version can contain a match: the index's candidates, and the datasets written since

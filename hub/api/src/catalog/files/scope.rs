@@ -62,6 +62,8 @@ impl Scope {
         })
     }
 
+    /// The next dataset that the caller may see and the conditions allow. After the last one, fails if no dataset had a
+    /// version that the conditions name.
     pub fn next_dataset(&mut self) -> Result<Option<Head>, Failure> {
         loop {
             self.reading.check_deadline()?;
@@ -85,6 +87,7 @@ impl Scope {
         }
     }
 
+    /// Whether `value` meets all conditions on `column`, each of which is `=` or `!=`.
     fn allows(&self, column: &str, value: &str) -> bool {
         self.conditions.on(column).all(|condition| (condition.value == value) == (condition.test == Test::Equal))
     }
@@ -158,6 +161,7 @@ impl Scope {
         earlier.is_some()
     }
 
+    /// Fails if a condition names a version, such as a tag, that none of the scanned datasets has.
     fn check_references(&mut self) -> Result<(), Failure> {
         let conditions = &self.conditions;
         let is_joined =
@@ -190,6 +194,7 @@ impl Scope {
     }
 }
 
+/// Whether a version number passes an inequality against `bound`. Other tests always pass.
 fn is_within(number: u64, test: Test, bound: f64) -> bool {
     let order = (number as f64).total_cmp(&bound);
     match test {

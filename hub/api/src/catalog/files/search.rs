@@ -35,6 +35,8 @@ struct Wanted {
 }
 
 impl Wanted {
+    /// Derives a path prefix and a key for the index from the conditions. A digest is the preferred key, then an exact
+    /// name, then patterns for the name.
     fn new(conditions: &Conditions) -> Self {
         let equal = |column| conditions.value(column, Test::Equal);
         let pattern = |column| {
@@ -63,6 +65,7 @@ impl Wanted {
         self.path.is_some() || matches!(&self.key, Some(Key::Patterns(names)) if names[0].starts_with('%'))
     }
 
+    /// Whether a file's name or digest can match.
     fn may_be(&self, PageEntry { name, item }: &PageEntry) -> bool {
         match &self.key {
             Some(Key::Name(wanted)) => name == wanted,
@@ -72,6 +75,7 @@ impl Wanted {
         }
     }
 
+    /// Whether a match can be below `directory`, judged by the path prefix.
     fn may_be_in(&self, directory: &str) -> bool {
         self.prefix.bytes().zip(directory.bytes()).all(|(a, b)| a.eq_ignore_ascii_case(&b))
     }
@@ -110,6 +114,8 @@ impl Scan for Search {
     const TABLE: Table = FILES;
     type Row = FileRow;
 
+    /// Starts a scan of files. Where it helps, the index narrows the blocks to read and, for current versions, the
+    /// datasets.
     fn start(reading: Arc<Reading>, conditions: Conditions) -> Result<Self, Failure> {
         let wanted = Wanted::new(&conditions);
         let is_one_dataset = conditions.value("dataset", Test::Equal).is_some();
@@ -185,6 +191,7 @@ impl Search {
         Ok((Self::new(scope, Arc::clone(reading), wanted, candidates.filter(|_| !is_path)), is_partial))
     }
 
+    /// Starts on the manifest whose top block is `top`, and returns its first match.
     fn first_below(&mut self, top: BlockHash) -> Result<Option<(String, Entry)>, ReadError> {
         if self.can_skip(&top, false) {
             return Ok(None);
@@ -196,11 +203,14 @@ impl Search {
         self.walk()
     }
 
+    /// Whether `block` is known to hold no match: either this scan has already read it, or it is indexed and is not
+    /// among the index's candidates.
     fn can_skip(&self, block: &BlockHash, is_below_indexed: bool) -> bool {
         let is_no_candidate = self.candidates.as_ref().is_some_and(|candidates| !candidates.blocks.contains(block));
         self.fruitless.contains(block) || (is_no_candidate && (is_below_indexed || self.reading.is_indexed(block)))
     }
 
+    /// Reads a block and pushes it on the stack, so that its entries are visited next.
     fn open(&mut self, hash: BlockHash, directory: String) -> Result<(), ReadError> {
         let is_indexed = self.candidates.as_ref().is_some_and(|candidates| candidates.blocks.contains(&hash));
         let node = self.reading.node(hash)?;

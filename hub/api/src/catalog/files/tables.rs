@@ -55,6 +55,8 @@ impl Tables {
         }
     }
 
+    /// The selected versions of a dataset whose tables have been described, with the roots of the descriptions. Empty
+    /// if the caller may not see the dataset's contents.
     fn described_versions(&mut self, head: &Head) -> Result<Vec<(Arc<VersionName>, String)>, Failure> {
         if !self.reading.filter.shows_contents(&head.name.0, &head.name.1) {
             return Ok(Vec::new());

@@ -92,6 +92,8 @@ struct Cursor<S: Scan> {
 }
 
 impl<S: Scan> Cursor<S> {
+    /// Converts a failure into an error for SQLite. SQLite keeps only the text, so a `QueryError` is also saved for the
+    /// end of the statement.
     fn report(&self, failure: Failure) -> rusqlite::Error {
         match failure {
             Failure::Sql(error) => error,
@@ -104,6 +106,7 @@ impl<S: Scan> Cursor<S> {
 
 // SAFETY: the struct is `repr(C)` and begins with `sqlite3_vtab_cursor`.
 unsafe impl<S: Scan> VTabCursor for Cursor<S> {
+    /// Implements SQLite's `xFilter`: starts a scan with the plan that `best_index` chose, and moves to the first row.
     fn filter(&mut self, number: c_int, plan: Option<&str>, values: &Filters<'_>) -> rusqlite::Result<()> {
         if number == plan::READS_UNCHOSEN_VERSION && self.access.has_indirect_condition.load(Ordering::Relaxed) {
             let Table { name: table, columns, .. } = S::TABLE;

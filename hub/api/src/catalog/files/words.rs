@@ -48,15 +48,15 @@ pub(super) fn quoted(text: &str) -> String {
 pub(super) fn set(db: &Connection, (namespace, name): &DatasetName, texts: &[(Field, String)]) -> Result<()> {
     let stamp = short_hash(&format!("{texts:?}"), 32);
     let mut select = db.prepare_cached("SELECT id, stamp FROM documents WHERE namespace = ?1 AND dataset = ?2")?;
-    if let Some((number, known)) =
+    if let Some((number, stored_stamp)) =
         select.query_row([namespace, name], |row| <(i64, String)>::try_from(row)).optional()?
     {
-        if known == stamp {
+        if stored_stamp == stamp {
             return Ok(());
         }
-        let first = Document::new(number, name).row(Field::Name);
+        let first_row = Document::new(number, name).row(Field::Name);
         db.prepare_cached("DELETE FROM words WHERE rowid BETWEEN ?1 AND ?2")?
-            .execute([first, first + (1 << FIELD_BITS) - 1])?;
+            .execute([first_row, first_row + (1 << FIELD_BITS) - 1])?;
         db.prepare_cached("DELETE FROM documents WHERE id = ?1")?.execute([number])?;
     }
     if texts.is_empty() {
@@ -78,6 +78,7 @@ pub(super) fn set(db: &Connection, (namespace, name): &DatasetName, texts: &[(Fi
 pub(super) fn find(db: &Connection, word: &Word) -> Result<HashMap<Document, u16>> {
     let long = word.parts().iter().filter(|part| part.chars().count() >= MIN_CHARACTERS);
     let (sql, value) = match Vec::from_iter(long.map(|part| quoted(part))).join(" AND ") {
+        // No part is as long as a trigram, so scan the stored texts instead of the index.
         none if none.is_empty() => {
             ("SELECT id FROM words_content WHERE instr(c0, ?1) > 0", word.parts().first().cloned().unwrap_or_default())
         }

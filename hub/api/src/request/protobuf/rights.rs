@@ -123,7 +123,7 @@ pub(super) fn rules(raw: &[u8]) -> Option<Value> {
 }
 
 /// The subjects and the role of a binding.
-pub(super) fn given(raw: &[u8]) -> Option<(Value, Value)> {
+pub(super) fn binding(raw: &[u8]) -> Option<(Value, Value)> {
     let BindingBody { subjects, role_ref } = BindingBody::decode(raw).ok()?;
     let subject = |RbacSubject { kind, api_group, name, namespace }| Subject { kind, api_group, name, namespace };
     let subjects: Vec<Subject> = subjects.into_iter().map(subject).collect();
@@ -141,12 +141,12 @@ pub(super) fn review(kind: &str, raw: &[u8]) -> Option<Value> {
         return Some(json!({}));
     }
     let AccessReviewSpec { resource, path, user, groups } = AccessReview::decode(raw).ok()?.spec.unwrap_or_default();
-    let resource = resource.map(|of| {
+    let resource = resource.map(|attributes| {
         json!({
-            "namespace": of.namespace, "verb": of.verb, "group": of.group, "resource": of.resource,
-            "subresource": of.subresource, "name": of.name,
+            "namespace": attributes.namespace, "verb": attributes.verb, "group": attributes.group,
+            "resource": attributes.resource, "subresource": attributes.subresource, "name": attributes.name,
         })
     });
-    let path = path.map(|of| json!({ "path": of.path, "verb": of.verb }));
+    let path = path.map(|attributes| json!({ "path": attributes.path, "verb": attributes.verb }));
     Some(json!({ "resourceAttributes": resource, "nonResourceAttributes": path, "user": user, "groups": groups }))
 }
