@@ -73,6 +73,8 @@ pub fn admit<'a>(
     })
 }
 
+/// The checks for a new object only: its namespace must be active, an operation is bound to its datasets, references
+/// are looked up, and quotas count the object.
 async fn admit_new(
     objects: &Objects,
     info: &KindInfo,
@@ -81,7 +83,7 @@ async fn admit_new(
 ) -> Result<Admitted, AdmissionError> {
     let namespace = stored::meta(object, "namespace").to_owned();
     let cached = if let Origin::Request { namespace, .. } = origin { namespace } else { CachedNamespace::default() };
-    let active = match info.scope {
+    let namespace_is_active = match info.scope {
         Scope::Namespaced => Some(require_active(objects, &namespace, cached).await?),
         Scope::Cluster => None,
     };
@@ -105,7 +107,7 @@ async fn admit_new(
     } else if is_operation(info) && !admitted.missing.is_empty() {
         object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("true");
     }
-    admitted.compares.extend(active);
+    admitted.compares.extend(namespace_is_active);
     // A migration with several targets counts once against a quota, so its parts are not counted.
     if !cached.has_no_quota && !matches!(origin, Origin::Part { .. }) {
         let counted = quota::admit(objects, info, &namespace, stored::meta(object, "name")).await?;
@@ -166,8 +168,8 @@ pub async fn bind(
 pub fn apply_defaults(info: &KindInfo, object: &mut Value, old: Option<&Value>) {
     let deleting = old.is_some_and(|old| old.pointer("/metadata/deletionTimestamp").is_some_and(Value::is_string));
     if is::<Namespace>(info) {
-        let held = old.is_none_or(|old| finalizers(old).any(|name| name == NAMESPACE_FINALIZER));
-        if held || !deleting {
+        let has_finalizer = old.is_none_or(|old| finalizers(old).any(|name| name == NAMESPACE_FINALIZER));
+        if has_finalizer || !deleting {
             add_finalizer(object, NAMESPACE_FINALIZER);
         }
         if object.pointer("/status/phase").is_none()
@@ -212,7 +214,7 @@ fn finalizers(object: &Value) -> impl Iterator<Item = &str> {
 }
 
 fn add_finalizer(object: &mut Value, finalizer: &str) {
-    if finalizers(object).any(|held| held == finalizer) {
+    if finalizers(object).any(|existing| existing == finalizer) {
         return;
     }
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {

@@ -153,12 +153,12 @@ impl AuditedStore {
     /// The audit entry for a transaction, naming its first object if any.
     fn entry(&self, txn: &Txn) -> Entry {
         let mut act = self.act.clone();
-        if let Some((kind, rest)) = txn.ops.iter().map(Op::key).find_map(|key| Some((kind_of_key(key)?, key))) {
+        if let Some((kind, key)) = txn.ops.iter().map(Op::key).find_map(|key| Some((kind_of_key(key)?, key))) {
             let info = &kind.info;
             let subresource = act.resource.split_once('/').map(|(_, part)| part.to_owned());
             info.group.clone_into(&mut act.api_group);
             act.resource = subresource.map_or(info.plural.to_owned(), |part| format!("{}/{part}", info.plural));
-            let path = rest.strip_prefix(&info.prefix()).unwrap_or_default();
+            let path = key.strip_prefix(&info.prefix()).unwrap_or_default();
             let (namespace, name) = path.split_once('/').unwrap_or(("", path));
             act.namespace = namespace.to_owned();
             act.name = name.to_owned();

@@ -39,9 +39,10 @@ pub async fn ensure_roles(objects: &Objects, clock: &dyn Clock) -> Result<(), Ap
     for role in default_roles::roles() {
         match objects.get::<ClusterRole>("", &role.metadata.name, Consistency::Linearizable).await? {
             None => create(objects, clock, role).await?,
-            Some(held) => {
-                if let Some(full) = default_roles::completed(&held.object, &role) {
-                    objects.store.txn(Txn::replace(full.key(), held.revision, objects.encode(&full)?)).await?;
+            Some(existing) => {
+                if let Some(completed) = default_roles::completed(&existing.object, &role) {
+                    let txn = Txn::replace(completed.key(), existing.revision, objects.encode(&completed)?);
+                    objects.store.txn(txn).await?;
                 }
             }
         }
@@ -53,6 +54,7 @@ pub async fn ensure_roles(objects: &Objects, clock: &dyn Clock) -> Result<(), Ap
     Ok(())
 }
 
+/// Stores a new object with a fresh uid and creation time. Does nothing if it already exists.
 async fn create<R: Resource>(objects: &Objects, clock: &dyn Clock, mut object: R) -> Result<(), ApiError> {
     let meta = object.meta_mut();
     meta.uid = fresh_uid();

@@ -70,31 +70,31 @@ pub fn delete_object<'a>(
         }
         let key = kind.info.key(namespace, name);
         for _ in 0..MAX_ATTEMPTS {
-            let held = stored::get(objects, kind, &key, Consistency::Linearizable).await?;
-            let held = held.ok_or_else(|| ApiError::NotFound(subject.clone()))?;
-            let uid = stored::meta(&held.object, "uid");
-            check(&subject, &deletion.preconditions, uid, held.revision)?;
+            let current = stored::get(objects, kind, &key, Consistency::Linearizable).await?;
+            let current = current.ok_or_else(|| ApiError::NotFound(subject.clone()))?;
+            let uid = stored::meta(&current.object, "uid");
+            check(&subject, &deletion.preconditions, uid, current.revision)?;
             // An earlier request has begun the deletion, which now only waits for finalizers.
-            if stored::is_deleting(&held.object) && !stored::finalizers(&held.object).is_empty() {
-                return Ok(DeleteOutcome::Marked(held.object));
+            if stored::is_deleting(&current.object) && !stored::finalizers(&current.object).is_empty() {
+                return Ok(DeleteOutcome::Marked(current.object));
             }
-            let mut object = held.object;
+            let mut object = current.object;
             // The finalizer keeps the object until garbage collection has detached its dependents.
             if deletion.orphan && !stored::finalizers(&object).contains(&ORPHAN_FINALIZER) {
                 push_finalizer(&mut object, ORPHAN_FINALIZER);
             }
             let gone = stored::finalizers(&object).is_empty();
             let mut txn = if gone {
-                let mut txn = Txn::delete(key.clone(), held.revision);
+                let mut txn = Txn::delete(key.clone(), current.revision);
                 txn.ops.extend(admission::deletion_side_effect(objects, &kind.info, &object, now).await?);
                 txn
             } else {
                 set_deletion_timestamp(&mut object, now, is_namespace);
-                Txn::replace(key.clone(), held.revision, stored::encode(objects, kind, &key, &object)?)
+                Txn::replace(key.clone(), current.revision, stored::encode(objects, kind, &key, &object)?)
             };
             txn.audit.extend(copies::audit(&kind.info, &object, now));
             let revision = if deletion.dry_run {
-                held.revision
+                current.revision
             } else {
                 match objects.store.txn(txn).await? {
                     TxnOutcome::Committed { revision } => revision,
@@ -111,6 +111,7 @@ pub fn delete_object<'a>(
     })
 }
 
+/// Fails with 409 unless the object's uid and revision match the deletion's preconditions.
 fn check(subject: &Subject, expected: &Preconditions, uid: &str, revision: Revision) -> Result<(), ApiError> {
     let conflict = |message: String| Err(ApiError::Conflict { subject: subject.clone(), message });
     if let Some(expected) = &expected.uid
@@ -138,7 +139,7 @@ fn push_finalizer(object: &mut Value, finalizer: &str) {
     }
 }
 
-/// Sets the deletion timestamp.
+/// Marks an object as being deleted, and increases its generation. A namespace also gets the phase `Terminating`.
 fn set_deletion_timestamp(object: &mut Value, now: Timestamp, is_namespace: bool) {
     if is_namespace && let Some(fields) = object.as_object_mut() {
         fields.insert("status".into(), json!({ "phase": "Terminating" }));

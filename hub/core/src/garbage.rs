@@ -61,6 +61,7 @@ struct Found {
     meta: Meta,
 }
 
+/// Decodes only the metadata of a stored object, decrypting it first if it is a Secret. `None` if that fails.
 fn read(objects: &Objects, kind: &'static Kind, kv: &KeyValue) -> Option<Found> {
     let read: OnlyMeta = if kind.info.secret {
         let plain = objects.vault.open(&kv.key, &kv.value).ok()?;
@@ -98,13 +99,13 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         .await?;
     }
     // Keep only the uids referenced as owners: the store may hold millions of other objects.
-    let asked: BTreeSet<String> = dependents.iter().flat_map(|found| owner_uids(&found.meta)).collect();
-    let mut uids = BTreeSet::new();
-    if !asked.is_empty() {
+    let referenced_uids: BTreeSet<String> = dependents.iter().flat_map(|found| owner_uids(&found.meta)).collect();
+    let mut live_owner_uids = BTreeSet::new();
+    if !referenced_uids.is_empty() {
         for kind in KINDS {
             let keep_if_owner = |found: Found| {
-                if asked.contains(&found.meta.uid) {
-                    uids.insert(found.meta.uid);
+                if referenced_uids.contains(&found.meta.uid) {
+                    live_owner_uids.insert(found.meta.uid);
                 }
             };
             visit(objects, kind, |_| true, keep_if_owner).await?;
@@ -116,7 +117,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
     }
     for dependent in &dependents {
         let meta = &dependent.meta;
-        if meta.owner_references.iter().any(|owner| uids.contains(&owner.uid)) {
+        if meta.owner_references.iter().any(|owner| live_owner_uids.contains(&owner.uid)) {
             continue;
         }
         // The pass may have missed an owner that was just created, so each owner is looked up again first.
@@ -230,19 +231,20 @@ fn owner_uids(meta: &Meta) -> impl Iterator<Item = String> + '_ {
     meta.owner_references.iter().map(|owner| owner.uid.clone())
 }
 
+/// Whether the owner still exists with the same uid. An owner of an unknown kind counts as alive.
 async fn is_alive(objects: &Objects, namespace: &str, owner: &OwnerReference) -> Result<bool, ApiError> {
-    let same = |kind: &&Kind| kind.info.kind == owner.kind && kind.info.api_version() == owner.api_version;
-    let Some(kind) = KINDS.iter().find(same) else { return Ok(true) };
+    let is_owner_kind = |kind: &&Kind| kind.info.kind == owner.kind && kind.info.api_version() == owner.api_version;
+    let Some(kind) = KINDS.iter().find(is_owner_kind) else { return Ok(true) };
     // The owner's name is user input: it must not escape its kind's key prefix.
     if kind.info.name_rule.problem(&owner.name).is_some() {
         return Ok(false);
     }
     let key = kind.info.key(namespace, &owner.name);
-    let held = stored::get(objects, kind, &key, Consistency::Linearizable).await?;
+    let current = stored::get(objects, kind, &key, Consistency::Linearizable).await?;
     // The uid of an unreadable Secret is unknown, so it may be the owner.
     let may_be_owner =
         |object: &Value| stored::meta(object, "uid") == owner.uid || crate::unreadable::problem(object).is_some();
-    Ok(held.is_some_and(|held| may_be_owner(&held.object)))
+    Ok(current.is_some_and(|current| may_be_owner(&current.object)))
 }
 
 /// Updates an object if it still exists. A write conflict is left to the next pass.
@@ -254,14 +256,14 @@ async fn edit(
     change: impl Fn(&mut Value),
 ) -> Result<(), ApiError> {
     let key = kind.info.key(&meta.namespace, &meta.name);
-    let Some(held) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(()) };
-    if stored::meta(&held.object, "uid") != meta.uid {
+    let Some(current) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(()) };
+    if stored::meta(&current.object, "uid") != meta.uid {
         return Ok(());
     }
-    let mut object = held.object;
+    let mut object = current.object;
     change(&mut object);
     let txn = if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
-        let mut txn = Txn::delete(key, held.revision);
+        let mut txn = Txn::delete(key, current.revision);
         txn.ops.extend(crate::copies::orphan_records(&kind.info, &object));
         // A deleted user's certificates must be revoked, even if the deletion has kept the user's dependents.
         if admission::is::<User>(&kind.info) {
@@ -270,12 +272,13 @@ async fn edit(
         txn
     } else {
         let value = stored::encode(objects, kind, &key, &object)?;
-        Txn::replace(key, held.revision, value)
+        Txn::replace(key, current.revision, value)
     };
     objects.store.txn(txn).await?;
     Ok(())
 }
 
+/// Filters a list in the metadata, and removes the list if it becomes empty.
 fn retain(object: &mut Value, list: &str, keep: impl Fn(&Value) -> bool) {
     let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
     let Some(Value::Array(items)) = metadata.get_mut(list) else { return };
@@ -301,11 +304,11 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
     let Some(kind) = namespaces else { return Ok(false) };
     // Read the namespace before its contents. Once it is terminating, nothing new can appear in it: a create is
     // conditional on the namespace's earlier revision, and fails.
-    let Some(held) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(true) };
-    if !stored::is_deleting(&held.object) {
+    let Some(namespace) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(true) };
+    if !stored::is_deleting(&namespace.object) {
         return Ok(false);
     }
-    let mut left = 0;
+    let mut remaining = 0;
     let mut budget = max;
     // Secrets go last, and only after the operations that need them to remove their partial copies.
     let mut kinds: Vec<&Kind> = KINDS.iter().filter(|kind| kind.info.scope == Scope::Namespaced).collect();
@@ -315,42 +318,42 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
         if kind.info.secret && is_cleaning_up {
             break;
         }
-        let left_before = left;
+        let remaining_before = remaining;
         let prefix = kind.info.namespace_prefix(name);
         let mut keys = Vec::new();
         let keep_keys = |page: Vec<KeyValue>| keys.extend(page.into_iter().map(|kv| kv.key));
         visit_all(&*objects.store, &prefix, Consistency::Linearizable, keep_keys).await?;
         for key in keys {
             let Some(object) = key.strip_prefix(&prefix) else { continue };
-            left += 1;
+            remaining += 1;
             if budget == 0 {
                 continue;
             }
             budget -= 1;
             match delete_object(objects, now, kind, name, object, &Deletion::default()).await {
-                Ok(crate::delete::DeleteOutcome::Gone(_)) | Err(ApiError::NotFound(_)) => left -= 1,
+                Ok(crate::delete::DeleteOutcome::Gone(_)) | Err(ApiError::NotFound(_)) => remaining -= 1,
                 Ok(crate::delete::DeleteOutcome::Marked(_)) => {}
                 Err(error) => skip_failure(Err(error), &key)?,
             }
         }
         // A migration or restore that is left may still have a partial copy to remove.
         is_cleaning_up |=
-            left > left_before && [DataMigrate::INFO.kind, DataRestore::INFO.kind].contains(&kind.info.kind);
+            remaining > remaining_before && [DataMigrate::INFO.kind, DataRestore::INFO.kind].contains(&kind.info.kind);
     }
     // Withdraw the grants last, because operations need them to clean up.
-    if left > 0
+    if remaining > 0
         || !crate::copies::mark_namespace_deleted(objects, name).await?
-        || !crate::namespaces::withdraw_grants(objects, name, held.revision).await?
+        || !crate::namespaces::withdraw_grants(objects, name, namespace.revision).await?
     {
         return Ok(false);
     }
-    let mut object = held.object;
+    let mut object = namespace.object;
     drop_finalizer(&mut object, NAMESPACE_FINALIZER);
     // The namespace stays until the owners of other finalizers have removed theirs.
     if !stored::finalizers(&object).is_empty() {
         return Ok(false);
     }
-    let mut txn = Txn::delete(key, held.revision);
+    let mut txn = Txn::delete(key, namespace.revision);
     txn.ops.push(crate::namespaces::tombstone(name, stored::meta(&object, "uid")));
     Ok(matches!(objects.store.txn(txn).await?, TxnOutcome::Committed { .. }))
 }

@@ -15,7 +15,7 @@ pub async fn incarnation(objects: &Objects, name: &str) -> Result<Option<Incarna
 }
 
 /// The write that records a namespace's deletion, so that the claims of a later namespace with the same name can be
-/// told from those of the deleted namespace.
+/// distinguished from those of the deleted namespace.
 pub(crate) fn tombstone(name: &str, uid: &str) -> Op {
     Op::Put { key: format!("{DELETED_NAMESPACES}{name}"), value: serde_json::json!(uid).to_string().into_bytes() }
 }

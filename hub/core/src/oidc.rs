@@ -266,6 +266,7 @@ async fn fetch(provider: &IdentityProvider) -> Result<JwkSet, String> {
     fetch_with(reqwest::Client::builder().no_proxy(), provider).await.map_err(|why| format!("{earlier}{why}"))
 }
 
+/// Fetches the provider's discovery document, and then the signing keys that it points to.
 async fn fetch_with(builder: reqwest::ClientBuilder, provider: &IdentityProvider) -> Result<JwkSet, String> {
     let spec = &provider.spec;
     let mut builder = builder
@@ -286,6 +287,7 @@ async fn fetch_with(builder: reqwest::ClientBuilder, provider: &IdentityProvider
     get(&client, &discovery.jwks_uri).await
 }
 
+/// Fetches and parses a JSON document of at most `MAX_ANSWER` bytes.
 async fn get<T: DeserializeOwned>(client: &reqwest::Client, url: &str) -> Result<T, String> {
     let failed = |error: reqwest::Error| chain(&error);
     let answer = client.get(url).send().await.map_err(failed)?.error_for_status().map_err(failed)?;

@@ -51,8 +51,9 @@ impl LineageServer {
         if let Some(key) = &self.api_key {
             request = request.bearer_auth(key.expose_secret());
         }
-        match request.body(event).send().await.map_err(|error| SendError::Failed(chain(&error.without_url())))?.status()
-        {
+        // The URL may hold credentials, so it is left out of the error.
+        let failed = |error: reqwest::Error| SendError::Failed(chain(&error.without_url()));
+        match request.body(event).send().await.map_err(failed)?.status() {
             status if status.is_success() => Ok(()),
             status if matches!(status.as_u16(), 400 | 409 | 413 | 422) => Err(SendError::Rejected(status)),
             status => Err(SendError::Failed(format!("the server answered {status}"))),

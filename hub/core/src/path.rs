@@ -79,6 +79,7 @@ pub fn segments(path: &str) -> Result<Vec<String>, ApiError> {
     trimmed.split('/').map(decode).collect()
 }
 
+/// Percent-decodes one path segment, and refuses a result that is not safe as a name.
 fn decode(part: &str) -> Result<String, ApiError> {
     let bad = |why: &str| ApiError::BadRequest(format!("path segment \"{}\" {why}", printable(part)));
     let mut bytes = Vec::with_capacity(part.len());
@@ -145,6 +146,7 @@ pub fn target(group: &str, version: &str, rest: &[String], path: &str) -> Result
     Ok(Target { kind, namespace, name: name.map(ToOwned::to_owned), part })
 }
 
+/// Why `name` is not a valid name for a namespace, if it is not.
 fn kinds_namespace_problem(name: &str) -> Option<String> {
     let rule = kinds::find("", "namespaces").map(|kind| kind.info.name_rule)?;
     rule.problem(name)

@@ -34,11 +34,14 @@ pub async fn admit(objects: &Objects, info: &KindInfo, namespace: &str, name: &s
         return Ok(Ok(Default::default()));
     }
     match admit_by(objects, info, namespace, name, Consistency::Stale).await {
+        // Never refuse on stale data alone: check again with a linearizable read.
         Err(_) | Ok(Err(_)) => admit_by(objects, info, namespace, name, Consistency::Linearizable).await,
         admitted => admitted,
     }
 }
 
+/// Counts the namespace's objects of this kind against each quota that limits them. If there is room, returns the
+/// writes that add the new object to the quotas' statuses.
 async fn admit_by(
     objects: &Objects,
     info: &KindInfo,

@@ -191,10 +191,10 @@ impl Registrar<'_> {
         let mut txn = Txn::create(dataset.key(), self.objects.encode(&dataset)?);
         let counted = quota::admit(self.objects, &Dataset::INFO, &registration.namespace, &registered.name).await?;
         let subject = Some(Subject::new(&Dataset::INFO, &registered.name));
-        let counted = counted.map_err(|message| ApiError::Forbidden { subject, message })?;
-        txn.compares.extend([unchanged(&key, record.as_ref()), namespace].into_iter().chain(counted.0));
+        let (quota_compares, quota_ops) = counted.map_err(|message| ApiError::Forbidden { subject, message })?;
+        txn.compares.extend([unchanged(&key, record.as_ref()), namespace].into_iter().chain(quota_compares));
         txn.ops.push(Op::Put { key, value: serde_json::to_vec(&registered).map_err(no_json)? });
-        txn.ops.extend(counted.1);
+        txn.ops.extend(quota_ops);
         let done = self.objects.store.txn(txn).await?;
         Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(registered))
     }
@@ -232,13 +232,13 @@ impl Registrar<'_> {
     /// Deregisters everything not in `datasets` or `operations` (namespaces and names). Returns the count.
     pub fn retain<'a>(&'a self, datasets: &'a Names, operations: &'a Names) -> BoxFuture<'a, Result<u64, ApiError>> {
         Box::pin(async move {
-            let mut let_go = 0;
+            let mut deregistered = 0;
             for (record, namespace) in self.gone(&operations_prefix(self.cluster), operations).await? {
                 if let Ok(registered) = serde_json::from_slice(&record.value) {
                     self.end_operation(&namespace, &registered).await?;
                 }
                 self.objects.store.txn(Txn::delete(record.key, record.mod_revision)).await?;
-                let_go += 1;
+                deregistered += 1;
             }
             for (record, namespace) in self.gone(&registrations_prefix(self.cluster), datasets).await? {
                 if let Some(registered) = read(&record) {
@@ -246,9 +246,9 @@ impl Registrar<'_> {
                     self.deregister(&namespace, local_name, &registered).await?;
                 }
                 self.objects.store.txn(Txn::delete(record.key, record.mod_revision)).await?;
-                let_go += 1;
+                deregistered += 1;
             }
-            Ok(let_go)
+            Ok(deregistered)
         })
     }
 
@@ -300,8 +300,8 @@ impl Registrar<'_> {
         Ok(gone)
     }
 
-    /// Deletes a registered Dataset. If it [stays](Self::stays_on_hub), it is only detached from its cluster, where it was
-    /// called `local_name`.
+    /// Deletes a registered Dataset. If it [stays](Self::stays_on_hub), it is only detached from its cluster, where it
+    /// was called `local_name`.
     async fn deregister(
         &self,
         namespace: &str,

@@ -281,6 +281,7 @@ impl RevocationWatcher {
         })
     }
 
+    /// Loads the deny list, and reloads it after every change until the watch fails.
     async fn follow(&self) -> Result<(), StoreError> {
         let at = self.load().await?;
         let mut watch = self.store.watch(REVOCATIONS, at).await?;

@@ -109,10 +109,10 @@ impl AuthorizationCache {
     /// If the token is unknown or expired, or its user was deleted.
     pub fn authenticate(&self, token: &str, now: Timestamp) -> Result<(Identity, Timestamp), TokenProblem> {
         let secret: UserSecret = token.parse().map_err(|_| TokenProblem::Unknown)?;
-        let known = self.known.read().ignore_poison();
-        let spec = known.tokens.get(secret.id()).filter(|spec| secret.has_hash(&spec.secret_hash));
+        let cache = self.known.read().ignore_poison();
+        let spec = cache.tokens.get(secret.id()).filter(|spec| secret.has_hash(&spec.secret_hash));
         let spec = spec.ok_or(TokenProblem::Unknown)?;
-        let user = known.users.get(&spec.user).filter(|(uid, _)| *uid == spec.user_uid);
+        let user = cache.users.get(&spec.user).filter(|(uid, _)| *uid == spec.user_uid);
         let (_, groups) = user.ok_or(TokenProblem::Unknown)?;
         let until = spec.expires_at.filter(|until| *until > now).ok_or(TokenProblem::Expired)?;
         Ok((Identity::User { name: spec.user.clone(), groups: groups.clone() }, until))
@@ -120,8 +120,8 @@ impl AuthorizationCache {
 
     /// The identity provider of an issuer, if there is exactly one.
     pub fn provider(&self, issuer: &str) -> Option<IdentityProvider> {
-        let known = self.known.read().ignore_poison();
-        let mut of_issuer = known.providers.values().filter(|provider| provider.spec.issuer == issuer);
+        let cache = self.known.read().ignore_poison();
+        let mut of_issuer = cache.providers.values().filter(|provider| provider.spec.issuer == issuer);
         match (of_issuer.next(), of_issuer.next()) {
             (Some(only), None) => Some(only.clone()),
             _ => None,
@@ -130,8 +130,8 @@ impl AuthorizationCache {
 
     /// Whether the identity provider with this uid still exists.
     pub fn has_provider(&self, uid: &str) -> bool {
-        let known = self.known.read().ignore_poison();
-        known.providers.values().any(|provider| provider.metadata.uid == uid)
+        let cache = self.known.read().ignore_poison();
+        cache.providers.values().any(|provider| provider.metadata.uid == uid)
     }
 
     /// A counter incremented on every change; 0 until the first sync.
@@ -177,37 +177,40 @@ impl AuthorizationCache {
         })
     }
 
+    /// Fills the cache with the roles, users and identity providers in the store, and then applies their changes until
+    /// a watch fails.
     async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {
-        let mut known = AuthCache::default();
+        let mut cache = AuthCache::default();
         let roles = rbac::prefix();
-        let (items, mut of_roles) = follow(store, &roles).await?;
-        items.iter().for_each(|kv| known.follow(&kv.key, Some(&kv.value)));
-        let (items, mut of_users) = follow(store, USERS).await?;
-        items.iter().for_each(|kv| known.follow(&kv.key, Some(&kv.value)));
+        let (items, mut role_watch) = follow(store, &roles).await?;
+        items.iter().for_each(|kv| cache.follow(&kv.key, Some(&kv.value)));
+        let (items, mut user_watch) = follow(store, USERS).await?;
+        items.iter().for_each(|kv| cache.follow(&kv.key, Some(&kv.value)));
         let providers = IdentityProvider::INFO.prefix();
-        let (items, mut of_providers) = follow(store, &providers).await?;
-        items.iter().for_each(|kv| known.follow(&kv.key, Some(&kv.value)));
-        self.change(|old| *old = known);
+        let (items, mut provider_watch) = follow(store, &providers).await?;
+        items.iter().for_each(|kv| cache.follow(&kv.key, Some(&kv.value)));
+        self.change(|old| *old = cache);
         loop {
-            self.revision.send_replace(of_roles.revision().min(of_users.revision()).min(of_providers.revision()));
+            self.revision.send_replace(role_watch.revision().min(user_watch.revision()).min(provider_watch.revision()));
             let events = tokio::select! {
                 // Poll the watches first, because a watch advances its revision only when it is polled.
                 biased;
-                events = of_roles.next() => events?,
-                events = of_users.next() => events?,
-                events = of_providers.next() => events?,
+                events = role_watch.next() => events?,
+                events = user_watch.next() => events?,
+                events = provider_watch.next() => events?,
                 () = self.revision_wanted.notified() => continue,
             };
-            self.change(|known| {
+            self.change(|cache| {
                 for event in &events {
-                    known.follow(&event.key, event.value.as_ref().map(|kv| kv.value.as_slice()));
+                    cache.follow(&event.key, event.value.as_ref().map(|kv| kv.value.as_slice()));
                 }
             });
         }
     }
 
-    fn change(&self, make: impl FnOnce(&mut AuthCache)) {
-        make(&mut self.known.write().ignore_poison());
+    /// Edits the cache and notifies the subscribers of `changed`.
+    fn change(&self, edit: impl FnOnce(&mut AuthCache)) {
+        edit(&mut self.known.write().ignore_poison());
         self.changed.send_modify(|n| *n += 1);
     }
 }

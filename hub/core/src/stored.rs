@@ -33,7 +33,7 @@ pub struct StoredObject {
     pub bytes: Vec<u8>,
 }
 
-/// Decodes a stored value, with `revision` as its resourceVersion. An [`unreadable`] Secret gives a placeholder.
+/// Decodes a stored value, with `revision` as its resourceVersion. An [`unreadable`] Secret yields a placeholder.
 ///
 /// # Errors
 /// If the value is corrupt, or if this hub may lack its key.
@@ -44,6 +44,7 @@ pub fn decode(objects: &Objects, kind: &Kind, kv: &KeyValue, revision: Revision)
     let mut object: Value = if kind.info.secret {
         match objects.vault.open(&kv.key, &kv.value) {
             Ok(plain) => serde_json::from_slice(&plain).map_err(|error| broken(&error))?,
+            // This hub has all the fleet's keys, so no hub can decrypt the Secret.
             Err(_) if objects.vault.complete_since().is_some() => unreadable::placeholder(&kv.key),
             Err(error) => {
                 let message = format!("{error}, and this hub may not have all the fleet's keys yet");

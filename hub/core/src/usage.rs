@@ -36,15 +36,24 @@ pub fn record<'a>(objects: &'a Objects, cluster: &'a str, batch: &'a Batch) -> B
         for entry in &batch.entries {
             *was_read.entry(&entry.consumer.dataset).or_default() |= entry.counts.is_some();
         }
-        let writes: Vec<_> = was_read.into_iter().map(|(of, read)| add(objects, cluster, batch, of, read)).collect();
+        let writes: Vec<_> =
+            was_read.into_iter().map(|(dataset, read)| add(objects, cluster, batch, dataset, read)).collect();
         let outcomes: Vec<_> = futures::stream::iter(writes).buffer_unordered(PARALLEL).collect().await;
         outcomes.into_iter().collect()
     })
 }
 
-async fn add(objects: &Objects, cluster: &str, batch: &Batch, of: &DatasetKey, was_read: bool) -> Result<(), ApiError> {
+/// Adds a batch to the usage record of one dataset in one cluster, following renames, and retries after a conflict.
+/// `was_read` is false if no entry for the dataset has read counts.
+async fn add(
+    objects: &Objects,
+    cluster: &str,
+    batch: &Batch,
+    reported: &DatasetKey,
+    was_read: bool,
+) -> Result<(), ApiError> {
     for _ in 0..MAX_ATTEMPTS {
-        let found = match renames::resolve(objects, of.clone(), Consistency::Linearizable).await {
+        let found = match renames::resolve(objects, reported.clone(), Consistency::Linearizable).await {
             // A dataset that cannot be decoded must not hold up the others.
             Err(error) if error.is_permanent() => None,
             found => found?,
@@ -53,26 +62,26 @@ async fn add(objects: &Objects, cluster: &str, batch: &Batch, of: &DatasetKey, w
         if !was_read && !expires_when_idle(objects, &dataset).await? {
             return Ok(());
         }
-        if dataset.uid != of.uid {
+        if dataset.uid != reported.uid {
             // The dataset was renamed. Move its records to the new name first, because they may already include this
             // batch, which must not be counted twice.
-            Box::pin(settle_all(objects, prefix_of(&of.namespace, &of.name))).await?;
+            Box::pin(settle_all(objects, prefix_of(&reported.namespace, &reported.name))).await?;
         }
         let key = prefix_of(&dataset.namespace, &dataset.name) + cluster;
         let stored = objects.store.get(&key, Consistency::Stale).await?;
-        let known = stored.as_ref().and_then(|kv| Usage::from_bytes(&kv.value));
+        let existing = stored.as_ref().and_then(|kv| Usage::from_bytes(&kv.value));
         if let Some(record) = &stored
-            && known.as_ref().is_some_and(|usage| usage.uid != dataset.uid)
+            && existing.as_ref().is_some_and(|usage| usage.uid != dataset.uid)
         {
             // The record belongs to an earlier dataset of this name. If that dataset was renamed, move the record to it
             // before the key is overwritten.
             Box::pin(settle(objects, record)).await?;
         }
-        let known = known.filter(|usage| usage.uid == dataset.uid);
+        let existing = existing.filter(|usage| usage.uid == dataset.uid);
         let dataset_key = Dataset::INFO.key(&dataset.namespace, &dataset.name);
-        let still_exists = known.is_none().then_some(Compare::UnchangedSince { key: dataset_key, revision });
-        let mut usage = known.unwrap_or_else(|| Usage::new(&dataset, cluster));
-        if !usage.add(&dataset, &of.uid, batch) {
+        let still_exists = existing.is_none().then_some(Compare::UnchangedSince { key: dataset_key, revision });
+        let mut usage = existing.unwrap_or_else(|| Usage::new(&dataset, cluster));
+        if !usage.add(&dataset, &reported.uid, batch) {
             return Ok(());
         }
         let mut txn = writing(&key, stored, &usage);
@@ -81,9 +90,10 @@ async fn add(objects: &Objects, cluster: &str, batch: &Batch, of: &DatasetKey, w
             return Ok(());
         }
     }
-    Err(too_busy(Subject::new(&Dataset::INFO, &of.name)))
+    Err(too_busy(Subject::new(&Dataset::INFO, &reported.name)))
 }
 
+/// Whether a Placement with `expireAfterIdle` selects the dataset.
 async fn expires_when_idle(objects: &Objects, dataset: &ObjectMeta) -> Result<bool, StoreError> {
     let prefix = Placement::INFO.namespace_prefix(&dataset.namespace);
     let mut found = false;
@@ -111,15 +121,8 @@ pub(crate) async fn deletions(
     let request =
         ListRequest { prefix, limit: Some(DELETED_AT_ONCE), consistency: Consistency::Stale, ..ListRequest::default() };
     let is_own = |kv: &KeyValue| Usage::from_bytes(&kv.value).is_none_or(|usage| usage.uid == uid);
-    Ok(objects
-        .store
-        .list(request)
-        .await?
-        .items
-        .into_iter()
-        .filter(is_own)
-        .map(|kv| Op::Delete { key: kv.key })
-        .collect())
+    let records = objects.store.list(request).await?.items;
+    Ok(records.into_iter().filter(is_own).map(|kv| Op::Delete { key: kv.key }).collect())
 }
 
 /// Moves the records of a dataset that was just deleted to its new name, if it was renamed. After a failure,
@@ -138,6 +141,7 @@ pub(crate) async fn collect_garbage(objects: &Objects) -> Result<(), ApiError> {
     Ok(renames::collect_garbage(objects).await?)
 }
 
+/// Calls `settle` for every usage record under `prefix`.
 async fn settle_all(objects: &Objects, prefix: String) -> Result<(), ApiError> {
     let mut request = ListRequest { prefix, ..ListRequest::page(PAGE) };
     loop {
@@ -201,6 +205,7 @@ async fn moving(
     Ok((usage.uid == to.uid).then_some(txn))
 }
 
+/// The transaction that stores `usage` at `key`, provided that the key is still as it was read in `stored`.
 fn writing(key: &str, stored: Option<KeyValue>, usage: &Usage) -> Txn {
     match stored {
         Some(kv) => Txn::replace(kv.key, kv.mod_revision, usage.to_bytes()),

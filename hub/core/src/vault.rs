@@ -147,17 +147,18 @@ impl Vault {
         let text = value.get(FIELD).and_then(Value::as_str).ok_or_else(malformed)?;
         let id = value.get(KEY_FIELD).and_then(Value::as_str);
         let sealed = STANDARD.decode(text).map_err(|_| malformed())?;
+        // Accept only the exact encoding that `seal` produces.
         if written(&sealed, id).as_bytes() != stored {
             return Err(malformed());
         }
-        let beside = associated_data(key, id);
+        let aad = associated_data(key, id);
         let (nonce, text) = sealed.split_at_checked(NONCE_BYTES).ok_or_else(malformed)?;
         let nonce = XNonce::try_from(nonce).map_err(|_| malformed())?;
-        let locks = self.locks();
-        let fitting = locks.iter().filter(|lock| id.is_none_or(|id| id == lock.id));
-        let opened = fitting
+        let ciphers = self.locks();
+        let candidates = ciphers.iter().filter(|keyed| id.is_none_or(|id| id == keyed.id));
+        let opened = candidates
             .into_iter()
-            .find_map(|lock| lock.cipher.decrypt(&nonce, Payload { msg: text, aad: &beside }).map(Zeroizing::new).ok());
+            .find_map(|keyed| keyed.cipher.decrypt(&nonce, Payload { msg: text, aad: &aad }).map(Zeroizing::new).ok());
         opened.ok_or_else(|| VaultError::WrongKey { key: key.to_owned() })
     }
 

@@ -55,6 +55,7 @@ impl<'a> Origin<'a> {
         }
     }
 
+    /// The dataset uids that a step, run or part inherits from the operation that creates it.
     pub(super) const fn inherited(self) -> Option<&'a DatasetUids> {
         match self {
             Self::Step { parent, .. } | Self::Run { parent } | Self::Part { parent } => Some(parent),
@@ -116,10 +117,12 @@ impl AdmissionError {
     }
 }
 
+/// Whether `info` describes the kind `R`.
 pub fn is<R: Resource>(info: &KindInfo) -> bool {
     info.group == R::INFO.group && info.plural == R::INFO.plural
 }
 
+/// Converts an admission error into the API error for the object `subject`.
 pub fn refused(subject: Subject, error: AdmissionError) -> ApiError {
     match error {
         AdmissionError::Invalid(errors) => ApiError::Invalid { subject, errors },

@@ -30,18 +30,20 @@ pub fn added_needs(info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<
     }
     let mut needs = grants::needs(info.kind, object);
     if let Some(old) = old.filter(|old| !is_exempt_value(old)) {
-        let known = grants::needs(info.kind, old);
-        needs.retain(|need| known.binary_search(need).is_err());
+        let old_needs = grants::needs(info.kind, old);
+        needs.retain(|need| old_needs.binary_search(need).is_err());
     }
     needs
 }
 
 /// Whether a write declares a location's cloud or region, or moves a declaration to another location.
 pub fn declares_site(object: &Value, old: Option<&Value>) -> bool {
-    let known = old.map(|old| declared_sites(&old["spec"])).unwrap_or_default();
-    declared_sites(&object["spec"]).iter().any(|site| !known.contains(site))
+    let old_sites = old.map(|old| declared_sites(&old["spec"])).unwrap_or_default();
+    declared_sites(&object["spec"]).iter().any(|site| !old_sites.contains(site))
 }
 
+/// Refuses a write that newly uses a place that its namespace is not granted. Also refuses a non-administrator's write
+/// of a cloud or region, or of a label that grants select by.
 pub(crate) async fn check(
     objects: &Objects,
     info: &KindInfo,
@@ -49,19 +51,21 @@ pub(crate) async fn check(
     old: Option<&Value>,
     origin: Origin<'_>,
 ) -> Result<(), AdmissionError> {
-    let is_users = matches!(origin, Origin::Request { is_administrator: false, .. } | Origin::Cluster(_));
-    if is_users && (is::<Namespace>(info) || is::<Cluster>(info) || is::<Storage>(info) || is::<BackupRepository>(info))
+    let is_unprivileged = matches!(origin, Origin::Request { is_administrator: false, .. } | Origin::Cluster(_));
+    if is_unprivileged
+        && (is::<Namespace>(info) || is::<Cluster>(info) || is::<Storage>(info) || is::<BackupRepository>(info))
     {
         return check_labels(objects, info, object, old).await;
     }
     let mut needs = added_needs(info, object, old);
+    // A cluster may register a new object only in a namespace that is granted that cluster.
     if let (Origin::Cluster(cluster), None) = (origin, old) {
-        let own = grants::Need::Cluster(cluster.to_owned());
-        if !needs.contains(&own) {
-            needs.push(own);
+        let own_cluster = grants::Need::Cluster(cluster.to_owned());
+        if !needs.contains(&own_cluster) {
+            needs.push(own_cluster);
         }
     }
-    let declares = is_users && declares_site(object, old);
+    let declares = is_unprivileged && declares_site(object, old);
     if needs.is_empty() && !declares {
         return Ok(());
     }
@@ -80,6 +84,7 @@ pub(crate) async fn check(
     Ok(())
 }
 
+/// Refuses a change to a label by which an AccessGrant selects objects of this kind.
 async fn check_labels(
     objects: &Objects,
     info: &KindInfo,

@@ -47,8 +47,9 @@ const fn forbidden(message: String) -> AdmissionError {
     AdmissionError::Forbidden { message }
 }
 
-/// A cluster copies only its own datasets, and only to targets that it owns, that are shared with it, or that are
-/// granted to the namespace together with the cluster.
+/// Checks an operation that a cluster registers. It may copy only the cluster's own datasets.
+///
+/// Each target must be owned by the cluster, shared with it, or granted to the namespace together with the cluster.
 async fn permit<O: HubOperation>(
     objects: &Objects,
     cluster: &str,
@@ -59,8 +60,8 @@ async fn permit<O: HubOperation>(
     let old = old.map(O::from_value).transpose()?;
     let mut targets = operation.writes_to().map_err(|why| forbidden(why.to_owned()))?;
     // Only new targets are checked, so that an operation can still be changed after it has lost access to its target.
-    let known = old.as_ref().and_then(|old| old.writes_to().ok()).unwrap_or_default();
-    targets.retain(|target| !known.contains(target));
+    let old_targets = old.as_ref().and_then(|old| old.writes_to().ok()).unwrap_or_default();
+    targets.retain(|target| !old_targets.contains(target));
     if targets.is_empty() {
         return Ok(());
     }

@@ -53,6 +53,8 @@ pub(super) async fn find_missing(
     Ok(Admitted { missing, ..Admitted::default() })
 }
 
+/// Checks the references of one object. If the only problem is that some do not exist yet, they are reported in
+/// `Admitted::missing` instead of as an error.
 async fn check_in_any_order(objects: &Objects, info: &KindInfo, object: &Value) -> Result<Admitted, AdmissionError> {
     let mut errors = FieldErrors::default();
     if is::<DataProcess>(info) {
@@ -106,6 +108,7 @@ pub(super) async fn require_all(
     Ok(Admitted::default())
 }
 
+/// Checks that a backup's dataset and repository exist.
 async fn check_backup(objects: &Objects, backup: &DataBackup) -> Result<Admitted, AdmissionError> {
     let mut admitted = Admitted::default();
     let mut errors = FieldErrors::default();
@@ -124,6 +127,7 @@ async fn check_backup(objects: &Objects, backup: &DataBackup) -> Result<Admitted
     if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
 }
 
+/// Checks that a restore's repository and target Storage exist.
 async fn check_restore(objects: &Objects, restore: &DataRestore) -> Result<Admitted, AdmissionError> {
     let mut admitted = Admitted::default();
     let mut errors = FieldErrors::default();
@@ -138,6 +142,7 @@ async fn check_restore(objects: &Objects, restore: &DataRestore) -> Result<Admit
     if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
 }
 
+/// Checks that a load's dataset and cluster exist.
 async fn check_load(objects: &Objects, load: &DataLoad) -> Result<Admitted, AdmissionError> {
     let mut admitted = Admitted::default();
     let mut errors = FieldErrors::default();
@@ -155,6 +160,8 @@ async fn check_load(objects: &Objects, load: &DataLoad) -> Result<Admitted, Admi
     if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
 }
 
+/// Checks that a migration's dataset, its Storages and their clusters exist, and that no unfinished migration of the
+/// same dataset conflicts with it.
 async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admitted, AdmissionError> {
     let mut admitted = Admitted::default();
     let mut errors = FieldErrors::default();
@@ -188,7 +195,8 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     let prefix = DataMigrate::INFO.namespace_prefix(&migrate.metadata.namespace);
     let refuse_conflict = |kv: &KeyValue| {
         let other = objects.decode::<DataMigrate>(kv)?.object;
-        let same = other.dataset() == Some((namespace, name)) && other.metadata.name != migrate.metadata.name;
+        let is_same_dataset =
+            other.dataset() == Some((namespace, name)) && other.metadata.name != migrate.metadata.name;
         // Only two migrations that both make a new copy can conflict. Even then, a migration that is scheduled or
         // depends on another operation is queued instead of rejected.
         let waits = !(migrate.spec.mode.makes_new_copy() && other.spec.mode.makes_new_copy())
@@ -196,7 +204,7 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
             || migrate.repetition().is_some()
             || other.is_blocked_by_predecessor()
             || other.repetition().is_some();
-        if same && !waits && !migrate.copies_beside(&other) && !other.phase().is_final() {
+        if is_same_dataset && !waits && !migrate.copies_beside(&other) && !other.phase().is_final() {
             let message = format!(
                 "dataset {namespace}/{name} is being migrated by DataMigrate \"{}\" ({}): wait for it, or set its \
                  spec.cancel",

@@ -66,6 +66,7 @@ pub fn check<'a>(
     })
 }
 
+/// Formats a duration in the largest unit that divides it exactly, such as `7d` or `90m`.
 fn duration_text(seconds: u32) -> String {
     let units = [(86_400, 'd'), (3600, 'h'), (60, 'm')];
     let (length, unit) = units.into_iter().find(|(length, _)| seconds.is_multiple_of(*length)).unwrap_or((1, 's'));
@@ -88,6 +89,8 @@ fn deselection(rule: &CopyRule, old: &CopyRuleSpec) -> Option<String> {
     ))
 }
 
+/// Counts the restore points that would expire sooner under `rule`, leaving out those that another rule still keeps
+/// long enough.
 async fn shortened(
     objects: &Objects,
     rule: &CopyRule,

@@ -104,19 +104,21 @@ impl AuditBuffer {
         }
     }
 
+    /// Takes as many buffered entries as the two rate limits allow now, and charges them to those limits.
     fn due(&self) -> Vec<Entry> {
         let now = Instant::now();
         let mut state = self.state();
         let known = state.known.left(now);
         let unauthenticated = state.unauthenticated.left(now);
         let due = state.waiting.take(known as usize, unauthenticated as usize);
-        let without = due.iter().filter(|entry| entry.user.is_empty()).count();
+        let anonymous = due.iter().filter(|entry| entry.user.is_empty()).count();
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-        state.unauthenticated.spend(count(without), now);
-        state.known.spend(count(due.len() - without), now);
+        state.unauthenticated.spend(count(anonymous), now);
+        state.known.spend(count(due.len() - anonymous), now);
         due
     }
 
+    /// Appends the entries to the audit log. If that fails, they return to the buffer.
     async fn write(&self, entries: Vec<Entry>) {
         if entries.is_empty() {
             return;

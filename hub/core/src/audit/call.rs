@@ -33,6 +33,8 @@ pub struct Call {
 }
 
 impl Call {
+    /// Classifies a request by its method and path. Of the gRPC calls, only those that issue a certificate count as
+    /// mutations.
     pub fn new(origin: Origin, is_grpc: bool, method: &Method, uri: &Uri) -> Self {
         if is_grpc {
             let issues = ISSUING.iter().find(|(path, _)| *path == uri.path()).map(|(_, verb)| *verb);
@@ -61,10 +63,10 @@ impl Call {
         let code = if self.is_grpc { grpc_code(response)? } else { u32::from(response.status().as_u16()) };
         let refused = matches!(code, 401 | 403);
         let failed = self.changes && code >= 400;
-        let secret =
+        let is_secret_read =
             code < 400 && !self.changes && self.act.api_group.is_empty() && self.act.resource == Secret::INFO.plural;
-        let snapshot = self.act.resource == "hubs" && self.act.name == "snapshot";
-        (refused || failed || secret || snapshot).then(|| self.origin.entry(&self.act, code, now))
+        let is_snapshot_download = self.act.resource == "hubs" && self.act.name == "snapshot";
+        (refused || failed || is_secret_read || is_snapshot_download).then(|| self.origin.entry(&self.act, code, now))
     }
 }
 

@@ -40,6 +40,9 @@ impl Registrar<'_> {
         }
     }
 
+    /// Creates the registered operation or updates its spec, and returns its status.
+    ///
+    /// After each write the loop reads again, and it ends once the record has the digest of this registration.
     async fn create_or_update<O: HubOperation>(&self, registration: &OperationRegistration) -> Result<Value, ApiError> {
         let desired = || -> Result<O, ApiError> {
             registration.object(self.cluster).map_err(|error| ApiError::BadRequest(error.to_string()))
@@ -48,11 +51,11 @@ impl Registrar<'_> {
         let offered = registration.digest();
         for _ in 0..MAX_ATTEMPTS {
             let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
-            let known = record.and_then(|record| {
+            let recorded = record.and_then(|record| {
                 let registered: RegisteredOperation = serde_json::from_slice(&record.value).ok()?;
                 Some((registered, record.mod_revision))
             });
-            let Some((registered, known_at)) = known else {
+            let Some((registered, record_revision)) = recorded else {
                 self.create_operation(&key, desired()?, &offered).await?;
                 continue;
             };
@@ -66,7 +69,7 @@ impl Registrar<'_> {
             }
             let (next, admitted) = self.admit(&with_spec_of(&existing, &desired()?)?, Some(&existing)).await?;
             let mut txn = Txn::replace(next.key(), revision, self.objects.encode(&next)?);
-            txn.compares.push(Compare::UnchangedSince { key: key.clone(), revision: known_at });
+            txn.compares.push(Compare::UnchangedSince { key: key.clone(), revision: record_revision });
             txn.compares.extend(admitted.compares);
             txn.ops.extend(admitted.ops);
             let registered = RegisteredOperation { offered: offered.clone(), ..registered };
@@ -134,6 +137,7 @@ impl Registrar<'_> {
         }
     }
 
+    /// Deletes the registered operation, unless it is gone or another object has taken its name.
     async fn end<O: HubOperation>(&self, namespace: &str, registered: &RegistrationRecord) -> Result<(), ApiError> {
         if self.read_registered::<O>(namespace, registered).await?.is_none() {
             return Ok(());
