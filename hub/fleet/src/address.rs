@@ -12,7 +12,7 @@ use crate::peers::split_address;
 pub struct HubNames {
     /// Further host names and IP addresses for the hub's certificate.
     pub hosts: Vec<String>,
-    /// The `HOST:PORT` addresses that agents and clients are told to connect to, instead of the hubs' own addresses.
+    /// The `HOST:PORT` addresses that agents and clients should connect to, instead of the hubs' own addresses.
     pub public_addresses: Vec<String>,
 }
 

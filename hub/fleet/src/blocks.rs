@@ -144,6 +144,7 @@ impl Blocks {
         self.put_within(blocks, namespace, limit).await
     }
 
+    /// Stores blocks, unless the namespace's blocks would then take more than `limit` bytes.
     async fn put_within(&self, blocks: Vec<Bytes>, namespace: String, limit: Option<u64>) -> Result<(), BlockError> {
         let bytes = total_bytes(&blocks);
         self.blocking(move |store| match limit {
@@ -199,31 +200,33 @@ impl Blocks {
         self.fetch_some(&mut vec![hash], "", Ask::HubsAndAgents).await.0.pop()
     }
 
-    /// Fetches blocks, and stores them. Returns the blocks that were found, and whether they are stored.
-    /// It ends early when it has a few megabytes, and then leaves the rest in `wanted`.
+    /// Fetches blocks and stores them. Returns the blocks that were found, and whether they are stored.
+    ///
+    /// Stops early once it has a few megabytes, and then leaves the remaining hashes in `wanted`.
     async fn fetch_some(&self, wanted: &mut Vec<BlockHash>, namespace: &str, ask: Ask) -> (Vec<Bytes>, bool) {
         let Some(Fleet { peers, agents, space }) = self.fleet.get() else {
             wanted.clear();
             return (Vec::new(), true);
         };
         let mut found = Vec::new();
-        let mut at_once = MAX_NAMES;
+        let mut batch_size = MAX_NAMES;
         while !wanted.is_empty() && total_bytes(&found) < 4 * MAX_BLOCK_BYTES as u64 {
-            let asked = &wanted[..at_once.min(wanted.len())];
-            let mut sent = peers.blocks(asked).await;
-            if sent.is_empty() && ask == Ask::HubsAndAgents {
-                sent = self.repairs.ask_agents(agents, asked).await;
+            let requested = &wanted[..batch_size.min(wanted.len())];
+            let mut received = peers.blocks(requested).await;
+            if received.is_empty() && ask == Ask::HubsAndAgents {
+                received = self.repairs.ask_agents(agents, requested).await;
             }
-            let mut settled = HashSet::from([asked[0]]);
-            sent.retain(|block| {
+            // The first block is not requested again even if nobody has it, so that the loop always advances.
+            let mut settled = HashSet::from([requested[0]]);
+            received.retain(|block| {
                 let hash = BlockHash::of(block);
                 settled.insert(hash);
-                asked.contains(&hash)
+                requested.contains(&hash)
             });
             // A hub that lacks the first block sends none, so asking for many more would be wasted.
-            at_once = if sent.is_empty() { 1 } else { MAX_NAMES };
+            batch_size = if received.is_empty() { 1 } else { MAX_NAMES };
             wanted.retain(|hash| !settled.contains(hash));
-            found.extend(sent);
+            found.extend(received);
         }
         if found.is_empty() {
             return (found, true);
@@ -260,6 +263,7 @@ impl Blocks {
             });
             let (mut children, mut missing) = look.await?;
             while !missing.is_empty() {
+                // Give up if the blocks could not be stored: fetching more would be wasted.
                 let (fetched, true) = self.fetch_some(&mut missing, namespace, ask).await else { return Ok(()) };
                 children.extend(fetched.iter().flat_map(|block| below(block)));
             }

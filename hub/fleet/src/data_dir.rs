@@ -299,13 +299,13 @@ impl DataDirectory {
         Ok(files::write_secret(&self.file("ca-key.pem"), &authority.key_pem())?)
     }
 
-    fn kept(&self, key: SharedKey, id: &str) -> PathBuf {
+    fn key_path(&self, key: SharedKey, id: &str) -> PathBuf {
         self.file("keys").join(format!("{key}-{id}"))
     }
 
     /// Reads a key from `keys/`, if present: PEM for a CA, base64 for a Secret encryption key.
     pub fn stored_key(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
-        let path = self.kept(key, id);
+        let path = self.key_path(key, id);
         if path.exists() { Ok(Some(files::read_secret(&path)?)) } else { Ok(None) }
     }
 
@@ -313,7 +313,7 @@ impl DataDirectory {
     pub fn store_key(&self, key: SharedKey, id: &str, secret: &SecretString) -> Result<(), DataDirError> {
         let path = self.file("keys");
         fs::create_dir_all(&path).map_err(|source| DataDirError::Create { path, source })?;
-        Ok(files::write_secret(&self.kept(key, id), secret)?)
+        Ok(files::write_secret(&self.key_path(key, id), secret)?)
     }
 
     /// The ids of the keys of this type in `keys/`.
@@ -337,7 +337,7 @@ impl DataDirectory {
     /// Deletes the keys of this type from `keys/`, except `ids`.
     pub fn forget_keys(&self, key: SharedKey, ids: &[&str]) -> Result<(), DataDirError> {
         for id in self.stored_key_ids(key)?.iter().filter(|id| !ids.contains(&id.as_str())) {
-            let path = self.kept(key, id);
+            let path = self.key_path(key, id);
             fs::remove_file(&path).map_err(|source| DataDirError::Forget { path, source })?;
         }
         Ok(())

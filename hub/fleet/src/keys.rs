@@ -223,6 +223,8 @@ impl Keys {
         Ok(())
     }
 
+    /// Marks this hub's Secret encryption key as not the fleet's, which stops the hub. `evidence` completes the message
+    /// for the operator.
     fn refuse(&self, evidence: &str) -> KeyError {
         let file = self.data_dir.data_key_file();
         let own = self.in_use(SharedKey::Secrets);

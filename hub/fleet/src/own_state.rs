@@ -21,6 +21,7 @@ pub struct OwnState {
 }
 
 impl OwnState {
+    /// This hub's version, revision and readiness, with measurements of its machine as JSON.
     pub async fn describe(&self) -> v1::HubState {
         let is_ready = self.store.failure().is_none() && self.store.confirmed_leadership().await.leader.is_some();
         let mut machine = machine::measure("", std::slice::from_ref(&self.data_dir), false).await;

@@ -14,7 +14,7 @@ use crate::peers::{Hub, Peers};
 /// The pause between two rounds. Meanwhile, the other hubs' catalogs are assumed to grow like this hub's.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Keeps `space` informed, and logs when this hub's own room becomes low. Runs forever.
+/// Keeps `space` up to date with the other hubs' free space, and logs when this hub's own becomes low. Runs forever.
 pub fn follow(space: Space, peers: Arc<Peers>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut previous = BTreeMap::new();
@@ -25,11 +25,11 @@ pub fn follow(space: Space, peers: Arc<Peers>) -> BoxFuture<'static, ()> {
             let answers = join_all(others.iter().map(|hub| ask(&peers, hub))).await;
             let answers: BTreeMap<u64, PeerSpace> = others.iter().map(|hub| hub.id).zip(answers).collect();
             // A hub that misses one round may only be busy, so use its answer from the previous round.
-            let mut known = answers.clone();
-            for (id, answer) in known.iter_mut().filter(|(_, answer)| **answer == PeerSpace::Silent) {
+            let mut effective = answers.clone();
+            for (id, answer) in effective.iter_mut().filter(|(_, answer)| **answer == PeerSpace::Silent) {
                 *answer = previous.get(id).copied().unwrap_or(PeerSpace::Silent);
             }
-            space.set_peers(known);
+            space.set_peers(effective);
             previous = answers;
             let finding = space.room().and_then(|room| room.finding(""));
             if let Some(finding) = finding.as_ref().filter(|_| !was_low) {
@@ -41,6 +41,7 @@ pub fn follow(space: Space, peers: Arc<Peers>) -> BoxFuture<'static, ()> {
     })
 }
 
+/// Asks a hub how much room it has. A hub that is unreachable or not ready counts as silent.
 async fn ask(peers: &Peers, hub: &Hub) -> PeerSpace {
     match peers.describe(hub).await {
         Ok(state) => match serde_json::from_slice::<Machine>(&state.machine).ok().and_then(|machine| machine.room) {

@@ -124,9 +124,11 @@ pub struct Dialler {
 }
 
 impl Dialler {
+    /// Opens a TLS connection to `address`, and fails unless the peer's certificate is that of hub `id`.
     async fn dial_hub(&self, id: u64, address: &str, alpn: &[u8]) -> Result<TlsStream<Stream>, DialError> {
         let stream = dial(address, self.credentials.client_config_for(alpn)).await?;
-        let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let (_, session) = stream.get_ref();
+        let leaf = session.peer_certificates().and_then(<[_]>::first);
         let identity = leaf.and_then(|leaf| Identity::from_leaf(leaf, &self.trust_domain).ok()).map(|v| v.identity);
         if identity == Some(Identity::Hub { id }) {
             return Ok(stream);
@@ -243,6 +245,7 @@ impl Peers {
         self.hubs().into_iter().filter(|hub| hub.id != self.own).collect()
     }
 
+    /// An RPC client for a hub, over a cached channel.
     fn client(&self, hub: &Hub) -> Result<HubServiceClient, DialError> {
         let mut channels = self.channels.locked();
         let key = (hub.id, hub.address.clone());
@@ -330,19 +333,19 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Option<v1::AskReply>, Status> {
         let hubs = self.others();
-        // Send a read to all hubs at once, so that a hub that is down does not delay it. Other requests go to one hub
-        // at a time, because they may be large and must not be carried out twice.
+        // Send a read to all hubs in parallel, so that a hub that is down does not delay it. Other requests go to one
+        // hub at a time, because they may be large and must not be carried out twice.
         let is_read = matches!(
             ask.question,
             Some(
                 Question::ReadFile(_) | Question::DescribeEndpoint(_) | Question::JoinSplice(_) | Question::Inspect(_)
             )
         );
-        let at_once = if is_read { hubs.len() } else { 1 };
+        let concurrency = if is_read { hubs.len() } else { 1 };
         let mut hubs = hubs.into_iter();
         let mut calls = FuturesUnordered::new();
         loop {
-            while calls.len() < at_once
+            while calls.len() < concurrency
                 && let Some(hub) = hubs.next()
             {
                 let Ok(mut client) = self.client(&hub) else { continue };

@@ -47,13 +47,14 @@ pub async fn candidates(
     }
     let sources = sources(objects, dataset, root).await?;
     let clusters = clusters(objects, sources.iter().any(|source| need_identity(&source.endpoints))).await?;
-    let mut found = reads::candidates(&sources, &clusters, &caches, client);
+    let mut readers = reads::candidates(&sources, &clusters, &caches, client);
+    // Keep the agents that the grants allow. A refusal is an error only if no agent remains.
     let mut refusal = None;
-    found.retain(|reader| {
-        permit.confine(&reader.cluster, &reader.source.endpoints).map_err(|error| refusal = Some(error)).is_ok()
+    readers.retain(|candidate| {
+        permit.confine(&candidate.cluster, &candidate.source.endpoints).map_err(|error| refusal = Some(error)).is_ok()
     });
     match refusal {
-        Some(refusal) if found.is_empty() => Err(refusal),
-        _ => Ok(found),
+        Some(refusal) if readers.is_empty() => Err(refusal),
+        _ => Ok(readers),
     }
 }

@@ -45,6 +45,8 @@ enum Step {
     End,
 }
 
+/// Decides the next step: start the grace period if it has no end time yet, end it once that time has come, and
+/// otherwise wait.
 fn step(recovery: &Recovery, now: Timestamp) -> Step {
     match recovery.until {
         Some(until) if until <= now => Step::End,

@@ -201,7 +201,7 @@ impl AgentService for Sessions {
         let verified = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let authority = verified.and_then(|verified| verified.authority);
         let (outbound, messages) = mpsc::channel(OUTBOUND);
-        // Start the response stream at once, because an agent may wait for it before sending `Hello`.
+        // Start the response stream immediately, because an agent may wait for it before sending `Hello`.
         let session = event_loop::Session::new(self.context.clone(), cluster, authority, outbound, self.ending.clone());
         self.tasks.spawn(session.run(request.into_inner()));
         Ok(Response::new(Box::pin(ReceiverStream::new(messages).map(unboxed))))
@@ -227,6 +227,7 @@ impl AgentService for Sessions {
         Ok(Response::new(v1::PutBlocksResponse { stored }))
     }
 
+    /// Returns a manifest block, fetching it if this hub lacks it, and as many of the further requested blocks as fit.
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
         caller(&request)?;
         let v1::BlockRequest { hash: name, more } = request.into_inner();
@@ -237,6 +238,7 @@ impl AgentService for Sessions {
         Ok(Response::new(v1::Block { hash: name, data, more, ..v1::Block::default() }))
     }
 
+    /// Returns those of the named blocks whose subtrees this hub does not have completely.
     async fn missing_blocks(&self, request: Request<v1::BlockNames>) -> Result<Response<v1::BlockNames>, Status> {
         caller(&request)?;
         let missing = self.context.blocks.incomplete(block_hashes(&request.get_ref().hashes)?).await?;
@@ -244,6 +246,7 @@ impl AgentService for Sessions {
         Ok(Response::new(v1::BlockNames { hashes }))
     }
 
+    /// Registers a member cluster's Dataset with the hub, and returns the name that it has there.
     async fn offer(&self, request: Request<v1::Offering>) -> Result<Response<v1::Taken>, Status> {
         let cluster = caller(&request)?;
         let registration = DatasetRegistration::from_json(&request.get_ref().offer)
@@ -253,6 +256,7 @@ impl AgentService for Sessions {
         Ok(Response::new(v1::Taken { name: taken.name }))
     }
 
+    /// Registers a member cluster's operation with the hub, and returns its current status.
     async fn offer_operation(
         &self,
         request: Request<v1::OperationOffering>,
@@ -270,14 +274,15 @@ impl AgentService for Sessions {
         Ok(Response::new(v1::OperationStanding { status }))
     }
 
+    /// Deregisters the cluster's datasets and operations that the request does not list, and returns their number.
     async fn keep_offers(&self, request: Request<v1::Offered>) -> Result<Response<v1::KeptOffers>, Status> {
         let cluster = caller(&request)?;
         let objects = self.recorded(&request, "delete");
         let v1::Offered { names, operations } = request.into_inner();
         let [names, operations] =
             [names, operations].map(|named| named.into_iter().map(|named| (named.namespace, named.name)).collect());
-        let kept = self.registrar(&objects, &cluster).retain(&names, &operations).await;
-        let let_go = kept.map_err(|error| api_status(&error))?;
+        let retained = self.registrar(&objects, &cluster).retain(&names, &operations).await;
+        let let_go = retained.map_err(|error| api_status(&error))?;
         Ok(Response::new(v1::KeptOffers { let_go }))
     }
 
@@ -289,17 +294,19 @@ impl AgentService for Sessions {
         stored.map(|()| Response::new(v1::UsageStored {})).map_err(|error| api_status(&error))
     }
 
+    /// Issues a certificate at an agent's request: for a node of its cluster, for a pod that reads one dataset, or for
+    /// a pod that exports a namespace's claims.
     async fn admit_node(&self, request: Request<v1::AdmitNodeRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let cluster = caller(&request)?;
         let issuer = &self.context.issuer;
         let origin = origin(&request);
         let v1::AdmitNodeRequest { node, csr, dataset, namespace } = request.into_inner();
         let csr = issuer.read(&csr)?;
-        let of = cluster.clone();
+        let own_cluster = cluster.clone();
         let identity = match (dataset.is_empty(), namespace.is_empty()) {
-            (true, true) => Identity::Node { cluster: of, name: node.clone() },
-            (false, true) => Identity::Reader { cluster: of, dataset },
-            (true, false) => Identity::Claims { cluster: of, namespace },
+            (true, true) => Identity::Node { cluster: own_cluster, name: node.clone() },
+            (false, true) => Identity::Reader { cluster: own_cluster, dataset },
+            (true, false) => Identity::Claims { cluster: own_cluster, namespace },
             (false, false) => {
                 return Err(Status::invalid_argument("a pod either reads a dataset or exports claims, not both"));
             }

@@ -114,6 +114,8 @@ impl Splices {
         .boxed()
     }
 
+    /// Registers a splice under a random ticket number. Fails if this hub or the cluster `caller` has reached its
+    /// limit.
     fn reserve(
         self: &Arc<Self>,
         caller: &str,

@@ -56,12 +56,14 @@ impl Local {
         Ok(self.database.get(hash)?.map(|block| block.data.into()))
     }
 
+    /// Stores blocks, and reports them to a running sweep so that it spares them.
     pub fn put(&self, blocks: &[Bytes], namespace: &str) -> io::Result<()> {
         let mut touched = self.touched();
         touched.iter_mut().for_each(|touched| touched.extend(blocks.iter().map(|block| BlockHash::of(block))));
         self.database.put(blocks, namespace)
     }
 
+    /// Marks blocks as recently used, in the database and for a running sweep.
     pub fn touch(&self, hashes: &[BlockHash]) -> io::Result<()> {
         let mut touched = self.touched();
         touched.iter_mut().for_each(|touched| touched.extend(hashes));
@@ -72,6 +74,8 @@ impl Local {
         self.touched.locked()
     }
 
+    /// Locks the cache of complete subtrees. The cache is emptied first if it is too old or too large, or if the
+    /// database was found damaged since.
     fn complete(&self) -> MutexGuard<'_, CompleteSubtrees> {
         let mut complete = self.complete.locked();
         let damage_count = self.database.damage_count();
@@ -95,8 +99,9 @@ impl Local {
         }
     }
 
-    /// Whether a block's entire subtree is present. The answer is `false` once `is_late` says so, and the subtrees that
-    /// were found complete until then are not read again.
+    /// Whether a block's entire subtree is present. Returns `false` once `is_late` returns true.
+    ///
+    /// Large subtrees that were found complete until then are cached, so that the next call need not read them.
     pub fn is_complete(&self, top: BlockHash, is_late: &dyn Fn() -> bool) -> io::Result<bool> {
         let mut path = vec![Frame { hash: top, unchecked: vec![top], reads: 0 }];
         while let Some(frame) = path.last_mut() {

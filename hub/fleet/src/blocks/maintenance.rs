@@ -69,7 +69,8 @@ pub(crate) struct NamedRoot {
     pub is_needed: bool,
 }
 
-/// Like [`roots_in`], but also tells which roots are needed.
+/// Like [`roots_in`], but also reports which roots are needed. Roots are found by searching the JSON text for fields
+/// whose names end in `root` or `Root`.
 pub(crate) fn named_roots(value: &[u8]) -> impl Iterator<Item = NamedRoot> + '_ {
     let starts = value.windows(BEFORE.len()).enumerate().filter(|(_, window)| window.eq_ignore_ascii_case(BEFORE));
     starts.filter_map(|(at, _)| {
@@ -89,6 +90,7 @@ impl Dropped {
         self.0.locked()
     }
 
+    /// Records `now` as the time at which the roots in `before` that are missing from `after` were dropped.
     fn note(&self, before: &[Root], after: &[Root], now: SystemTime) {
         let mut roots = self.roots();
         if roots.len() < MAX_DROPPED {
@@ -96,6 +98,7 @@ impl Dropped {
         }
     }
 
+    /// The number of dropped roots whose grace period is over.
     fn expired(&self, now: SystemTime) -> usize {
         self.roots().values().filter(|time| is_older(**time, DROPPED_GRACE_PERIOD, now)).count()
     }
@@ -163,6 +166,7 @@ async fn keep_adopting(blocks: &Blocks, objects: &Objects) {
     }
 }
 
+/// If there are blocks without an owner, assigns each to a namespace whose datasets use it.
 async fn adopt_unowned(blocks: &Blocks, objects: &Objects) -> Result<(), MaintenanceError> {
     if !blocks.blocking(|store| Ok(owners::has_unowned(&store.local)?)).await? {
         return Ok(());
@@ -184,6 +188,8 @@ async fn adopt_unowned(blocks: &Blocks, objects: &Objects) -> Result<(), Mainten
     Ok(blocks.blocking(move |store| Ok(owners::adopt(&store.local, roots)?)).await?)
 }
 
+/// Deletes unused blocks periodically, and earlier if space is low or many versions were dropped. First moves the block
+/// files of an earlier release into the database.
 async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
     match blocks.take_over().await {
         Ok(0) => {}

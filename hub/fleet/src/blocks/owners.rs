@@ -1,5 +1,5 @@
-//! Finds the namespaces of blocks that have no owner, so that they count towards a namespace's limit. An upgrade, a restored
-//! hub and a salvaged database leave such blocks.
+//! Finds the namespaces of blocks that have no owner, so that they count towards a namespace's limit. An upgrade, a
+//! restored hub and a salvaged database leave such blocks.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -16,7 +16,7 @@ pub(super) fn has_unowned(local: &Local) -> io::Result<bool> {
     Ok(local.database.bytes_of("")? > 0)
 }
 
-/// Gives each block without an owner to the first namespace that has it in a version.
+/// Assigns each block without an owner to the first namespace that has it in a version.
 pub(super) fn adopt(local: &Local, roots: RootsByNamespace) -> io::Result<()> {
     let damage_count = local.database.damage_count();
     let mut seen = HashSet::new();

@@ -30,6 +30,8 @@ pub fn run_repairs(blocks: Blocks, objects: Objects) -> BoxFuture<'static, ()> {
     Box::pin(async move { keep_repairing(&blocks, &objects).await })
 }
 
+/// Repairs lost blocks whenever a reader requests it or the interval has passed, and repeats the repair while it fails
+/// or blocks remain lost.
 async fn keep_repairing(blocks: &Blocks, objects: &Objects) {
     sleep(MIN_PAUSE).await;
     // A full repair reads all blocks, which would slow down every start. So repair at startup only if a sample of the
@@ -102,6 +104,7 @@ async fn repair(blocks: &Blocks, objects: &Objects) -> Result<Vec<String>, Maint
     }
 }
 
+/// Returns those of `roots` whose trees are not complete on this hub's disk, or cannot be read.
 async fn keep_incomplete(blocks: &Blocks, mut roots: Vec<BlockHash>) -> Result<Vec<BlockHash>, MaintenanceError> {
     let check = move |store: &Blocks| {
         roots.retain(|root| !store.local.is_complete(*root, &|| false).unwrap_or(false));

@@ -48,15 +48,17 @@ pub(super) fn sweep(local: &Local, roots: Roots) -> io::Result<usize> {
     removed
 }
 
-/// Returns the blocks that are needed, and the others.
+/// Splits the stored blocks into those that are needed, and those that can be deleted.
 fn find_unused(local: &Local, roots: Roots) -> io::Result<(HashSet<BlockHash>, Vec<BlockHash>)> {
     let Roots { mut stored, dropped, now, grace_period } = roots;
     let (mut expired, recent): (Vec<_>, Vec<_>) =
         dropped.into_iter().partition(|(_, time)| is_older(*time, DROPPED_GRACE_PERIOD, now));
+    // Everything below a stored or recently dropped root is needed.
     let mut needed = HashSet::new();
     stored.extend(recent.into_iter().map(|(root, _)| root));
     walk(local, stored, |hash| needed.insert(hash))?;
 
+    // For the other blocks of dropped versions, find the latest time at which they were dropped.
     let mut dropped_at = HashMap::new();
     expired.sort_unstable_by_key(|(_, time)| std::cmp::Reverse(*time));
     for (root, time) in expired {
@@ -65,6 +67,8 @@ fn find_unused(local: &Local, roots: Roots) -> io::Result<(HashSet<BlockHash>, V
         })?;
     }
 
+    // A block is unused if it was not touched since it was dropped, or not within the grace period. Any other block may
+    // belong to a version that an agent has yet to report, so its whole subtree stays.
     let mut unused = Vec::new();
     let mut unreported = Vec::new();
     local.database.for_each(|hash, touched| {
@@ -81,7 +85,7 @@ fn find_unused(local: &Local, roots: Roots) -> io::Result<(HashSet<BlockHash>, V
 /// Deletes the `unused` blocks in batches. A block is spared if it, or a block above it, is touched before its batch is
 /// deleted.
 fn remove(local: &Local, mut needed: HashSet<BlockHash>, unused: &[BlockHash]) -> io::Result<usize> {
-    // Drop these blocks from the cache of complete subtrees, so that no agent is told that a deleted block is present.
+    // Drop these blocks from the cache of complete subtrees, so that a deleted block is never reported as present.
     local.forget_complete(unused);
     let mut removed = 0;
     for batch in unused.chunks(DELETED_AT_ONCE) {

@@ -147,6 +147,7 @@ impl Issuer {
     }
 }
 
+/// The issue time for a certificate: `now`, or just after the revocation time if that is not earlier.
 fn issue_time_after(now: Timestamp, revoked: Option<Timestamp>) -> Timestamp {
     match revoked.and_then(|before| before.checked_add(SignedDuration::from_nanos(1)).ok()) {
         Some(after) => now.max(after),

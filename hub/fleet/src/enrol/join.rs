@@ -127,6 +127,8 @@ impl Joins {
         }))
     }
 
+    /// Redeems a single-use token, and retries after a conflict. Returns the caller's certificate signing request and
+    /// the admitted identity.
     async fn admit(&self, request: &v1::JoinRequest, origin: &Origin) -> Result<(Csr, Admitted), Status> {
         let token: JoinToken =
             request.token.parse().map_err(|e: fluvial_certs::token::Error| Status::invalid_argument(e.to_string()))?;
@@ -141,11 +143,13 @@ impl Joins {
         Err(Status::aborted("the token is being used by several callers at once: try again"))
     }
 
+    /// One attempt to redeem a token. A fresh token is consumed together with the writes for its purpose. A repeated
+    /// join with the same key gets the same identity again.
     async fn try_admit(
         &self,
         token: &JoinToken,
         csr: &Csr,
-        asked: Option<&Purpose>,
+        requested_purpose: Option<&Purpose>,
         request: &v1::JoinRequest,
         origin: &Origin,
     ) -> Result<Step, Status> {
@@ -155,22 +159,22 @@ impl Joins {
         let now = self.issuer.clock.now();
         // Treat an unknown token like a wrong secret, with the same timing and response.
         let record = stored.as_ref().map_or_else(unknown, |stored| record(&stored.object));
-        let purpose = asked.cloned().unwrap_or_else(|| named_by(&record));
+        let purpose = requested_purpose.cloned().unwrap_or_else(|| named_by(&record));
         let judged = verdict(&record, token, &csr.key_hash(), &purpose, now).map_err(refused)?;
         let Some(stored) = stored else { return Err(refused(Refusal::WrongSecret)) };
-        let with = Consumption { token: stored, csr, now, origin };
+        let consumption = Consumption { token: stored, csr, now, origin };
         match (judged, &purpose) {
             (Verdict::Consume, Purpose::Cluster(name)) if request.node.is_empty() => {
                 let writes = self.cluster_writes(name, now).await?;
-                self.consume(with, Admitted::Cluster { name: name.clone() }, writes).await
+                self.consume(consumption, Admitted::Cluster { name: name.clone() }, writes).await
             }
             (Verdict::Consume, Purpose::Cluster(name)) => {
                 let writes = self.node_writes(name).await?;
-                self.consume(with, node(name, request), writes).await
+                self.consume(consumption, node(name, request), writes).await
             }
             (Verdict::Consume, Purpose::Hub) => {
                 let (id, writes) = self.hub_writes(token.id(), address).await?;
-                self.consume(with, Admitted::Hub { id, address: address.to_owned() }, writes).await
+                self.consume(consumption, Admitted::Hub { id, address: address.to_owned() }, writes).await
             }
             (Verdict::Reissue, Purpose::Cluster(name)) if !request.node.is_empty() => {
                 Ok(Step::Done(node(name, request)))
@@ -181,8 +185,8 @@ impl Joins {
     }
 
     /// Atomically marks the token as used and applies `writes`.
-    async fn consume(&self, with: Consumption<'_>, admitted: Admitted, mut writes: Txn) -> Result<Step, Status> {
-        let Consumption { token, csr, now, origin } = with;
+    async fn consume(&self, consumption: Consumption<'_>, admitted: Admitted, mut writes: Txn) -> Result<Step, Status> {
+        let Consumption { token, csr, now, origin } = consumption;
         let mut entry = origin.entry(&audit_action(&token.object.metadata.name), 200, now);
         entry.add(&admitted.identity().path());
         writes.audit.push(entry);
@@ -204,7 +208,7 @@ impl Joins {
     /// The writes that create the Cluster object if absent and add its finalizer.
     async fn cluster_writes(&self, name: &str, now: Timestamp) -> Result<Txn, Status> {
         let stored = self.objects.get::<Cluster>("", name, Consistency::Linearizable).await.map_err(unavailable)?;
-        let (mut cluster, known) = match stored {
+        let (mut cluster, read_at) = match stored {
             Some(Stored { object, .. }) if object.metadata.deletion_timestamp.is_some() => {
                 return Err(Status::failed_precondition(format!(
                     "cluster \"{name}\" is being removed: wait until it is gone, then join again"
@@ -220,7 +224,7 @@ impl Joins {
             }
         };
         let key = cluster.key();
-        let compare = match known {
+        let compare = match read_at {
             Some(revision) => Compare::UnchangedSince { key: key.clone(), revision },
             None => Compare::Absent { key: key.clone() },
         };
@@ -295,6 +299,8 @@ impl Joins {
         self.audit.put(entry);
     }
 
+    /// Issues the certificate for an admitted caller and builds the response. A new hub also receives the CA's key and
+    /// the Secret encryption key.
     async fn welcome(&self, csr: &Csr, admitted: Admitted, origin: &Origin) -> Result<v1::JoinResponse, Status> {
         let identity = admitted.identity();
         let hubs = self.peers.addresses_for_clients();
@@ -403,6 +409,7 @@ fn named_by(record: &TokenRecord) -> Purpose {
     }
 }
 
+/// Converts a stored JoinToken into the record that a presented token is checked against.
 fn record(token: &kinds::JoinToken) -> TokenRecord {
     let purpose = if token.spec.hub { Purpose::Hub } else { Purpose::Cluster(token.spec.cluster.clone()) };
     let used = token.status.as_ref().and_then(|s| s.used_at.map(|at| Use { key_hash: s.used_by.clone(), at }));

@@ -31,6 +31,7 @@ impl JoinRate {
         }
         let shared = full_at.len() >= MAX_ADDRESSES && !full_at.contains_key(&address);
         let address = if shared { IpAddr::from([0, 0, 0, 0]) } else { address };
+        // Each attempt delays the time at which the bucket is full. It may lie at most one burst ahead.
         let at = full_at.get(&address).copied().unwrap_or(now).max(now) + INTERVAL;
         let excess = (at - now).saturating_sub(INTERVAL * BURST);
         if excess > Duration::ZERO {

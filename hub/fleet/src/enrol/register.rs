@@ -174,9 +174,9 @@ impl Registration<'_> {
     }
 
     /// The Cluster object with this registration recorded in it. Labels that an administrator has set are kept.
-    fn requested(&self, name: &str, known: Option<Cluster>, approval: Approval) -> Cluster {
+    fn requested(&self, name: &str, existing: Option<Cluster>, approval: Approval) -> Cluster {
         let Credential { applicant, policy, .. } = &self.credential;
-        let mut cluster = known.unwrap_or_else(|| {
+        let mut cluster = existing.unwrap_or_else(|| {
             let mut fresh = Cluster::new("", name, ClusterSpec { approval: Some(approval), ..ClusterSpec::default() });
             begin(&mut fresh.metadata, self.now);
             fresh

@@ -38,24 +38,24 @@ pub(super) struct KeyCheck<'a> {
 impl KeyCheck<'_> {
     /// Updates the key's status. Fails unless the hub may use its key.
     pub async fn run(&self) -> Result<(), KeyError> {
-        let own = self.keys.in_use(SharedKey::Secrets);
+        let own_id = self.keys.in_use(SharedKey::Secrets);
         // A match in this hub's replica is enough to begin serving, so that a start needs no further round trip.
         if self.keys.status() == KeyStatus::Unchecked
-            && matches!(self.recorded(Consistency::Stale).await?, Recorded::Ids(ids) if ids.contains(&own))
+            && matches!(self.recorded(Consistency::Stale).await?, Recorded::Ids(ids) if ids.contains(&own_id))
         {
             self.keys.status.send_replace(KeyStatus::Plausible);
         }
         let key = key_id_key(self.cluster);
         let mut txn = match self.recorded(Consistency::Linearizable).await? {
-            Recorded::Ids(ids) if ids.contains(&own) => return self.keys.confirm(),
+            Recorded::Ids(ids) if ids.contains(&own_id) => return self.keys.confirm(),
             Recorded::Ids(ids) => return Err(self.keys.refuse(&format!("the fleet uses {}", ids.join(" and ")))),
-            Recorded::Outdated(revision) => Txn::replace(key, revision, own.clone().into_bytes()),
-            Recorded::Nothing => Txn::create(key, own.clone().into_bytes()),
+            Recorded::Outdated(revision) => Txn::replace(key, revision, own_id.clone().into_bytes()),
+            Recorded::Nothing => Txn::create(key, own_id.clone().into_bytes()),
         };
         // A hub whose key was confirmed earlier still has the fleet's key, because no rotation ends before every hub
         // uses the new key.
         let is_confirmed = self.keys.status() == KeyStatus::Confirmed;
-        match if is_confirmed { Verdict::Record } else { self.verdict(&own).await? } {
+        match if is_confirmed { Verdict::Record } else { self.verdict(&own_id).await? } {
             Verdict::Record => {
                 txn.compares.push(Compare::Absent { key: rotation_key(SharedKey::Secrets) });
                 match self.objects.store.txn(txn).await {
@@ -76,6 +76,8 @@ impl KeyCheck<'_> {
         Ok(())
     }
 
+    /// Reads which Secret encryption key the store names. A recorded id is outdated if a hub has reported on a rotation
+    /// since it was written.
     async fn recorded(&self, consistency: Consistency) -> Result<Recorded, StoreError> {
         let request = ListRequest { prefix: KEYS.to_owned(), consistency, ..ListRequest::default() };
         let items = self.objects.store.list(request).await?.items;
@@ -92,6 +94,8 @@ impl KeyCheck<'_> {
         Ok(Recorded::Ids(vec![String::from_utf8_lossy(&id.value).into_owned()]))
     }
 
+    /// Decides whether the key with the id `own` is the fleet's, from how many other hubs hold it and how many stored
+    /// Secrets this hub can decrypt.
     async fn verdict(&self, own: &str) -> Result<Verdict, StoreError> {
         let hubs = admitted_hubs(self.objects, Consistency::Stale).await?.iter().filter(|hub| !hub.leaving).count();
         let answers = self.peers.who_has_key(SharedKey::Secrets, own).await;

@@ -69,6 +69,8 @@ impl Follower {
         })
     }
 
+    /// Reconciles the keys after every change to their records in the store, and at least every `POLL_INTERVAL`.
+    /// Returns only with an error.
     async fn follow(&self) -> Result<(), KeyError> {
         let mut watch = self.objects.store.watch(KEYS, self.objects.store.revision()).await?;
         loop {
@@ -79,6 +81,8 @@ impl Follower {
         }
     }
 
+    /// Checks this hub's key against the fleet's, applies the rotations in progress, and reports which keys the hub
+    /// then holds.
     async fn reconcile_once(&self) -> Result<(), KeyError> {
         let _guard = self.keys.disk_lock.lock().await;
         let check = KeyCheck { cluster: &self.cluster, keys: &self.keys, objects: &self.objects, peers: &self.peers };
@@ -137,8 +141,8 @@ impl Follower {
         }
         // Activate the key. Both keys also stay in `keys/`, since the rotation may switch back to the other key.
         match key {
-            SharedKey::Authority => self.trust(rotation)?,
-            SharedKey::Secrets => self.seal(rotation)?,
+            SharedKey::Authority => self.activate_authority(rotation)?,
+            SharedKey::Secrets => self.activate_data_key(rotation)?,
         }
         self.keys.data_dir.forget_keys(key, &[&rotation.next, &rotation.former])?;
         Ok(HubKeyState {
@@ -164,17 +168,19 @@ impl Follower {
         Ok(true)
     }
 
-    fn kept(&self, key: SharedKey, id: &str) -> Result<SecretString, KeyError> {
+    /// Reads a key from `keys/`, and fails if it is missing or damaged.
+    fn require_key(&self, key: SharedKey, id: &str) -> Result<SecretString, KeyError> {
         let damaged = || KeyError::Damaged { key, id: id.to_owned() };
         self.keys.stored_key(key, id)?.ok_or_else(damaged)
     }
 
-    fn trust(&self, rotation: &Rotation) -> Result<(), KeyError> {
+    /// Switches to the CA and trust bundle that the rotation prescribes, first on disk and then in memory.
+    fn activate_authority(&self, rotation: &Rotation) -> Result<(), KeyError> {
         let Trust { issuing, certificates } = self.keys.trust();
         if issuing.spki_pin().to_hex() == rotation.in_use() && *certificates == *rotation.certificates {
             return Ok(());
         }
-        let secret = self.kept(SharedKey::Authority, rotation.in_use())?;
+        let secret = self.require_key(SharedKey::Authority, rotation.in_use())?;
         let next = Authority::from_pem(&rotation.certificates, &secret).map_err(KeyError::Authority)?;
         let changes = next.spki_pin() != issuing.spki_pin();
         self.keys.data_dir.write_authority(&next, &rotation.certificates)?;
@@ -186,10 +192,12 @@ impl Follower {
         Ok(())
     }
 
-    fn seal(&self, rotation: &Rotation) -> Result<(), KeyError> {
+    /// Makes the vault encrypt with the key that the rotation prescribes, and also decrypt with the other key if this
+    /// hub has it.
+    fn activate_data_key(&self, rotation: &Rotation) -> Result<(), KeyError> {
         let read = |id: &str| -> Result<DataKey, KeyError> {
             let damaged = || KeyError::Damaged { key: SharedKey::Secrets, id: id.to_owned() };
-            read_data_key(&self.kept(SharedKey::Secrets, id)?).ok_or_else(damaged)
+            read_data_key(&self.require_key(SharedKey::Secrets, id)?).ok_or_else(damaged)
         };
         let in_use = read(rotation.in_use())?;
         let other = if rotation.in_use() == rotation.next { &rotation.former } else { &rotation.next };
@@ -200,6 +208,7 @@ impl Follower {
         let other = read(other).ok();
         let vault = &self.keys.vault;
         vault.replace(&in_use, other.as_ref());
+        // The vault has all the fleet's keys only while it has both keys of the rotation.
         let since = vault.complete_since().unwrap_or_else(|| self.objects.store.revision());
         vault.set_complete_since(other.is_some().then_some(since));
         Ok(())

@@ -78,9 +78,9 @@ pub async fn rotation_status(
 
 /// One batch of Secrets not encrypted with the active key, with their re-encrypted values.
 async fn unsealed(objects: &Objects, rotation: &Rotation) -> Result<Vec<Unsealed>, StoreError> {
-    let held = objects.vault.key_ids();
-    let has_both_keys = held.contains(&rotation.former) && held.contains(&rotation.next);
-    let mut found = Vec::new();
+    let key_ids = objects.vault.key_ids();
+    let has_both_keys = key_ids.contains(&rotation.former) && key_ids.contains(&rotation.next);
+    let mut batch = Vec::new();
     let mut after = None;
     loop {
         let prefix = Secret::INFO.prefix();
@@ -89,7 +89,7 @@ async fn unsealed(objects: &Objects, rotation: &Rotation) -> Result<Vec<Unsealed
         for kv in &page.items {
             match objects.vault.reseal(&kv.key, &kv.value) {
                 Ok(None) => {}
-                Ok(Some(value)) => found.push(Unsealed { key: kv.key.clone(), revision: kv.mod_revision, value }),
+                Ok(Some(value)) => batch.push(Unsealed { key: kv.key.clone(), revision: kv.mod_revision, value }),
                 // Neither key decrypts this Secret, so retiring the former key loses nothing.
                 Err(VaultError::WrongKey { .. } | VaultError::Malformed { .. }) if has_both_keys => {}
                 Err(error) => {
@@ -97,8 +97,8 @@ async fn unsealed(objects: &Objects, rotation: &Rotation) -> Result<Vec<Unsealed
                 }
             }
         }
-        if !page.more || found.len() >= PAGE {
-            return Ok(found);
+        if !page.more || batch.len() >= PAGE {
+            return Ok(batch);
         }
         after = page.items.last().map(|kv| kv.key.clone());
     }

@@ -105,6 +105,8 @@ impl OwnCertificate {
         self.renewed_by(AT_START)
     }
 
+    /// Renews the saved certificate if it is due, given `jitter`, and switches new connections to it if it or its roots
+    /// have changed.
     fn renewed_by(&self, jitter: f64) -> Result<(), RunError> {
         let _guard = self.disk_lock.locked();
         let subject = (&self.record, &self.more_names[..]);
@@ -128,6 +130,7 @@ impl OwnCertificate {
                     Ok(Due::In(wait)) => wait.min(POLL_INTERVAL),
                     Ok(Due::Now) | Err(_) => Duration::ZERO,
                 };
+                // Attempt a renewal only if it is due (`wait` is zero) or the CA has changed.
                 tokio::select! {
                     () = tokio::time::sleep(wait), if !wait.is_zero() => continue,
                     Ok(()) = changed.changed(), if !wait.is_zero() => {}
@@ -148,7 +151,8 @@ impl OwnCertificate {
     }
 }
 
-/// A certificate that is not valid yet was issued while the clock was ahead, and is due at once.
+/// When the hub's certificate is due for renewal. One that is not valid yet was issued while the clock was ahead, and
+/// is due immediately.
 fn own_due(leaf: &Verified, now: Timestamp, jitter: f64) -> Due {
     if now < leaf.not_before { Due::Now } else { due(leaf.issued_at, leaf.not_after, now, jitter) }
 }
@@ -163,14 +167,15 @@ fn usable(
     lifetime: Duration,
     jitter: f64,
 ) -> Result<Bundle, RunError> {
+    let (record, _) = subject;
     let longest = SignedDuration::try_from(lifetime).unwrap_or(SignedDuration::MAX);
-    let kept = data_dir.leaf().ok().and_then(|(leaf, key)| Bundle::new(&leaf, &key, certificates).ok());
-    let fresh = kept.filter(|bundle| {
+    let saved = data_dir.leaf().ok().and_then(|(leaf, key)| Bundle::new(&leaf, &key, certificates).ok());
+    let fresh = saved.filter(|bundle| {
         bundle.issuer() == Some(issuing.spki_pin())
             && bundle.verified(issuing.trust_domain()).is_ok_and(|verified| {
-                let ours = verified.identity == Identity::Hub { id: subject.0.node_id };
-                let brief = verified.not_after.duration_since(now) <= longest;
-                ours && brief && own_due(&verified, now, jitter) != Due::Now
+                let is_ours = verified.identity == Identity::Hub { id: record.node_id };
+                let is_within_lifetime = verified.not_after.duration_since(now) <= longest;
+                is_ours && is_within_lifetime && own_due(&verified, now, jitter) != Due::Now
             })
     });
     fresh.map_or_else(|| issue(data_dir, issuing, certificates, subject, now, lifetime), Ok)

@@ -15,6 +15,7 @@ async fn all<R: Resource>(objects: &Objects, consistency: Consistency) -> Result
     Ok(objects.list(consistency).await?.into_iter().map(|stored| stored.object).collect())
 }
 
+/// Computes from the IdentityGrants and Storages which locations each cluster's cloud identity may be used for.
 async fn loans(objects: &Objects, clusters: &[Cluster]) -> Result<Loans, ApiError> {
     // The first read is linearizable, so this replica then has every acknowledged withdrawal of a grant.
     let grants = all(objects, Consistency::Linearizable).await?;

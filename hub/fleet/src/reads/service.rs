@@ -49,6 +49,7 @@ fn unavailable(error: impl Into<ApiError>) -> Status {
     Status::unavailable(error.into().to_string())
 }
 
+/// A `NotFound` status for a version, with a machine-readable reason in its metadata.
 fn no_version(reason: &'static str, message: String) -> Status {
     let mut status = Status::not_found(message);
     status.metadata_mut().insert(reads::REASON_KEY, MetadataValue::from_static(reason));
@@ -65,6 +66,8 @@ impl ReadCalls {
         }
     }
 
+    /// Decrypts an access key ID that was issued for `cluster`, and returns the key and its user. Fails if the key has
+    /// expired or was revoked.
     fn authenticate(&self, id: &str, cluster: &str) -> Result<(AccessKey, Caller), Status> {
         let invalid =
             |why| Status::invalid_argument(format!("the access key {why}: get one with `fluvial dataset s3`"));
@@ -118,22 +121,16 @@ impl ReadService for ReadCalls {
         }
         // The agent's Cluster is read only if it matters: for the loans of its cloud identity, or to choose fallbacks.
         let needs_identity = sources.iter().any(|source| need_identity(&source.endpoints));
-        let known = if needs_identity {
-            clusters(&self.objects, true)
-                .await
-                .map_err(unavailable)?
-                .into_iter()
-                .find(|found| found.metadata.name == cluster)
+        let agent_cluster = if needs_identity {
+            let all = clusters(&self.objects, true).await.map_err(unavailable)?;
+            all.into_iter().find(|found| found.metadata.name == cluster)
         } else if sources.len() > 1 {
-            self.objects
-                .get::<Cluster>("", &cluster, Consistency::Stale)
-                .await
-                .map_err(unavailable)?
-                .map(|stored| stored.object)
+            let stored = self.objects.get::<Cluster>("", &cluster, Consistency::Stale).await.map_err(unavailable)?;
+            stored.map(|stored| stored.object)
         } else {
             None
         };
-        let sources = route::lent_to(&sources, known.as_ref());
+        let sources = route::lent_to(&sources, agent_cluster.as_ref());
         let source = route::nearest(&sources, &cluster).ok_or_else(|| {
             let advice = "`fluvial dataset s3` finds an endpoint that can read it";
             Status::failed_precondition(about(&format!("cannot be read by cluster \"{cluster}\": {advice}")))
@@ -146,8 +143,10 @@ impl ReadService for ReadCalls {
         let endpoints = permit.confine(&cluster, &source.endpoints).map_err(refused)?;
         let endpoints = lend(&self.objects, &cluster, &endpoints).await.map_err(refused)?;
         let mut secrets = secrets(&self.objects, &source.endpoints).await.map_err(unavailable)?;
-        let fallbacks = match &known {
-            Some(known) => fallbacks(&self.objects, &permit, source, &sources, known, &mut secrets).await,
+        let fallbacks = match &agent_cluster {
+            Some(agent_cluster) => {
+                fallbacks(&self.objects, &permit, source, &sources, agent_cluster, &mut secrets).await
+            }
             None => Vec::new(),
         };
         Ok(Response::new(ReadGrant {
@@ -162,28 +161,32 @@ impl ReadService for ReadCalls {
         }))
     }
 
+    /// Lists the datasets of a namespace whose files an access key may read. Without a namespace, lists the namespaces
+    /// that have such a dataset.
     async fn list_readable(&self, request: Request<ListReadableRequest>) -> Result<Response<ReadableNames>, Status> {
         let cluster = sessions::caller(&request)?;
         let ListReadableRequest { access_key, namespace, prefix } = request.into_inner();
         let (_, caller) = self.authenticate(&access_key, &cluster)?;
-        let all = Dataset::INFO.prefix();
-        let of_namespaces = namespace.is_empty();
-        let prefix = if of_namespaces { format!("{all}{prefix}") } else { Dataset::INFO.key(&namespace, &prefix) };
+        let kind_prefix = Dataset::INFO.prefix();
+        let lists_namespaces = namespace.is_empty();
+        let prefix =
+            if lists_namespaces { format!("{kind_prefix}{prefix}") } else { Dataset::INFO.key(&namespace, &prefix) };
         let mut names = BTreeSet::new();
         let mut after = None;
         for _ in 0..MAX_PAGES {
             let request = ListRequest { prefix: prefix.clone(), after: after.take(), ..ListRequest::page(PAGE) };
             let page = self.objects.store.list(request).await.map_err(unavailable)?;
             for item in &page.items {
-                let Some((namespace, name)) = item.key.strip_prefix(&all).and_then(|rest| rest.split_once('/')) else {
+                let Some((namespace, name)) = item.key.strip_prefix(&kind_prefix).and_then(|rest| rest.split_once('/'))
+                else {
                     continue;
                 };
                 if self.may_get(&caller, "file", namespace, name).is_ok() {
-                    names.insert(if of_namespaces { namespace } else { name }.to_owned());
+                    names.insert(if lists_namespaces { namespace } else { name }.to_owned());
                 }
                 // When listing namespaces, one readable dataset is enough, so skip the rest of the namespace. "~" sorts
                 // after every name.
-                let settled = of_namespaces && names.contains(namespace);
+                let settled = lists_namespaces && names.contains(namespace);
                 after = Some(Dataset::INFO.key(namespace, if settled { "~" } else { name }));
             }
             if !page.more {

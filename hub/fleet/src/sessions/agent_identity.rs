@@ -57,6 +57,8 @@ pub(super) async fn update(context: &SessionContext, cluster: &str, report: &Age
     write(context, cluster, report, false).await
 }
 
+/// Merges the agent's self-report into its Cluster's status. If the status names another instance, this fails unless
+/// `may_take` is set and that instance has gone silent.
 async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_take: bool) -> Result<(), Status> {
     for _ in 0..TRIES {
         let found = context.objects.get::<Cluster>("", name, Consistency::Linearizable).await;
@@ -65,8 +67,8 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
         };
         let mut cluster = stored.object;
         let before = cluster.status.clone().unwrap_or_default();
-        let other = !before.instance.is_empty() && before.instance != report.instance;
-        if other && (!may_take || is_alive(context, name, &report.instance).await) {
+        let has_other_instance = !before.instance.is_empty() && before.instance != report.instance;
+        if has_other_instance && (!may_take || is_alive(context, name, &report.instance).await) {
             return Err(Status::already_exists(format!(
                 "another agent is connected for cluster \"{name}\": stop it first, and try again after {TAKEOVER:?}"
             )));
@@ -120,8 +122,8 @@ async fn is_alive(context: &SessionContext, cluster: &str, instance: &str) -> bo
 
 /// Merges the agent's self-report into the status. The planner owns the other fields.
 fn merge_report(mut status: ClusterStatus, report: &AgentReport) -> ClusterStatus {
-    let sum = |of: fn(&MediumUsage) -> u64| {
-        report.nodes.iter().flat_map(|node| &node.media).map(of).fold(0, u64::saturating_add)
+    let sum = |field: fn(&MediumUsage) -> u64| {
+        report.nodes.iter().flat_map(|node| &node.media).map(field).fold(0, u64::saturating_add)
     };
     status.platform.clone_from(&report.platform);
     status.agent_version.clone_from(&report.version);

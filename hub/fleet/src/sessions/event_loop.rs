@@ -93,6 +93,7 @@ impl Session {
         Self { context, cluster, authority, outbound, ending }
     }
 
+    /// Serves the session, and then sends the agent a last message: either to reconnect, or why it was refused.
     pub(super) async fn run(self, inbound: Streaming<v1::AgentMessage>) {
         let end = match Box::pin(self.serve(inbound)).await {
             Ok(end) | Err(end) => end,
@@ -109,6 +110,8 @@ impl Session {
         let _ = self.outbound.send_timeout(Box::new(last), FINAL_MESSAGE_TIMEOUT).await;
     }
 
+    /// Performs the handshake (reads `Hello`, admits the agent, opens its feed, sends `Welcome`) and then runs the
+    /// event loop.
     async fn serve(&self, mut inbound: Streaming<v1::AgentMessage>) -> Result<End, End> {
         let hello = self.hello(&mut inbound).await?;
         let report = AgentReport::from_json(&hello.agent_report)
@@ -251,6 +254,7 @@ impl Session {
         rand::random_range(0..=sessions.saturating_mul(RENEWAL_MS))
     }
 
+    /// Handles one message from the agent. Reports are only buffered in `inbox`, so this never waits for the store.
     fn receive(&self, message: v1::AgentMessage, inbox: &Inbox, control: &mut ControlMessages) -> Result<(), Status> {
         let unreadable =
             |what, error: serde_json::Error| Status::invalid_argument(format!("{what} cannot be read: {error}"));
@@ -286,9 +290,9 @@ impl Session {
 }
 
 /// Waits for the recovery to end if the session began during it; otherwise never returns.
-async fn caught_up(mut recovering: watch::Receiver<bool>, welcomed_so: bool) {
+async fn caught_up(mut recovering: watch::Receiver<bool>, began_in_recovery: bool) {
     // The sender is dropped at shutdown, which ends the session anyway.
-    if !welcomed_so || recovering.wait_for(|recovering| !recovering).await.is_err() {
+    if !began_in_recovery || recovering.wait_for(|recovering| !recovering).await.is_err() {
         std::future::pending().await
     }
 }
@@ -297,6 +301,7 @@ fn superseded() -> End {
     End::Refused(Status::aborted("a newer session of this agent took over"))
 }
 
+/// The next message for the agent. Control messages go before assignments.
 async fn next_message(
     control: &mut ControlMessages,
     queue: &mut Queue,
@@ -321,6 +326,7 @@ impl ControlMessages {
             || self.renew_after_ms.is_some()
     }
 
+    /// Takes the most urgent pending message: a heartbeat, then the deny list, a renewal, rates, and finally requests.
     fn next(&mut self) -> Option<ToAgent> {
         let heartbeat = self.heartbeat.take().map(|sequence| ToAgent::Heartbeat(v1::Heartbeat { sequence }));
         let denied = || self.denied.pop().map(ToAgent::Denied);
@@ -330,15 +336,15 @@ impl ControlMessages {
     }
 
     /// Queues the deny list entries that the agent has not received yet.
-    fn deny(&mut self, now: &BTreeMap<String, Timestamp>, known: &BTreeMap<String, Timestamp>) {
-        let changes = now.iter().filter(|(identity, before)| known.get(*identity) != Some(*before));
+    fn deny(&mut self, current: &BTreeMap<String, Timestamp>, already_sent: &BTreeMap<String, Timestamp>) {
+        let changes = current.iter().filter(|(identity, before)| already_sent.get(*identity) != Some(*before));
         let identities: Vec<v1::DeniedIdentity> = changes
             .map(|(identity, before)| v1::DeniedIdentity {
                 identity: identity.clone(),
                 before_ns: i64::try_from(before.as_nanosecond()).unwrap_or(i64::MAX),
             })
             .collect();
-        self.denied.extend(identities.chunks(DENY_LIST_BATCH).map(|some| v1::Denied { identities: some.to_vec() }));
+        self.denied.extend(identities.chunks(DENY_LIST_BATCH).map(|batch| v1::Denied { identities: batch.to_vec() }));
     }
 
     /// Queues a request under a session-local id, which routes the reply back to the requester.
@@ -356,6 +362,7 @@ impl ControlMessages {
         }
     }
 
+    /// Drops the requests whose requesters have stopped waiting.
     fn forget_abandoned(&mut self) {
         self.pending_requests.retain(|_, answer| !answer.is_closed());
         self.questions.retain(|ask| self.pending_requests.contains_key(&ask.id));

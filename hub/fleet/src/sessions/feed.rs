@@ -124,6 +124,7 @@ impl Queue {
         Ok(())
     }
 
+    /// Records which Secrets an assignment uses, so that a change to one sends the assignment again.
     fn remember(&mut self, id: &str, secrets: BTreeSet<String>) {
         if secrets.is_empty() {
             self.secrets.remove(id);
@@ -164,7 +165,8 @@ impl Queue {
         !self.pending.is_empty() || (self.sync_pending && self.synced.is_none_or(|synced| synced < at))
     }
 
-    /// The next message; `at` is the watch's revision.
+    /// The message for the next queued id, or `Synced` at the watch's revision `at` if none is queued. Returns `None`
+    /// if that assignment is withheld or cannot be decoded.
     pub(super) async fn next(&mut self, at: Revision) -> Result<Option<Message>, ObjectError> {
         let Some((id, revision)) = self.pending.pop_first() else {
             self.sync_pending = false;

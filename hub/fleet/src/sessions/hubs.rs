@@ -62,7 +62,7 @@ impl From<AskError> for Status {
 
 #[tonic::async_trait]
 impl HubService for HubCalls {
-    /// Reads only the local disk: asking peers would loop back to the caller.
+    /// Serves manifest blocks from the local disk only, because asking peers would loop back to the caller.
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
         let v1::BlockRequest { hash: name, more } = request.into_inner();
         let hash = block_hash(&name)?;
@@ -72,6 +72,8 @@ impl HubService for HubCalls {
         Ok(Response::new(v1::Block { hash: name, data, more, ..v1::Block::default() }))
     }
 
+    /// Passes another hub's request to an agent that is connected here. An empty request only asks whether this hub has
+    /// the agent's session.
     async fn ask_agent(&self, request: Request<v1::AskAgentRequest>) -> Result<Response<v1::AskReply>, Status> {
         let v1::AskAgentRequest { cluster, ask } = request.into_inner();
         let ask = ask.unwrap_or_default();
@@ -108,6 +110,7 @@ impl HubService for HubCalls {
         Ok(Response::new(self.own.describe().await))
     }
 
+    /// Sends a shared private key to a hub that is a member of the fleet, after recording that in the audit log.
     async fn get_shared_key(
         &self,
         request: Request<v1::SharedKeyRequest>,

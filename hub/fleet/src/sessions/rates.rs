@@ -62,7 +62,8 @@ impl RateSender {
     /// renewals.
     pub(super) fn enqueue(&mut self, computed: &Allocations, cluster: &str) {
         let own = computed.shares.get(cluster).cloned().unwrap_or_default();
-        let changes = own != self.last_sent.0 || (!own.is_empty() && computed.confirmed != self.last_sent.1);
+        let (last_shares, last_confirmed) = &self.last_sent;
+        let changes = own != *last_shares || (!own.is_empty() && computed.confirmed != *last_confirmed);
         self.last_sent = (own, computed.confirmed);
         self.waiting |= changes;
     }
@@ -105,35 +106,38 @@ impl Rates {
         })
     }
 
+    /// Recomputes the allocations whenever Links, clusters or migrations change, and renews the leases after each
+    /// linearizable read. Returns only with an error.
     async fn follow(&self, objects: &Objects, clock: &dyn Clock) -> Result<(), ObjectError> {
         // Take the revision before listing, so that a concurrent change is seen twice rather than missed.
         let since = objects.store.revision();
-        let asked = Instant::now();
-        let mut known = RateInputs::load(objects).await?;
+        let read_started = Instant::now();
+        let mut inputs = RateInputs::load(objects).await?;
         let watch = async |prefix: String| -> Result<Watch, ObjectError> {
             objects.store.watch(&prefix, since).await.map_err(|source| ObjectError::Store { key: prefix, source })
         };
         let mut links = watch(Link::INFO.prefix()).await?;
         let mut clusters = watch(Cluster::INFO.prefix()).await?;
         let mut migrates = watch(DataMigrate::INFO.prefix()).await?;
-        self.computed.send_replace(Allocations { shares: known.shares(clock.now()), confirmed: Some(asked) });
-        let mut renew = tokio::time::interval_at(asked + RENEW, RENEW);
+        self.computed.send_replace(Allocations { shares: inputs.shares(clock.now()), confirmed: Some(read_started) });
+        let mut renew = tokio::time::interval_at(read_started + RENEW, RENEW);
         renew.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
         loop {
             let changed = tokio::select! {
-                events = links.next() => known.links(objects, &events.map_err(failed)?),
-                events = clusters.next() => known.clusters(objects, &events.map_err(failed)?),
-                events = migrates.next() => known.migrates(objects, &events.map_err(failed)?),
+                events = links.next() => inputs.links(objects, &events.map_err(failed)?),
+                events = clusters.next() => inputs.clusters(objects, &events.map_err(failed)?),
+                events = migrates.next() => inputs.migrates(objects, &events.map_err(failed)?),
                 _ = renew.tick() => {
-                    let asked = Instant::now();
+                    let read_started = Instant::now();
                     objects.store.get(EPOCH_KEY, Consistency::Linearizable).await.map_err(failed)?;
-                    self.computed.send_modify(|computed| computed.confirmed = Some(asked));
-                    known.links.values().any(|link| !link.spec.windows.is_empty())
+                    self.computed.send_modify(|computed| computed.confirmed = Some(read_started));
+                    // A Link's time window may have begun or ended without any event.
+                    inputs.links.values().any(|link| !link.spec.windows.is_empty())
                 }
             };
             if changed {
-                let shares = known.shares(clock.now());
+                let shares = inputs.shares(clock.now());
                 self.computed.send_if_modified(|computed| {
                     let changed = computed.shares != shares;
                     computed.shares = shares;
@@ -155,19 +159,20 @@ struct RateInputs {
 
 impl RateInputs {
     async fn load(objects: &Objects) -> Result<Self, ObjectError> {
-        let mut known = Self::default();
+        let mut inputs = Self::default();
         for link in list::<Link>(objects).await? {
-            known.links.insert(link.metadata.name.clone(), link);
+            inputs.links.insert(link.metadata.name.clone(), link);
         }
         for cluster in list::<Cluster>(objects).await? {
-            known.clusters.insert(cluster.metadata.name.clone(), cluster);
+            inputs.clusters.insert(cluster.metadata.name.clone(), cluster);
         }
         for operation in list::<DataMigrate>(objects).await? {
-            known.transfers.extend(Transfer::of(&operation).map(|transfer| (operation.key(), transfer)));
+            inputs.transfers.extend(Transfer::of(&operation).map(|transfer| (operation.key(), transfer)));
         }
-        Ok(known)
+        Ok(inputs)
     }
 
+    /// Divides the Links' bandwidth among the transfers, and groups the shares by the cluster that runs each transfer.
     fn shares(&self, now: Timestamp) -> Arc<BTreeMap<String, Shares>> {
         let transfers: Vec<Transfer> = self.transfers.values().cloned().collect();
         let shares = bandwidth::shares(&self.links, &self.clusters, &transfers, now);
@@ -178,6 +183,7 @@ impl RateInputs {
         Arc::new(all)
     }
 
+    /// Applies Link events. Always returns true, since any of them may change the shares.
     fn links(&mut self, objects: &Objects, events: &[Arc<Event>]) -> bool {
         for event in events {
             match read::<Link>(objects, event) {

@@ -188,6 +188,7 @@ impl Writer<'_> {
         (due, next)
     }
 
+    /// Stores one report, with a few attempts. If they all conflict or the store fails, the report is deferred.
     async fn write(&self, id: &str, report: &StoredReport) -> Outcome {
         // This replica may lag behind the hub that sent the assignment, so only a linearizable read proves that the
         // assignment is gone.
@@ -220,10 +221,10 @@ impl Writer<'_> {
             return Ok((consistency == Consistency::Linearizable).then_some(Outcome::Obsolete));
         };
         let current = store.get(&key, consistency).await?;
-        let known = current.as_ref().and_then(|kv| StoredReport::from_json(&kv.value).ok());
-        match known {
-            Some(known) if known == *report => return Ok(Some(Outcome::Stored)),
-            Some(known) if is_older(report, &known) => return Ok(Some(Outcome::Obsolete)),
+        let stored = current.as_ref().and_then(|kv| StoredReport::from_json(&kv.value).ok());
+        match stored {
+            Some(stored) if stored == *report => return Ok(Some(Outcome::Stored)),
+            Some(stored) if is_older(report, &stored) => return Ok(Some(Outcome::Obsolete)),
             _ => {}
         }
         let value = report
@@ -264,16 +265,17 @@ fn is_significant_change(old: &StoredReport, new: &StoredReport) -> bool {
     old.generation != new.generation || without_progress(&old.report) != without_progress(&new.report)
 }
 
+/// A copy of the report with its progress counters cleared, so that a comparison ignores them.
 fn without_progress(report: &Report) -> Report {
     match report {
         Report::Cache(cache) => {
-            let plain = |held: &CacheReport| CacheReport {
+            let cleared = |version: &CacheReport| CacheReport {
                 cached_bytes: 0,
                 cached_files: 0,
                 nodes: Vec::new(),
-                ..held.clone()
+                ..version.clone()
             };
-            Report::Cache(CacheReport { versions: cache.versions.iter().map(plain).collect(), ..plain(cache) })
+            Report::Cache(CacheReport { versions: cache.versions.iter().map(cleared).collect(), ..cleared(cache) })
         }
         Report::Engine(engine) => {
             let mut engine = engine.clone();

@@ -1,5 +1,4 @@
-//! Tells operators, in the log and in an Event, about an agent that was refused because its cluster already has an
-//! agent.
+//! Reports, in the log and in an Event, an agent that was refused because its cluster already has an agent.
 
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
@@ -41,6 +40,7 @@ pub(super) async fn report(context: &SessionContext, cluster: &str, agent: &Agen
     }
 }
 
+/// Logs the refusal of a second agent and writes the cluster's `AgentRefused` Event, at most once per `INTERVAL`.
 async fn record(context: &SessionContext, name: &str, agent: &AgentReport, reason: &str) -> Result<(), ObjectError> {
     let objects = &context.objects;
     let now = context.issuer.clock.now();

@@ -122,9 +122,9 @@ impl PieceCipher {
         nonce[NONCE_PREFIX..23].copy_from_slice(&self.next.to_le_bytes());
         nonce[23] = u8::from(footer.is_some());
         self.next += 1;
-        let mut beside = self.head.as_bytes().to_vec();
-        beside.extend_from_slice(footer.unwrap_or_default());
-        (nonce.into(), beside)
+        let mut associated_data = self.head.as_bytes().to_vec();
+        associated_data.extend_from_slice(footer.unwrap_or_default());
+        (nonce.into(), associated_data)
     }
 
     fn seal(&mut self, piece: &[u8], footer: Option<&[u8]>) -> io::Result<Vec<u8>> {
@@ -274,6 +274,7 @@ impl<R: Read> HashingReader<R> {
         Ok(u32::from_le_bytes(bytes))
     }
 
+    /// Reads the length-prefixed header or footer. `what` names it in the error for an excessive length.
     fn text(&mut self, what: &str) -> io::Result<Vec<u8>> {
         let length = self.number()?;
         if length > MAX_TEXT {
@@ -339,6 +340,7 @@ pub fn read_header(path: &Path) -> Result<Header, SnapshotError> {
     HashingReader::new(BufReader::new(file)).head().map(|(_, header)| header).map_err(failed(path))
 }
 
+/// Reads the whole file without decrypting it, and checks its final checksum and that nothing follows.
 fn read_all(file: &mut HashingReader<impl Read>) -> io::Result<Contents> {
     let (format, header) = file.head()?;
     while file.piece()?.is_some() {}
@@ -368,6 +370,7 @@ struct DecryptingReader<R> {
 }
 
 impl<R: Read> DecryptingReader<R> {
+    /// Decrypts the next piece into `open`. Returns false after the last piece.
     fn advance(&mut self) -> io::Result<bool> {
         let Some(sealed) = self.next.take() else { return Ok(false) };
         self.next = self.from.piece()?;

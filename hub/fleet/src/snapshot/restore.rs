@@ -94,24 +94,24 @@ pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> 
     let Some(Record::Keys(keys)) = reader.record()? else {
         return Err(SnapshotError::damaged("it does not begin with its keys"));
     };
-    let place = &options.data_dir;
-    let write = |source| SnapshotError::Write { path: place.clone(), source };
-    if place.exists() && std::fs::read_dir(place).map_err(write)?.next().is_some() {
-        return Err(SnapshotError::Taken { path: place.clone() });
+    let target = &options.data_dir;
+    let write_failed = |source| SnapshotError::Write { path: target.clone(), source };
+    if target.exists() && std::fs::read_dir(target).map_err(write_failed)?.next().is_some() {
+        return Err(SnapshotError::Taken { path: target.clone() });
     }
     // Stage next to the target so that it can be renamed into place. Removed on failure.
-    let beside = place.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::create_dir_all(beside).map_err(write)?;
-    let staging = tempfile::Builder::new().prefix(".fluvial-restore-").tempdir_in(beside).map_err(write)?;
+    let parent = target.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    std::fs::create_dir_all(parent).map_err(write_failed)?;
+    let staging = tempfile::Builder::new().prefix(".fluvial-restore-").tempdir_in(parent).map_err(write_failed)?;
     let restored = Restoring::begin(&contents, staging.path(), advertise)?.run(&mut reader, &keys, &options)?;
-    sync_all(staging.path()).map_err(write)?;
+    sync_all(staging.path()).map_err(write_failed)?;
     let staged = staging.keep();
-    if let Err(source) = std::fs::rename(&staged, place) {
+    if let Err(source) = std::fs::rename(&staged, target) {
         // The rename error matters more than a cleanup failure.
         let _ = std::fs::remove_dir_all(&staged);
-        return Err(write(source));
+        return Err(write_failed(source));
     }
-    File::open(beside).and_then(|beside| beside.sync_all()).map_err(write)?;
+    File::open(parent).and_then(|parent| parent.sync_all()).map_err(write_failed)?;
     let RestoredHub { record, revision, epoch } = restored;
     Ok(RestoreReport { record, contents, revision, epoch })
 }
@@ -132,6 +132,8 @@ struct RestoredCounters {
 }
 
 impl RestoredCounters {
+    /// Derives the counters from the clock. The revision and the epoch exceed the snapshot's even if the clock is
+    /// wrong.
     fn snapshot(revision: u64, epoch: u64, now: Timestamp) -> Self {
         let at = |number: i64| u64::try_from(number).unwrap_or_default();
         Self {
@@ -156,6 +158,7 @@ struct Restoring {
 }
 
 impl Restoring {
+    /// Chooses the new counters and cluster id, and creates an empty store in the staging directory.
     fn begin(contents: &Contents, staging: &Path, advertise: String) -> Result<Self, SnapshotError> {
         let now = SystemClock.now();
         let above = RestoredCounters::snapshot(contents.header.revision, contents.header.epoch, now);
@@ -173,6 +176,7 @@ impl Restoring {
         Ok(Self { above, now, age, data_dir, cluster, advertise, seeding: Seeding::begin(seed)?, next_hub: 0 })
     }
 
+    /// Writes the keys, objects and manifest blocks of the snapshot into the staging directory, and completes the hub.
     fn run(
         mut self,
         reader: &mut Reader,
@@ -203,6 +207,8 @@ impl Restoring {
         self.finish(&authority, &keys.ca, options)
     }
 
+    /// Copies one stored object into the new store. Objects that belong to the lost hubs are left out, and datasets,
+    /// repositories and assignments are adjusted for the restore.
     fn object(&mut self, object: &v1::SnapshotObject) -> Result<(), SnapshotError> {
         let key = object.key.as_str();
         if key == NEXT_HUB_KEY {
@@ -247,6 +253,8 @@ impl Restoring {
         Ok(self.seeding.put(key, &to_json(&value)?)?)
     }
 
+    /// Registers the new hub as the only one, denies the earlier hubs, starts the recovery, and writes the hub's
+    /// certificate and record.
     fn finish(
         mut self,
         authority: &Authority,

@@ -92,7 +92,7 @@ impl Saver {
         let epoch = epoch_at(&self.objects, consistency).await?;
         let first = ListRequest { consistency, ..ListRequest::page(PAGE) };
         let first = self.objects.store.list(first).await?;
-        let (chunks, taken) = mpsc::channel(CHUNKS);
+        let (chunks, receiver) = mpsc::channel(CHUNKS);
         let saver = self.clone();
         let runtime = Handle::current();
         fluvial_runtime::spawn_blocking(move || {
@@ -103,7 +103,7 @@ impl Saver {
                 let _ = chunks.try_send(Err(io::Error::other(error)));
             }
         });
-        Ok(taken)
+        Ok(receiver)
     }
 
     /// Writes the whole snapshot. Runs on the blocking pool.
