@@ -67,6 +67,8 @@ pub fn router(
     (router, keeping)
 }
 
+/// Handles an object store's change notification: checks the hook's token, records the changed paths, and responds with
+/// the affected datasets.
 async fn notified(
     State(hooks): State<Hooks>,
     Path((namespace, name)): Path<(String, String)>,
@@ -100,19 +102,19 @@ async fn notified(
 
 /// Stores queued notifications in batches until the channel closes.
 async fn store_notifications(objects: Objects, mut waiting: mpsc::Receiver<Notice>) {
-    let mut together = Vec::with_capacity(WAITING);
-    while waiting.recv_many(&mut together, WAITING).await > 0 {
+    let mut batch = Vec::with_capacity(WAITING);
+    while waiting.recv_many(&mut batch, WAITING).await > 0 {
         let mut by_namespace: BTreeMap<String, Vec<Notice>> = BTreeMap::new();
-        for notice in together.drain(..) {
+        for notice in batch.drain(..) {
             by_namespace.entry(notice.namespace.clone()).or_default().push(notice);
         }
         for (namespace, notices) in by_namespace {
-            let outcome = count(&objects, &namespace, &notices).await;
+            let outcome = record_changes(&objects, &namespace, &notices).await;
             for (notice, index) in notices.into_iter().zip(0..) {
                 let answer = match &outcome {
-                    Ok(concerned) => {
-                        let of_it = concerned.iter().filter(|(_, notices)| notices.contains(&index));
-                        Ok(of_it.map(|(name, _)| name.clone()).collect())
+                    Ok(datasets) => {
+                        let affected = datasets.iter().filter(|(_, notices)| notices.contains(&index));
+                        Ok(affected.map(|(name, _)| name.clone()).collect())
                     }
                     Err(error) => Err(ApiError::Unavailable { message: chain(error), retry_after_seconds: 1 }),
                 };
@@ -125,12 +127,12 @@ async fn store_notifications(objects: Objects, mut waiting: mpsc::Receiver<Notic
 
 /// Records a source change on each affected dataset in the namespace. Returns the names of those datasets, each with
 /// the indices of the notices that affect it.
-async fn count(
+async fn record_changes(
     objects: &Objects,
     namespace: &str,
     notices: &[Notice],
 ) -> Result<Vec<(String, Vec<usize>)>, ObjectError> {
-    let mut concerned = Vec::new();
+    let mut affected = Vec::new();
     let mut after = None;
     loop {
         let prefix = Dataset::INFO.namespace_prefix(namespace);
@@ -141,16 +143,16 @@ async fn count(
         for item in &page.items {
             let dataset = objects.decode::<Dataset>(item)?;
             let paths: Vec<_> = notices.iter().map(|notice| changed_paths(&dataset.object, &notice.changed)).collect();
-            let numbers: Vec<usize> = (0..paths.len()).filter(|index| !paths[*index].is_empty()).collect();
-            if !numbers.is_empty() {
+            let indices: Vec<usize> = (0..paths.len()).filter(|index| !paths[*index].is_empty()).collect();
+            if !indices.is_empty() {
                 let name = dataset.object.metadata.name.clone();
                 record_change(objects, dataset, &paths.concat()).await?;
-                concerned.push((name, numbers));
+                affected.push((name, indices));
             }
         }
         match page.items.last() {
             Some(last) if page.more => after = Some(last.key.clone()),
-            _ => return Ok(concerned),
+            _ => return Ok(affected),
         }
     }
 }

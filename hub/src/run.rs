@@ -521,6 +521,7 @@ struct Tasks {
 }
 
 impl Tasks {
+    /// Spawns a task that is dropped when the hub shuts down.
     fn spawn(&mut self, task: BoxFuture<'static, ()>) {
         let cancelled = self.cancel.clone().run_until_cancelled_owned(task);
         self.set.spawn(cancelled.map(drop).boxed());

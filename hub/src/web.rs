@@ -68,6 +68,7 @@ pub(crate) fn router(objects: Objects, rest: Router) -> Router {
     routed.with_state(objects).fallback_service(rest)
 }
 
+/// Serves a file of the web page with its security headers, or the page's sign-in settings at `/ui/config`.
 async fn serve(State(objects): State<Objects>, request: Request) -> Response {
     let (request, _) = request.into_parts();
     let path = request.uri.path();
@@ -123,6 +124,7 @@ fn config(providers: &[IdentityProvider]) -> Value {
     json!({ "providers": providers.iter().map(describe).collect::<Vec<_>>() })
 }
 
+/// The content security policy of the page, extended so that it may connect to the identity providers.
 fn policy(providers: &[IdentityProvider]) -> String {
     let mut policy = POLICY.to_owned();
     for provider in providers {

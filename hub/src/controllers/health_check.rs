@@ -134,6 +134,7 @@ impl StorageController for HealthCheck {
     }
 }
 
+/// The pause and batch size for a Storage's checks. An outage or the spec's `checkEvery` overrides the default pause.
 pub(super) fn pace(storage: &Storage) -> Pace {
     let usual = if storage.is_local() { FOLDER_PACE } else { SERVER_PACE };
     let pause =
@@ -149,16 +150,17 @@ pub(super) async fn relevant_clusters(
     let own =
         state.objects.get::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?.map(|stored| stored.object);
     let needs_identity = storage.spec.options.contains_key(lending::OPTION);
-    let is_enough = !needs_identity
+    let own_is_enough = !needs_identity
         && (storage.is_local() || own.as_ref().is_none_or(|cluster| cluster.state() == ClusterState::Ready));
-    let found = if is_enough { Vec::from_iter(own) } else { clusters(&state.objects, needs_identity).await? };
-    let mut found: BTreeMap<_, _> = found.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
-    if !is_enough {
+    let relevant = if own_is_enough { Vec::from_iter(own) } else { clusters(&state.objects, needs_identity).await? };
+    let mut relevant: BTreeMap<_, _> =
+        relevant.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
+    if !own_is_enough {
         let grants = fluvial_hub_core::grants::load(&state.objects).await?;
-        let able = maintenance_clusters(&grants, &Need::Storage(storage.metadata.name.clone()), &found);
-        found.retain(|name, _| *name == storage.spec.cluster || able.contains(name));
+        let allowed = maintenance_clusters(&grants, &Need::Storage(storage.metadata.name.clone()), &relevant);
+        relevant.retain(|name, _| *name == storage.spec.cluster || allowed.contains(name));
     }
-    Ok(found)
+    Ok(relevant)
 }
 
 /// Asks an agent to check the Storage and the next batch of its copies, and stores what has changed.
@@ -316,7 +318,9 @@ async fn next_copies(
             Some(row) if rows.len() == limit => [&row.namespace, &row.dataset, &row.uri].map(String::clone),
             _ => Default::default(),
         };
-        if std::mem::replace(&mut check.cursor, next)[0].is_empty() || !rows.is_empty() {
+        let [previous_namespace, ..] = std::mem::replace(&mut check.cursor, next);
+        // If nothing follows the cursor, query once more from the start.
+        if previous_namespace.is_empty() || !rows.is_empty() {
             return Ok(rows);
         }
     }

@@ -60,6 +60,8 @@ impl StorageController for OrphanCheck {
 }
 
 impl OrphanCheck {
+    /// Asks an agent to look for a file in each of the next batch of orphaned copies, and deletes the records of the
+    /// copies that have none.
     async fn check_next(&mut self, state: &RoutesState, storage: &Storage) -> Result<(), ApiError> {
         let clusters = relevant_clusters(state, storage).await?;
         let HealthChecker::Agent(cluster) = choose_checker(storage, &clusters) else { return Ok(()) };

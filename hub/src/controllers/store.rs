@@ -27,12 +27,12 @@ pub(super) async fn update<R: Resource>(
 ) -> Result<bool, ApiError> {
     const ATTEMPTS: usize = 4;
     for _ in 0..ATTEMPTS {
-        let Some(held) = state.objects.get::<R>(namespace, name, Consistency::Linearizable).await? else { break };
-        let mut object = Box::new(held.object);
+        let Some(stored) = state.objects.get::<R>(namespace, name, Consistency::Linearizable).await? else { break };
+        let mut object = Box::new(stored.object);
         if !change(&mut object) {
             break;
         }
-        let txn = Txn::replace(object.key(), held.revision, state.objects.encode(&*object)?);
+        let txn = Txn::replace(object.key(), stored.revision, state.objects.encode(&*object)?);
         if let TxnOutcome::Committed { .. } = state.objects.txn(txn).await? {
             return Ok(true);
         }

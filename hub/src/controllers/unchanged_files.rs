@@ -15,7 +15,7 @@ use crate::objects::visit_all;
 use crate::routes::RoutesState;
 use crate::status::ApiError;
 
-/// The pause after an error, and between two looks at who leads.
+/// The pause after an error, and between two checks of whether this hub leads.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs whenever this hub leads. Never returns.
@@ -60,6 +60,7 @@ fn if_due(state: &RoutesState, stored: &KeyValue) -> Option<(String, String)> {
     unchanged_files::is_due(&status?).then_some((metadata.namespace, metadata.name))
 }
 
+/// Compares the manifests of a dataset's versions on a blocking thread, and stores the result in its status.
 async fn compare(state: &RoutesState, namespace: &str, name: &str) -> Result<(), ApiError> {
     let found = state.objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
     let Some(Dataset { metadata, status: Some(mut status), .. }) = found.map(|stored| stored.object) else {

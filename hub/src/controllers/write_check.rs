@@ -29,7 +29,7 @@ pub(super) struct WriteCheck {
 }
 
 impl StorageController for WriteCheck {
-    /// The Storage's uid and generation, so that a changed spec is checked at once.
+    /// The Storage's uid and generation, so that a changed spec is checked immediately.
     type Key = (String, i64);
 
     const CONCURRENCY: usize = 16;

@@ -20,6 +20,7 @@ use crate::status::{ApiError, json_response};
 /// The route of CloudEvents.
 pub(crate) const ROUTE: &str = "/apis/fluvial.io/v1alpha1/namespaces/{namespace}/sourcehooks/{name}/events";
 
+/// Counts a request's CloudEvents in the hook's status, retrying after a conflict, and responds with how many were new.
 pub(super) async fn record_events(
     State(hooks): State<Hooks>,
     Path((namespace, name)): Path<(String, String)>,

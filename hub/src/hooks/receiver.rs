@@ -80,6 +80,7 @@ impl Hooks {
         if blake3::hash(given.as_bytes()) == blake3::hash(token.as_bytes()) { Ok(hook) } else { Err(unknown()) }
     }
 
+    /// Queues a notification and waits until it is stored. Returns the names of the affected datasets.
     pub(super) async fn store(&self, namespace: String, changed: Vec<ChangedObject>) -> Result<Vec<String>, ApiError> {
         let busy = || ApiError::Unavailable {
             message: "too many notifications are queued: try again".to_owned(),

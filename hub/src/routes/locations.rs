@@ -64,6 +64,8 @@ pub(crate) async fn create(
     Ok(keep_alive::respond(Box::pin(work)).await)
 }
 
+/// Has agents try the request's locations, and then lists or compares them, or plans and carries out the command. Plans
+/// again for a while if another operation is in the way.
 async fn answer(
     state: &RoutesState,
     api: &Api,
@@ -153,6 +155,8 @@ impl From<ApiError> for Failure {
     }
 }
 
+/// Checks a plan with dry runs of its writes. Then either previews the sync, or stores the plan's objects and creates
+/// the sync or the rule.
 async fn carry_out(
     state: &RoutesState,
     api: &Api,
@@ -172,6 +176,7 @@ async fn carry_out(
         ..LocationAnswer::default()
     };
     let operation = command.operation.clone().map(|operation| locations::operation(&inputs, plan, operation));
+    // If a follower or schedule already does the same, it is reported instead of creating another sync.
     let twin = operation.as_ref().and_then(|operation| locations::running_twin(&inputs, plan, operation));
     let operations = collection(&DataMigrate::INFO, namespace);
     let object = twin.or(operation.as_ref()).map(DataMigrate::to_value).transpose().map_err(internal)?;

@@ -40,21 +40,23 @@ struct Reading {
     follow: bool,
 }
 
-/// `GET log`.
+/// `GET log`: streams a DataProcess's log from the agent that runs it. With `follow`, the stream lasts until the
+/// process ends.
 pub(crate) async fn read(
     State(state): State<RoutesState>,
     Path(process): Path<(String, String)>,
     Query(LogQuery { follow }): Query<LogQuery>,
 ) -> Result<Response, ApiError> {
     let found = find(&state, &process, Consistency::Linearizable).await?;
-    let found = found.ok_or_else(|| ApiError::NotFound(Subject::new(&DataProcess::INFO, &process.1)))?;
+    let (_, name) = &process;
+    let found = found.ok_or_else(|| ApiError::NotFound(Subject::new(&DataProcess::INFO, name)))?;
     if found.repetition().is_some() {
-        let message = format!("DataProcess \"{}\" is recurring: name one of its runs", process.1);
+        let message = format!("DataProcess \"{name}\" is recurring: name one of its runs");
         return Err(ApiError::BadRequest(message));
     }
     let cluster = found.operation_status().map(|status| status.executor.clone()).unwrap_or_default();
     if cluster.is_empty() {
-        let message = format!("DataProcess \"{}\" has not begun", process.1);
+        let message = format!("DataProcess \"{name}\" has not begun");
         return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
     }
     let mut reading = Reading { state, process, cluster, operation: found.metadata.uid, offset: 0, follow };

@@ -23,6 +23,7 @@ pub(crate) async fn check(request: Request, next: Next) -> Response {
     }
 }
 
+/// Checks that the caller has the permission that the request's endpoint requires. An unknown endpoint gets 405.
 fn may(request: &Request) -> Result<(), ApiError> {
     let segments = segments(request.uri().path())?;
     let texts: Vec<&str> = segments.iter().map(String::as_str).collect();

@@ -15,6 +15,7 @@ impl NamespaceTurns {
         self.queue_of(namespace).lock_owned().await
     }
 
+    /// The namespace's lock, created on demand. Locks that nobody holds or awaits are forgotten.
     fn queue_of(&self, namespace: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut queues = self.0.locked();
         queues.retain(|_, queue| queue.strong_count() > 0);

@@ -82,6 +82,8 @@ pub(crate) async fn put(
 }
 
 impl Remote {
+    /// Prepares calls to the agent of `cluster`, with the endpoint's secrets and cloud identity. Fails if that agent is
+    /// too old for direct writes.
     pub(crate) async fn new(
         state: &RoutesState,
         cluster: &str,
@@ -101,6 +103,8 @@ impl Remote {
         Ok(Box::new(Self { state, cluster, dataset, endpoint, path, secrets }))
     }
 
+    /// Sends one call to the agent and returns its raw reply. Fails first if the cloud identity is not lent for that
+    /// kind of access.
     pub(crate) async fn ask(&self, call: Call, data: Bytes) -> Result<Bytes, ApiError> {
         if let Some(message) = self.endpoint.identity_refusal(call.access()) {
             return Err(ApiError::Forbidden { subject: None, message });
@@ -114,6 +118,7 @@ impl Remote {
         Box::pin(ask(&self.state, &self.cluster, question)).await.map_err(|error| self.explain(error, is_final))
     }
 
+    /// Like `ask`, but decodes the reply as a listing.
     pub(crate) async fn call(&self, call: Call, data: Bytes) -> Result<Listing, ApiError> {
         // An older hub does not forward a request that it does not know, and returns an empty reply.
         serde_json::from_slice(&self.ask(call, data).await?).map_err(|_| ApiError::NotNow {

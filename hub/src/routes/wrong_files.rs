@@ -1,7 +1,7 @@
 //! Remembers which sources have delivered a file with the wrong digest.
 //!
 //! A download detects a wrong digest only at its end, when it can no longer change its source or send an error. The
-//! client's next attempt then uses another source, or is told the cause.
+//! client's next attempt then uses another source, or receives an error with the cause.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -34,21 +34,24 @@ impl WrongFiles {
 
     /// Lets the next download try all sources again.
     pub fn forget(&self, digest: Digest) {
-        self.all().retain(|(known, ..)| *known != digest);
+        self.all().retain(|(failed_digest, ..)| *failed_digest != digest);
     }
 
     /// Returns the sources that have not failed for this digest. If all have failed, their failures are forgotten. The
     /// result is then empty if the last failure was just now, and otherwise has all sources.
     pub fn others(&self, digest: Digest, sources: &[Source]) -> Vec<Source> {
-        let mut all = self.all();
-        all.retain(|(_, _, time)| time.elapsed() < AVOIDANCE_TIME);
-        let has_failed = |source: &&Source| all.iter().any(|(known, wrong, _)| *known == digest && wrong == *source);
+        let mut failures = self.all();
+        failures.retain(|(_, _, time)| time.elapsed() < AVOIDANCE_TIME);
+        let has_failed = |source: &&Source| {
+            failures.iter().any(|(failed_digest, wrong, _)| *failed_digest == digest && wrong == *source)
+        };
         let others: Vec<Source> = sources.iter().filter(|source| !has_failed(source)).cloned().collect();
         if !others.is_empty() {
             return others;
         }
-        let is_recent = all.iter().any(|(known, _, time)| *known == digest && time.elapsed() < REFUSAL_TIME);
-        all.retain(|(known, ..)| *known != digest);
+        let is_recent =
+            failures.iter().any(|(failed_digest, _, time)| *failed_digest == digest && time.elapsed() < REFUSAL_TIME);
+        failures.retain(|(failed_digest, ..)| *failed_digest != digest);
         if is_recent { Vec::new() } else { sources.to_vec() }
     }
 }

@@ -15,9 +15,10 @@ use crate::objects::Objects;
 /// The Events of elections reuse this many names, so that a flapping network cannot fill the store.
 const EVENTS: u64 = 32;
 
+/// Logs each change of the leader, and writes an Event when this hub is elected. Runs until the store shuts down.
 pub(super) async fn report(store: HubStore, objects: Objects, clock: SharedClock) {
     let mut leadership = store.leadership();
-    let mut known = None;
+    let mut last_elected = None;
     loop {
         let (leader, term, is_self) = {
             let now = leadership.borrow_and_update();
@@ -25,7 +26,7 @@ pub(super) async fn report(store: HubStore, objects: Objects, clock: SharedClock
         };
         let elected = leader.map(|leader| (leader, term));
         // A fleet of one hub elects that hub at every start, which is not worth reporting.
-        if elected != known && store.members().len() > 1 {
+        if elected != last_elected && store.members().len() > 1 {
             match leader {
                 Some(leader) => tracing::info!(leader, term, "a leader was elected"),
                 None => tracing::info!(term, "no leader is known: writes wait for an election"),
@@ -43,7 +44,7 @@ pub(super) async fn report(store: HubStore, objects: Objects, clock: SharedClock
                 }
             }
         }
-        known = elected;
+        last_elected = elected;
         if leadership.changed().await.is_err() {
             return;
         }

@@ -38,7 +38,7 @@ pub struct JoinOptions {
 }
 
 /// Joins a fleet and writes a data directory for [`super::Hub::start`]. The leader adds the hub once it responds. After
-/// a lost reply, a retry within ten minutes gives the same result.
+/// a lost reply, a retry within ten minutes returns the same result.
 ///
 /// # Errors
 /// A rejected token, a server that does not match its pin, an invalid reply, or a disk or network error.
@@ -86,6 +86,7 @@ fn hub_address(url: &str) -> Result<String, RunError> {
     }
 }
 
+/// Sends the join request to the hub at `address`, with retries.
 async fn ask(
     address: String,
     config: Arc<ClientConfig>,

@@ -66,6 +66,8 @@ pub(super) async fn keep(own: u64, store: HubStore, objects: Objects, dialler: D
     }
 }
 
+/// One round of bringing the store's membership in line with the admitted hubs: adds new hubs, removes departing ones,
+/// and cancels overdue removals. Returns the first error.
 async fn reconcile_once(
     own: u64,
     store: &HubStore,
@@ -76,10 +78,10 @@ async fn reconcile_once(
     if store.settle_members().await.map_err(MemberError::Settle)? {
         tracing::info!("completed a membership change that a previous leader left incomplete");
     }
-    let members: HashMap<_, _> = store.members().into_iter().map(|m| (m.id, m.role)).collect();
+    let members: HashMap<_, _> = store.members().into_iter().map(|member| (member.id, member.role)).collect();
     let hubs = admitted_hubs(objects, Consistency::Stale).await?;
     let mut first_error = None;
-    let mut leaves = false;
+    let mut is_leaving_itself = false;
     for hub in hubs {
         let is_safe = hub.leaving && quorum_remains(own, hub.id, store, dialler).await;
         // Earlier versions stored no deadline; treat such a removal as expired.
@@ -91,7 +93,7 @@ async fn reconcile_once(
             (true, Some(_)) if is_overdue => cancel_removal(objects, clock, &hub).await,
             (true, Some(_)) if !is_safe => Ok(()),
             (true, _) if hub.id == own => {
-                leaves = true;
+                is_leaving_itself = true;
                 Ok(())
             }
             (true, member) => remove(store, objects, clock, &hub, member.is_some()).await,
@@ -101,7 +103,7 @@ async fn reconcile_once(
             first_error.get_or_insert(error);
         }
     }
-    if leaves {
+    if is_leaving_itself {
         // Hand over last, because joining hubs must become voters before this hub leaves. While there is no other
         // voter, each round tries again.
         store.hand_over(HAND_OVER).await;
@@ -128,6 +130,7 @@ async fn quorum_remains(own: u64, leaving: u64, store: &HubStore, dialler: &Dial
     true
 }
 
+/// Marks a hub as staying, because its removal has not begun by its deadline.
 async fn cancel_removal(objects: &Objects, clock: &SharedClock, hub: &AdmittedHub) -> Result<(), MemberError> {
     let key = hub_key(hub.id);
     let Some(stored) = objects.store.get(&key, Consistency::Linearizable).await? else { return Ok(()) };
@@ -147,6 +150,7 @@ async fn cancel_removal(objects: &Objects, clock: &SharedClock, hub: &AdmittedHu
     Ok(())
 }
 
+/// Adds a hub as a member, once it answers with the right identity.
 async fn add(store: &HubStore, dialler: &Dialler, hub: &AdmittedHub) -> Result<(), MemberError> {
     let id = hub.id;
     dialler.probe(id, &hub.address).await.map_err(|source| MemberError::Call { id, source })?;
@@ -155,6 +159,8 @@ async fn add(store: &HubStore, dialler: &Dialler, hub: &AdmittedHub) -> Result<(
     Ok(())
 }
 
+/// Removes a hub from the store's membership, and then deletes its record and revokes its certificates in one
+/// transaction.
 async fn remove(
     store: &HubStore,
     objects: &Objects,

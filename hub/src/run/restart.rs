@@ -59,7 +59,7 @@ pub async fn run(
         if start.elapsed() > STABLE_UPTIME {
             backoff.reset();
         }
-        // Send the agents to other hubs at once. The server stays up, so that `/readyz` can report the failure.
+        // Send the agents to other hubs immediately. The server stays up, so that `/readyz` can report the failure.
         hub.sessions.shutdown().await;
         if failure.kind == FailureKind::Broken {
             let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, hub.shutdown()).await;
@@ -96,11 +96,11 @@ pub async fn run(
 async fn wait_for_disk_recovery(hub: &RunningHub, data_dir: &Path, kind: FailureKind, pause: Duration) {
     tokio::time::sleep(pause).await;
     loop {
-        let well = match kind {
+        let has_recovered = match kind {
             FailureKind::DiskFull => free_bytes(data_dir).is_none_or(|free| free >= MIN_FREE_BYTES),
             FailureKind::DiskStalled | FailureKind::Broken => hub.store.disk_is_idle(),
         };
-        if well {
+        if has_recovered {
             return;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

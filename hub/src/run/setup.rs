@@ -97,6 +97,8 @@ pub(super) async fn bootstrap_store(objects: Objects, record: HubRecord, clock: 
     }
 }
 
+/// One attempt to write the store's initial contents: grants, the first hub's record, roles, the default namespace and
+/// the epoch.
 async fn try_fill(objects: &Objects, record: &HubRecord, clock: &SharedClock) -> Result<(), BootstrapError> {
     let own = AdmittedHub {
         id: record.node_id,

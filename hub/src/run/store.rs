@@ -55,8 +55,8 @@ impl HubStore {
         match (etcd, &record.etcd) {
             (Some(_), None) => Err(RunError::NotOfEtcd),
             (None, None) => open_raft(data_dir, record, timings, log, dialler).await.map(Self::Raft),
-            (given, Some(kept)) => {
-                open_etcd(data_dir, record, given.unwrap_or_else(|| kept.clone()), password, timings).await
+            (given, Some(recorded)) => {
+                open_etcd(data_dir, record, given.unwrap_or_else(|| recorded.clone()), password, timings).await
             }
         }
     }
@@ -161,6 +161,7 @@ impl HubStore {
     }
 }
 
+/// Opens this hub's Raft store. On the fleet's first hub, a new store is initialized with that hub as its only member.
 async fn open_raft(
     data_dir: &DataDirectory,
     record: &HubRecord,

@@ -62,6 +62,7 @@ impl listen::RequestHandler for RequestHandler {
         Limits { streams, stream_window, connection_window }
     }
 
+    /// Admits a request, passes it to its router, and then records it in the metrics and, if needed, the audit log.
     fn answer(&self, peer: &Peer, request: Request<Incoming>) -> Answer {
         let handler = self.clone();
         let peer = peer.clone();
@@ -103,6 +104,7 @@ impl listen::RequestHandler for RequestHandler {
     }
 
     fn splice(&self, caller: Identity, message: Vec<u8>) -> BoxFuture<'static, Result<Splice, String>> {
+        // The counter is 0 until the deny list has been loaded.
         if *self.authenticator.denied_changed.borrow() == 0 {
             return Box::pin(std::future::ready(Err(Starting::MESSAGE.to_owned())));
         }
@@ -111,9 +113,11 @@ impl listen::RequestHandler for RequestHandler {
 }
 
 impl RequestHandler {
+    /// The value of the response header with the hubs' addresses, if an authenticated caller has requested it.
     fn hubs_asked_for(&self, request: &Request<Incoming>) -> Option<header::HeaderValue> {
         request.headers().get(HUBS_HEADER)?;
-        request.extensions().get::<Caller>()?.0.as_ref()?;
+        let Caller(identity) = request.extensions().get::<Caller>()?;
+        identity.as_ref()?;
         self.services.peers.addresses_for_clients().join(",").parse().ok()
     }
 
@@ -135,9 +139,9 @@ impl RequestHandler {
             return Err(refusal(family, StatusCode::FORBIDDEN, &error.to_string()).into());
         }
         // Most requests are unavailable until the caches have synced once.
-        let known =
+        let has_synced =
             *self.authenticator.denied_changed.borrow() > 0 && (family == Family::Grpc || self.rights.are_known());
-        if !known {
+        if !has_synced {
             if !precedes_deny_list(request.uri().path()) {
                 return Err(starting(family));
             }
@@ -195,8 +199,8 @@ impl RequestHandler {
         if !self.rights.are_known() {
             return Err(starting(Family::Rest));
         }
-        let known = tokens::authenticate(&self.rights, &self.providers, token.into(), self.clock.now()).await;
-        known.map(Some).map_err(|error| Box::new(error.into_response()))
+        let authenticated = tokens::authenticate(&self.rights, &self.providers, token.into(), self.clock.now()).await;
+        authenticated.map(Some).map_err(|error| Box::new(error.into_response()))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Gives the PostgreSQL protocol the tokens, rights, audit log and query engine of the HTTP endpoint.
+//! Connects the PostgreSQL protocol to the tokens, rights, audit log and query engine of the HTTP endpoint.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -58,8 +58,8 @@ impl Authenticator for Backend {
             return Err(SqlError::fatal(state::CANNOT_CONNECT_NOW, "this hub is starting: try again"));
         }
         let mut origin = Origin::new(&Peer { address, verified: None, expired: None, known: Arc::default() });
-        let known = tokens::authenticate(&self.rights, &self.providers, token, self.api.clock.now()).await;
-        let (bearer, identity) = known.map_err(|error| {
+        let authenticated = tokens::authenticate(&self.rights, &self.providers, token, self.api.clock.now()).await;
+        let (bearer, identity) = authenticated.map_err(|error| {
             self.audit_refusal(&origin, error.code());
             let message = format!("{error}; the password is the token from `fluvial user kubeconfig NAME --token`");
             SqlError::fatal(state::INVALID_PASSWORD, format!("password authentication failed: {message}"))
@@ -105,6 +105,7 @@ impl User for TokenUser {
         let mut result = read.await.map_err(sql_error)??;
         let rights = rights.clone();
         let caller = self.caller.clone();
+        // Lets the server check later that the caller may still see all rows of this result.
         result.still_visible = Some(StillVisible(Arc::new(move || RowFilter::of(&rights, &caller).covers(&filter))));
         Ok(result)
     }

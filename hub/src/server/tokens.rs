@@ -11,6 +11,8 @@ use crate::oidc::{OidcIdentity, Providers};
 use crate::rights::AuthorizationCache;
 use crate::status::ApiError;
 
+/// Authenticates a bearer token, and returns it with its user. A token without the hub's own prefix is checked as an
+/// identity provider's.
 pub(super) async fn authenticate(
     rights: &AuthorizationCache,
     providers: &Providers,
@@ -19,12 +21,12 @@ pub(super) async fn authenticate(
 ) -> Result<(Bearer, Identity), ApiError> {
     let refused = |message: String| ApiError::TokenRefused { message };
     if !UserSecret::has_prefix(token.expose_secret()) {
-        let known = providers.authenticate(rights, token.expose_secret(), now).await;
+        let authenticated = providers.authenticate(rights, token.expose_secret(), now).await;
         let OidcIdentity { identity, until, provider, warning } =
-            known.map_err(|problem| refused(problem.to_string()))?;
+            authenticated.map_err(|problem| refused(problem.to_string()))?;
         return Ok((Bearer { proof: Proof::Provider(provider), until, warning }, identity));
     }
-    let known = rights.authenticate(token.expose_secret(), now);
-    let (identity, until) = known.map_err(|problem| refused(problem.to_string()))?;
+    let authenticated = rights.authenticate(token.expose_secret(), now);
+    let (identity, until) = authenticated.map_err(|problem| refused(problem.to_string()))?;
     Ok((Bearer { proof: Proof::Own(Arc::new(token)), until, warning: None }, identity))
 }

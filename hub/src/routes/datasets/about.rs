@@ -37,6 +37,7 @@ pub(crate) struct AboutQuery {
     wait: u64,
 }
 
+/// The version that `reference` names, or the current version without a reference. `None` if the dataset has none yet.
 fn version<'a>(dataset: &'a Dataset, reference: Option<&str>) -> Result<Option<&'a Version>, ApiError> {
     let Some(status) = &dataset.status else { return Ok(None) };
     let Some(reference) = reference.filter(|text| !text.is_empty()) else { return Ok(status.current_version()) };
@@ -44,7 +45,8 @@ fn version<'a>(dataset: &'a Dataset, reference: Option<&str>) -> Result<Option<&
     found.map(Some).map_err(|why| ApiError::NoSuchVersion { dataset: dataset.metadata.name.clone(), why })
 }
 
-/// `GET about`.
+/// `GET about`: a dataset's owner and description and, as far as the caller's rights allow, its readers, tables and
+/// README. Can wait a few seconds for the tables to be read.
 pub(crate) async fn show(
     State(state): State<RoutesState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -87,12 +89,14 @@ pub(crate) async fn show(
     if may_read {
         Box::pin(add_contents(&state, &dataset, shown, &query, &mut about)).await?;
     }
-    let loaded =
-        query.version.as_ref().and(about.version).map_or_else(|| name.clone(), |number| format!("{name}@{number}"));
-    about.python = loading::python_line(namespace, &loaded, about.contents.as_ref());
+    // The Python example names a version only if the request did.
+    let pinned_version = query.version.as_ref().and(about.version);
+    let reference = pinned_version.map_or_else(|| name.clone(), |number| format!("{name}@{number}"));
+    about.python = loading::python_line(namespace, &reference, about.contents.as_ref());
     Ok(Json(about))
 }
 
+/// The users and groups that may read a dataset's files, without the group of administrators.
 fn readers(extensions: &Extensions, namespace: &str, files: ActionTarget<'_>) -> Vec<Reader> {
     let (_, rights) = caller(extensions);
     let policy = rights.policy();
@@ -111,6 +115,7 @@ async fn read(state: &RoutesState, version: &Version) -> Result<Option<Result<Co
     Ok(Some(contents.map_err(|error| format!("the tables of version {} are lost: {error}", version.number))))
 }
 
+/// Adds a version's tables and README to `about` and, if the query has `since`, the changes of its columns since then.
 async fn add_contents(
     state: &RoutesState,
     dataset: &Dataset,

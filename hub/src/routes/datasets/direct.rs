@@ -1,4 +1,4 @@
-//! Tells a reader which agents serve a dataset directly, with an access key for each.
+//! Lists the agents that serve a dataset directly to a reader, with an access key for each.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,7 +43,8 @@ pub(crate) struct AccessQuery {
     root: Option<String>,
 }
 
-/// `POST access`.
+/// `POST access`: the endpoints of the agents that can serve a version of the dataset, best first, each with a new
+/// access key for the caller.
 pub(crate) async fn create(
     State(state): State<RoutesState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -98,34 +99,34 @@ pub(crate) async fn create(
 }
 
 /// The endpoint of each agent, if it answers in time and the reader can use it.
-async fn endpoints(state: &RoutesState, agents: &[Candidate], named: &str) -> Vec<Option<ReadEndpoint>> {
-    let asked = agents.iter().map(|agent| async move {
+async fn endpoints(state: &RoutesState, agents: &[Candidate], requested_cluster: &str) -> Vec<Option<ReadEndpoint>> {
+    let questions = agents.iter().map(|agent| async move {
         // A loopback endpoint is usable from the agent's own machine, or by a user who names the cluster and may have a
         // tunnel to it.
         endpoint(state, &agent.cluster)
             .await
-            .filter(|endpoint| agent.local || agent.cluster == named || !endpoint.is_loopback())
+            .filter(|endpoint| agent.local || agent.cluster == requested_cluster || !endpoint.is_loopback())
     });
-    without_stragglers(asked.collect()).await
+    without_stragglers(questions.collect()).await
 }
 
 /// Awaits the questions concurrently and returns the answers in the same order. After the first answer, the others get
 /// only [`STRAGGLER_TIMEOUT`] to arrive.
 async fn without_stragglers<T>(questions: Vec<impl Future<Output = Option<T>>>) -> Vec<Option<T>> {
-    let mut asked = FuturesUnordered::new();
-    let mut found = Vec::new();
+    let mut pending = FuturesUnordered::new();
+    let mut answers = Vec::new();
     for (at, question) in questions.into_iter().enumerate() {
-        asked.push(async move { (at, question.await) });
-        found.push(None);
+        pending.push(async move { (at, question.await) });
+        answers.push(None);
     }
     let mut deadline = Instant::now() + ASK_TIMEOUT;
-    while let Ok(Some((at, answer))) = timeout_at(deadline, asked.next()).await {
+    while let Ok(Some((at, answer))) = timeout_at(deadline, pending.next()).await {
         if answer.is_some() {
             deadline = deadline.min(Instant::now() + STRAGGLER_TIMEOUT);
         }
-        found[at] = answer;
+        answers[at] = answer;
     }
-    found
+    answers
 }
 
 /// Asks a cluster's agent where it serves direct reads. Returns `None` if the agent serves none, is too old or does not

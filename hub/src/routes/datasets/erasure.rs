@@ -26,7 +26,8 @@ use crate::routes::lookup::{path, subject};
 use crate::routes::state::RoutesState;
 use crate::status::ApiError;
 
-/// `DELETE versions?path=&dryRun=`.
+/// `DELETE versions?path=&dryRun=`: rewrites the manifests of the dataset's versions without `path`, and records the
+/// new roots in its status.
 pub(crate) async fn erase(
     State(state): State<RoutesState>,
     Path((namespace, name)): Path<(String, String)>,

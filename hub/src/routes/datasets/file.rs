@@ -168,7 +168,7 @@ fn ordered_suppliers(
     let mut clusters = BTreeSet::new();
     for Candidate { cluster, source, is_lent, .. } in candidates {
         // Clusters that lack the cloud identity for the source come last. Keep one of them only if there is no other
-        // supplier, so that the client is told why the read is refused.
+        // supplier, so that the client learns why the read is refused.
         if !is_lent && !suppliers.is_empty() {
             break;
         }
@@ -263,12 +263,14 @@ fn is_replaced(dataset: &Dataset, root: Root, sources: &[Source]) -> bool {
     sources.iter().all(|source| source.root.is_none()) && dataset.status.as_ref().is_some_and(is_earlier)
 }
 
+/// The distinct descriptions of the sources, joined with "and", for an error message.
 fn names<'a>(sources: impl Iterator<Item = &'a Source>) -> String {
     Vec::from_iter(sources.map(|source| source.what.as_str()).collect::<BTreeSet<_>>()).join(" and ")
 }
 
 impl Reading {
-    /// Reads the next chunk, which is never empty.
+    /// Reads the next chunk, which is never empty, from the first supplier that delivers it. After the last chunk of a
+    /// whole file, checks the file's digest.
     async fn chunk(&mut self) -> Result<Bytes, ApiError> {
         let this = &*self;
         let health: Vec<&Health> = this.suppliers.iter().map(|supplier| &supplier.health).collect();
@@ -288,6 +290,7 @@ impl Reading {
         Ok(data)
     }
 
+    /// Asks one supplier for the next chunk, and checks the length of its answer.
     async fn chunk_from(&self, supplier: &Supplier) -> Result<Bytes, FileError> {
         let request = supplier.request.get_or_try_init(|| self.request(supplier)).await.map_err(Box::new)?;
         let offset = self.left.start;
@@ -308,6 +311,8 @@ impl Reading {
         Ok(data)
     }
 
+    /// Builds the template of the read requests to a supplier, with the endpoints, secrets and fallbacks that its agent
+    /// needs.
     async fn request(&self, supplier: &Supplier) -> Result<v1::ReadFile, ApiError> {
         let objects = &self.state.objects;
         let source = &supplier.source;

@@ -25,7 +25,8 @@ use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
 use crate::status::ApiError;
 
-/// `GET lineage`.
+/// `GET lineage`: builds the graph of the datasets and jobs in all connected namespaces, and returns the part around
+/// the requested version.
 pub(crate) async fn show(
     State(state): State<RoutesState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -33,8 +34,8 @@ pub(crate) async fn show(
     caller: Extensions,
 ) -> Result<Json<Lineage>, ApiError> {
     let objects = &state.objects;
-    let mut asked = Box::new(dataset(objects, &namespace, &name).await?);
-    let version = query.for_listing().resolve(&asked)?;
+    let mut requested = Box::new(dataset(objects, &namespace, &name).await?);
+    let version = query.for_listing().resolve(&requested)?;
     let namespaces = connected_namespaces(&state, &namespace).await?;
     let mut graph = Graph::default();
     // Collect the datasets with a new version that the leader has not yet compared with the earlier versions.
@@ -51,16 +52,16 @@ pub(crate) async fn show(
     }
     let get = state.blocks.getter();
     let compare = move || {
-        let all = uncompared.iter_mut().chain([&mut *asked]);
+        let all = uncompared.iter_mut().chain([&mut *requested]);
         all.filter_map(|dataset| dataset.status.as_mut()).for_each(|status| unchanged_files::compare(status, &get));
-        Ok((uncompared, asked))
+        Ok((uncompared, requested))
     };
-    let (compared, asked) = tree::reading(&state, compare).await?;
+    let (compared, requested) = tree::reading(&state, compare).await?;
     compared.iter().for_each(|dataset| graph.add_dataset(dataset));
     for namespace in &namespaces {
         visit(objects, &caller, namespace, &["inputs"], |process| graph.add_process(process)).await?;
     }
-    let mut lineage = graph.lineage(&asked, version.map(|version| version.number));
+    let mut lineage = graph.lineage(&requested, version.map(|version| version.number));
     mark_deleted(objects, &caller, &namespace, &mut lineage).await?;
     Ok(Json(lineage))
 }
@@ -75,13 +76,14 @@ async fn connected_namespaces(state: &RoutesState, namespace: &str) -> Result<BT
     }
     const EDGES: &str = "select distinct input_namespace, namespace from lineage where input_namespace != namespace";
     let edges: Vec<Edge> = state.rows(EDGES, &RowFilter::All).await?;
-    let mut found = BTreeSet::from([namespace.to_owned()]);
+    let mut connected = BTreeSet::from([namespace.to_owned()]);
+    // Follow any edge that has exactly one end in the set, until there is none.
     while let Some(edge) =
-        edges.iter().find(|edge| found.contains(&edge.namespace) != found.contains(&edge.input_namespace))
+        edges.iter().find(|edge| connected.contains(&edge.namespace) != connected.contains(&edge.input_namespace))
     {
-        found.extend([edge.namespace.clone(), edge.input_namespace.clone()]);
+        connected.extend([edge.namespace.clone(), edge.input_namespace.clone()]);
     }
-    Ok(found)
+    Ok(connected)
 }
 
 /// Marks the versions whose datasets have been deleted. A dataset that the caller may not get is left unmarked.

@@ -1,4 +1,4 @@
-//! Tells the reader of a dataset which clusters run on their machine, so that mounting needs no right to list clusters.
+//! Lists the clusters that run on a reader's machine, so that mounting a dataset needs no right to list clusters.
 
 use axum::Json;
 use axum::extract::{Query, State};
@@ -20,7 +20,7 @@ pub(crate) struct MachineQuery {
     any_state: bool,
 }
 
-/// `GET clusters`.
+/// `GET clusters`: the names of the clusters whose agents run on the given machine.
 pub(crate) async fn clusters(
     State(state): State<RoutesState>,
     Query(MachineQuery { machine, any_state }): Query<MachineQuery>,

@@ -1,6 +1,6 @@
 //! Accepts OpenLineage run events, and records each finished run in the datasets that it has written.
 //!
-//! [`open_runs`] keeps what the earlier events of a run have said.
+//! [`open_runs`] stores the data from the earlier events of a run.
 //!
 //! Invariants: a location is matched only to datasets that the caller sees; a run is recorded only if the caller may
 //! change each of its outputs.
@@ -66,7 +66,8 @@ struct Match {
     version: Option<String>,
 }
 
-/// `POST /api/v1/lineage`.
+/// `POST /api/v1/lineage`. An event that ends a run records that run in its output datasets. Any other event is stored
+/// until the run ends.
 pub(crate) async fn accept(
     State(state): State<RoutesState>,
     extensions: Extensions,
@@ -78,6 +79,7 @@ pub(crate) async fn accept(
     let user = who.user_info().ok_or(ApiError::Unauthorized)?.user;
     let now = state.issuer.clock.now();
     let open = open_runs::Key::new(user, id);
+    // The event has no outcome, so the run has not ended.
     if event.has_failed().is_none() {
         open.add(&state.objects, &event, now).await?;
         return Ok(Json(Recorded::default()));
@@ -92,6 +94,7 @@ pub(crate) async fn accept(
     Ok(Json(report.recorded))
 }
 
+/// Parses an event, and decompresses it first if it begins with the magic bytes of gzip.
 fn parse(body: &[u8]) -> Result<Event, ApiError> {
     let invalid =
         |why: &dyn std::error::Error| ApiError::BadRequest(format!("the body is no OpenLineage event: {why}"));
@@ -115,6 +118,7 @@ struct Report<'a> {
 }
 
 impl Report<'_> {
+    /// Records a finished run, with its inputs, as the producer in each dataset that its outputs belong to.
     async fn record(&mut self, run: &Run, has_start: bool, mut producer: Producer) -> Result<(), ApiError> {
         let started = run.started.unwrap_or(self.now);
         let mut outputs = BTreeSet::new();
@@ -135,8 +139,9 @@ impl Report<'_> {
             named.map_err(|why| ApiError::NoSuchVersion { dataset: name.clone(), why })?;
         }
         for Match { namespace, name, version } in outputs {
-            let mut own = producer.clone();
-            own.inputs.iter_mut().filter(|id| id.namespace == namespace).for_each(|id| id.namespace.clear());
+            let mut stored = producer.clone();
+            // Inputs in the output's own namespace are stored without a namespace.
+            stored.inputs.iter_mut().filter(|id| id.namespace == namespace).for_each(|id| id.namespace.clear());
             let edit = |dataset: &mut Dataset| {
                 let status = dataset.status.get_or_insert_default();
                 let number = version
@@ -144,7 +149,7 @@ impl Report<'_> {
                     .map(|reference| status.resolve(reference).map(|version| version.number))
                     .transpose()?;
                 let start_version = version_at(status, started).filter(|_| has_start).map(|version| version.number);
-                let run = Producer { start_version, ..own.clone() };
+                let run = Producer { start_version, ..stored.clone() };
                 reported::record(status, &run, number, rescan::request_soon).map_err(Refusal::Busy)?;
                 Ok(status.version)
             };
@@ -228,12 +233,14 @@ impl Report<'_> {
         is_input: bool,
     ) -> Result<Vec<(&'p Place, Vec<Match>)>, ApiError> {
         // Query for every URI that could contain one of the places, and then pick the innermost match for each place.
-        let around = |place: &Place| if let Place::Location(uri) = place { containing_uris(uri) } else { Vec::new() };
-        let uris =
-            Vec::from_iter(places.iter().flat_map(around).filter(|uri| !uri.contains('\0')).collect::<BTreeSet<_>>());
+        let enclosing_uris =
+            |place: &Place| if let Place::Location(uri) = place { containing_uris(uri) } else { Vec::new() };
+        let uris = Vec::from_iter(
+            places.iter().flat_map(enclosing_uris).filter(|uri| !uri.contains('\0')).collect::<BTreeSet<_>>(),
+        );
         let mut holders: Vec<Holder> = Vec::new();
-        for some in uris.chunks(URIS_AT_ONCE) {
-            let literals: Vec<String> = some.iter().map(|uri| sql_literal(uri)).collect();
+        for batch in uris.chunks(URIS_AT_ONCE) {
+            let literals: Vec<String> = batch.iter().map(|uri| sql_literal(uri)).collect();
             let tables = [
                 Some(("null", "sources", "1")),
                 is_input.then_some(("version", "copies", "kind in ('home', 'mirror')")),
@@ -251,16 +258,16 @@ impl Report<'_> {
             if let Place::Dataset { namespace, name, version } = place.clone() {
                 return vec![Match { namespace, name, version }];
             }
-            let uris = around(place);
+            let uris = enclosing_uris(place);
             let containing = holders.iter().filter(|holder| uris.contains(&holder.uri));
             let depth = |holder: &Holder| holder.uri.matches('/').count();
             let innermost = containing.clone().map(depth).max();
-            let of = |holder: &Holder| Match {
+            let to_match = |holder: &Holder| Match {
                 namespace: holder.namespace.clone(),
                 name: holder.dataset.clone(),
                 version: holder.version.map(|number| number.to_string()),
             };
-            containing.filter(|holder| Some(depth(holder)) == innermost).map(of).collect()
+            containing.filter(|holder| Some(depth(holder)) == innermost).map(to_match).collect()
         };
         Ok(places.iter().map(|place| (place, matches(place))).collect())
     }

@@ -18,6 +18,7 @@ use crate::status::{ApiError, Subject};
 
 type Name = Path<(String, String)>;
 
+/// Serves the file report in a dataset's status, with the paths that a cutover has excluded.
 pub(crate) async fn of_dataset(State(state): State<RoutesState>, name: Name) -> Result<Response, ApiError> {
     let dataset = read::<Dataset>(&state, name).await?;
     let excluded = dataset.cutover().map(|cutover| cutover.excluded_paths().collect());
@@ -33,6 +34,7 @@ pub(crate) async fn of_operation<O: Operation>(
     respond(&state, vec![(None, report)], None).await
 }
 
+/// Serves a migration's reports: those from the checks of its copies, and those of its pass.
 pub(crate) async fn of_migration(State(state): State<RoutesState>, name: Name) -> Result<Response, ApiError> {
     let status = read::<DataMigrate>(&state, name).await?.status.unwrap_or_default();
     let checked = status.copies.into_iter().map(|copy| (Some(copy.uri), copy.report));
@@ -141,9 +143,9 @@ async fn respond(
             let Ok(root) = summary.rows_root.parse() else { continue };
             for row in file_report::read(root, &get) {
                 let row = row.map_err(|error| error.to_string());
-                let is_open = match row
-                    .and_then(|row| serde_json::from_str::<Map<_, _>>(&row).map_err(|error| error.to_string()))
-                {
+                let row =
+                    row.and_then(|row| serde_json::from_str::<Map<_, _>>(&row).map_err(|error| error.to_string()));
+                let is_open = match row {
                     Ok(row) if !is_counted(&summary, &row) => continue,
                     Ok(row) => {
                         let Some(mut row) = after_cutover(row, cutover.as_ref()) else { continue };

@@ -23,7 +23,7 @@ use crate::status::ApiError;
 const PATIENCE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// `POST scan`.
+/// `POST scan`: requests a scan of the dataset's sources if they can be scanned, and then waits for it like `GET scan`.
 pub(crate) async fn request(
     State(state): State<RoutesState>,
     Path(names): Path<(String, String)>,
@@ -41,7 +41,8 @@ pub(crate) async fn request(
     wait(State(state), Path(names)).await
 }
 
-/// `GET scan`.
+/// `GET scan`: waits a few seconds for the dataset's scan. The response is also `done` if no scan is possible, and then
+/// has a `warning`.
 pub(crate) async fn wait(
     State(state): State<RoutesState>,
     Path((namespace, name)): Path<(String, String)>,

@@ -123,8 +123,11 @@ fn is_held(dataset: &Dataset) -> bool {
     dataset.status.as_ref().is_some_and(|status| status.write_hold.is_some())
 }
 
+/// Whether `source` is still one of the sources of the dataset.
 fn has_source(dataset: &Dataset, source: &Endpoint) -> bool {
-    route::mount_endpoints(dataset).iter().any(|now| now.uri == source.uri && now.server() == source.server())
+    route::mount_endpoints(dataset)
+        .iter()
+        .any(|current| current.uri == source.uri && current.server() == source.server())
 }
 
 fn switched() -> ApiError {
@@ -154,6 +157,8 @@ async fn update(
 }
 
 impl Writable {
+    /// Reads a dataset for direct access to its sources. Fails if the name includes a version, or if the dataset or the
+    /// grants do not allow writing.
     async fn open(state: &RoutesState, (namespace, name): &(String, String)) -> Result<Box<Self>, ApiError> {
         if name.contains('@') {
             return Err(read_only(name, "a version never changes; leave out the @ and what follows"));
@@ -171,6 +176,8 @@ impl Writable {
         read_only(&self.dataset.metadata.name, why)
     }
 
+    /// A handle to the path `inside` of a source, through an agent that may write there. The cluster that scans the
+    /// sources is preferred.
     async fn remote(&self, (endpoint, inside): (&Endpoint, RelativePath)) -> Result<Box<Remote>, ApiError> {
         let objects = &self.state.objects;
         let meta = &self.dataset.metadata;
@@ -199,15 +206,18 @@ impl Writable {
         Remote::new(&self.state, &cluster, Some(key), &confined[0], inside).await
     }
 
+    /// A handle for reading `path` in the source that has it.
     async fn readable(&self, path: &RelativePath) -> Result<Box<Remote>, ApiError> {
         let missing = || refused(StatusCode::NOT_FOUND, "NotFound", format!("no source has \"{path}\""));
         self.remote(self.sources.locate(path).ok_or_else(missing)?).await
     }
 
+    /// A handle for writing or removing the path `text` in its source.
     async fn replaceable(&self, text: &str) -> Result<Box<Remote>, ApiError> {
         self.remote(self.sources.replaceable(&path(Some(text))?).map_err(|why| self.read_only(&why))?).await
     }
 
+    /// Fails if the dataset is `ReadWriteOnce` and a mount already writes to it.
     async fn check_single_writer(&self) -> Result<(), ApiError> {
         if access(&self.dataset.spec.access_modes) != WriteAccess::Once {
             return Ok(());
@@ -268,6 +278,8 @@ impl Writable {
         Ok(Json(json!({ "change": task.await.map_err(stopped)?? })))
     }
 
+    /// Counts a change in the dataset's status, so that a scan follows, and returns the change's number. Waits while a
+    /// cutover holds writes, and fails if the source was switched.
     async fn count(&self, source: &Endpoint) -> Result<u64, ApiError> {
         let meta = &self.dataset.metadata;
         let deadline = Instant::now() + HOLD_TIMEOUT;
@@ -275,12 +287,12 @@ impl Writable {
             |why: String| ApiError::Timeout { message: format!("the change was made, but is not confirmed: {why}") };
         while Instant::now() < deadline {
             let record = |status: &mut DatasetStatus| status.write_hold.is_none() && rescan::record_change(status);
-            let now = update(&self.state, (&meta.namespace, &meta.name), record).await;
-            let now = now.map_err(|error| unconfirmed(error.to_string()))?;
-            if !has_source(&now, source) {
+            let current = update(&self.state, (&meta.namespace, &meta.name), record).await;
+            let current = current.map_err(|error| unconfirmed(error.to_string()))?;
+            if !has_source(&current, source) {
                 return Err(switched());
-            } else if !is_held(&now) {
-                return Ok(now.status.map_or(0, |status| status.scan.source_changes));
+            } else if !is_held(&current) {
+                return Ok(current.status.map_or(0, |status| status.scan.source_changes));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

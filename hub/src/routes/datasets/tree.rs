@@ -137,6 +137,7 @@ pub(crate) async fn list(
     Ok(axum::Json(json!({ "root": root, "path": directory.as_str(), "items": items, "next": next })).into_response())
 }
 
+/// The JSON of an entry in a listing. A directory also has the totals of its subtree.
 fn named(name: &str, item: &Item) -> Value {
     let mut shown = entry(&item.entry());
     shown["name"] = json!(name);
@@ -183,21 +184,21 @@ pub(crate) async fn diff(
     let [from, to] = [from, to].map(|root| with_digests(&dataset, root).unwrap_or(root));
     let stored = state.blocks.getter();
     let get = move |hash: &BlockHash| if *hash == empty.block() { Some(empty_block.clone()) } else { stored(hash) };
-    let (compared, known) = tokio::sync::oneshot::channel();
+    let (compared, has_all_digests) = tokio::sync::oneshot::channel();
     let lines = stream_lines(&state, move |send| {
         let _ = compared.send(has_digests(from, &get) && has_digests(to, &get));
         let renames = if query.renames { Renames::between(from, to, &get) } else { Renames::default() };
         compare(from, to, &renames, &get, send);
     });
     let lines = lines.await?;
-    let compared = if known.await == Ok(true) { "contents" } else { "metadata" };
+    let compared = if has_all_digests.await == Ok(true) { "contents" } else { "metadata" };
     Ok(([("fluvial-compared", compared)], lines).into_response())
 }
 
 /// The manifest of the same version in which every file has a digest, if there is one.
 fn with_digests(dataset: &Dataset, root: Root) -> Option<Root> {
-    let known = dataset.status.as_ref()?.version_of(&root.to_string())?.digests();
-    known.root.parse().ok().filter(|_| known.missing == 0)
+    let digests = dataset.status.as_ref()?.version_of(&root.to_string())?.digests();
+    digests.root.parse().ok().filter(|_| digests.missing == 0)
 }
 
 /// Streams the JSON lines that `work` sends from a blocking thread. Sending returns false once the client has
@@ -227,6 +228,8 @@ fn has_digests(root: Root, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> bool {
     files.take(1000).all(|(_, entry)| entry.digest().is_some())
 }
 
+/// Sends one JSON line for each difference between two versions, until `send` returns false. A renamed file gets one
+/// line, at its new path.
 fn compare(
     from: Root,
     to: Root,
@@ -244,6 +247,7 @@ fn compare(
     }
 }
 
+/// The JSON line for a difference. `old_path` is set if an added file was renamed from that path.
 fn line(difference: &Difference, old_path: Option<&RelativePath>) -> Value {
     let path = difference.path.as_str();
     match &difference.change {

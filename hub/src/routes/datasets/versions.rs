@@ -85,9 +85,9 @@ pub(crate) async fn list(
 ) -> Result<Json<Value>, ApiError> {
     let mut dataset = dataset(&state.objects, &namespace, &name).await?;
     start_history(dataset.status.get_or_insert_default(), state.issuer.clock.now());
-    let asked = query.resolve(&dataset)?;
+    let requested = query.resolve(&dataset)?;
     let all = dataset.status.iter().flat_map(|status| &status.versions);
-    let chosen = all.filter(|version| asked.as_ref().is_none_or(|asked| asked.number == version.number));
+    let chosen = all.filter(|version| requested.as_ref().is_none_or(|requested| requested.number == version.number));
     let items: Vec<VersionInfo> = chosen.map(|version| describe(&dataset, version)).collect();
     let mut kept_bytes = BTreeMap::<&str, u64>::new();
     for copy in dataset.status.iter().flat_map(|status| &status.homes).filter(|copy| copy.kept_bytes > 0) {
@@ -104,7 +104,8 @@ pub(crate) async fn list(
     Ok(Json(answer))
 }
 
-/// `PUT tags`.
+/// `PUT tags`: sets a tag on a version. With `force` but without `allowLoss`, it refuses to move a tag if that would
+/// lose a version's last copy.
 pub(crate) async fn tag(
     State(state): State<RoutesState>,
     name: Name,
@@ -125,7 +126,7 @@ pub(crate) async fn tag(
     update(&state, name, &caller, ("update", "datasets/tags"), &edit).await
 }
 
-/// `DELETE tags`.
+/// `DELETE tags`: removes a tag. Without `allowLoss`, it refuses if that would lose a version's last copy.
 pub(crate) async fn untag(
     State(state): State<RoutesState>,
     name: Name,
@@ -142,7 +143,7 @@ pub(crate) async fn untag(
     update(&state, name, &caller, ("delete", "datasets/tags"), &edit).await
 }
 
-/// `PUT rollback`.
+/// `PUT rollback`: rolls the dataset back to the version that the query names.
 pub(crate) async fn roll_back(
     State(state): State<RoutesState>,
     Path((namespace, name)): Name,
@@ -159,7 +160,7 @@ pub(crate) async fn roll_back(
     update(&state, Path((namespace, name)), &caller, ("update", "datasets/rollback"), &edit).await
 }
 
-/// `DELETE rollback`.
+/// `DELETE rollback`: ends the dataset's rollback.
 pub(crate) async fn release(
     State(state): State<RoutesState>,
     name: Name,

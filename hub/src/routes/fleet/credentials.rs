@@ -92,6 +92,7 @@ pub(crate) async fn create(
     }
 }
 
+/// Issues a certificate for the user and their groups, and responds with it and the CA.
 async fn certificate(
     state: &RoutesState,
     user: &Stored<User>,
@@ -117,6 +118,7 @@ fn refused(error: IssueError) -> ApiError {
     }
 }
 
+/// Creates a bearer token for the user and responds with it. Only the hash of its secret is stored.
 async fn token(
     state: &RoutesState,
     user: &Stored<User>,
@@ -169,9 +171,10 @@ pub(crate) async fn revoke(
     identity.check().map_err(|error| ApiError::BadRequest(error.to_string()))?;
     let mut ops = vec![revoke_user(&*state.objects.store, &name, state.issuer.clock.now()).await?];
     let tokens = state.objects.list::<UserToken>(Consistency::Linearizable).await?;
-    let own = tokens.into_iter().filter(|token| token.object.spec.user == name);
-    ops.extend(own.map(|token| Op::Delete { key: token.object.key() }));
-    let taken = ops.len() - 1;
+    let user_tokens = tokens.into_iter().filter(|token| token.object.spec.user == name);
+    ops.extend(user_tokens.map(|token| Op::Delete { key: token.object.key() }));
+    // The first operation revokes the certificates, and each other one deletes a token.
+    let token_count = ops.len() - 1;
     let origin = Origin::of(request.extensions());
     let (_, rights) = caller(request.extensions());
     let entry =
@@ -181,7 +184,7 @@ pub(crate) async fn revoke(
         state.objects.store.txn(Txn { ops: part.to_vec(), audit: vec![entry.clone()], ..Txn::default() }).await?;
     }
     rights.catch_up(&*state.objects.store).await;
-    let mut response = (StatusCode::OK, axum::Json(json!({ "user": name, "tokens": taken }))).into_response();
+    let mut response = (StatusCode::OK, axum::Json(json!({ "user": name, "tokens": token_count }))).into_response();
     let extensions = request.into_parts().0.extensions;
     warn_of_work(&state.objects, &extensions, &name, &mut response).await;
     Ok(response)

@@ -65,6 +65,7 @@ pub(crate) async fn show(
     Ok(Json(json!({ "items": items })))
 }
 
+/// Adds all objects of one kind to the analysis, with the folders that their options name through Secrets.
 async fn add_objects(
     objects: &Objects,
     kind: &str,

@@ -72,6 +72,7 @@ pub(crate) async fn list(State(state): State<RoutesState>, RawQuery(query): RawQ
     .into_response()
 }
 
+/// A hub's state and the measurements of its machine. This hub answers without a network call.
 async fn ask(state: &RoutesState, hub: &Hub) -> Result<(v1::HubState, Option<Machine>), tonic::Status> {
     let is_own = hub.id == state.peers.own();
     let answer = if is_own { state.metrics.own.describe().await } else { state.peers.describe(hub).await? };

@@ -46,7 +46,7 @@ struct RotationRequest {
     now: bool,
 }
 
-/// `GET hubs/keys`.
+/// `GET hubs/keys`: the id of each shared key, and the progress of its rotation.
 pub(crate) async fn show(State(state): State<RoutesState>) -> Result<Response, ApiError> {
     let mut keys = serde_json::Map::new();
     for key in SharedKey::ALL {
@@ -55,6 +55,7 @@ pub(crate) async fn show(State(state): State<RoutesState>) -> Result<Response, A
     Ok(axum::Json(Value::Object(keys)).into_response())
 }
 
+/// A key's id in use and, during a rotation, the phase and what the rotation is waiting for.
 async fn described(state: &RoutesState, key: SharedKey) -> Result<Value, ApiError> {
     let Some(progress) = leader::rotation_status(&state.objects, key, state.issuer.clock.now()).await? else {
         let id = state.issuer.keys.in_use(key);
@@ -123,9 +124,10 @@ async fn finish(state: &RoutesState, key: SharedKey, now: bool, extensions: &Ext
         return Err(ApiError::BadRequest("the rotation of the secrets key ends by itself".into()));
     }
     let verified = extensions.get::<Peer>().and_then(|peer| peer.verified.as_ref());
-    let own = verified.and_then(|verified| verified.authority).map(fluvial_certs::SpkiPin::to_hex);
+    let caller_ca = verified.and_then(|verified| verified.authority).map(fluvial_certs::SpkiPin::to_hex);
     let rotation = stored(&state.objects, key).await?;
-    if rotation.is_some_and(|(rotation, _)| own.is_some_and(|own| own == rotation.former)) && !now {
+    let uses_former_ca = rotation.is_some_and(|(rotation, _)| caller_ca.is_some_and(|pin| pin == rotation.former));
+    if uses_former_ca && !now {
         return Err(ApiError::NotNow {
             message: "your own certificate is from the CA that is being retired: create a new kubeconfig first \
                       (`fluvial user kubeconfig`, or `fluvial user create`), and use that one"

@@ -44,6 +44,7 @@ const TIMES: [(Family, &str); 3] = [
     (families::LAST_HUB_SNAPSHOT, attention::LAST_HUB_SNAPSHOT),
 ];
 
+/// Serves the Prometheus metrics. If the catalog cannot be queried, the remaining metrics of the fleet are left out.
 pub(crate) async fn scrape(State(state): State<RoutesState>) -> Response {
     let sources = &state.metrics;
     let leaf = sources.own.credentials.current().bundle.verified(state.issuer.keys.trust_domain());
@@ -60,6 +61,7 @@ pub(crate) async fn scrape(State(state): State<RoutesState>) -> Response {
     ([(http::header::CONTENT_TYPE, CONTENT_TYPE)], scrape.into_text()).into_response()
 }
 
+/// Adds this hub's own metrics: membership, sessions, disk, memory and leadership.
 async fn own(state: &RoutesState, scrape: &mut Scrape) {
     let hubs = state.peers.hubs();
     for (role, voter) in [("voter", true), ("learner", false)] {
@@ -81,15 +83,15 @@ async fn own(state: &RoutesState, scrape: &mut Scrape) {
     scrape.sample(&families::TERM, &[], leadership.term);
 }
 
+/// Adds the metrics of the fleet, each from an SQL query on the catalog.
 async fn fleet(catalog: &QueryEngine, scrape: &mut Scrape) -> Result<(), QueryError> {
     // The condition goes into a `case`, because only there does SQLite stop evaluating at the first false term.
     let count = |condition| {
         format!("select kind, sum(case when {condition} then 1 else 0 end) as n from operations o group by kind")
     };
     let counts = OPERATIONS.map(|(family, condition)| (family, count(condition)));
-    for (family, sql) in
-        FLEET.iter().map(|(family, sql)| (*family, (*sql).to_owned())).chain(counts).collect::<Vec<_>>()
-    {
+    let queries: Vec<_> = FLEET.iter().map(|(family, sql)| (*family, (*sql).to_owned())).chain(counts).collect();
+    for (family, sql) in queries {
         for row in rows(catalog, &sql).await? {
             let labels: Vec<&str> =
                 family.labels.iter().map(|label| row[*label].as_str().unwrap_or_default()).collect();

@@ -79,7 +79,7 @@ fn refused(error: SaveError) -> ApiError {
     }
 }
 
-/// `GET hubs/recovery`.
+/// `GET hubs/recovery`: whether the grace period after a restore is running, and when it ends.
 pub(crate) async fn recovery(State(state): State<RoutesState>) -> Result<Response, ApiError> {
     let recovery = recovery::in_progress(&state.objects).await?.map(|(recovery, _)| recovery);
     let until = recovery.as_ref().and_then(|recovery| recovery.until);

@@ -47,7 +47,8 @@ impl Api {
         allowed(&self.extensions, verb, on, None)
     }
 
-    /// A `PATCH` is a merge patch.
+    /// Sends a request to the REST API as the caller, collects its warnings, and returns the response's JSON. A `PATCH`
+    /// is a merge patch.
     pub(super) async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, ApiError> {
         let media_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, media_type);
@@ -73,7 +74,7 @@ impl Api {
         Ok(answer)
     }
 
-    /// The warnings of the calls since the last time, each once.
+    /// Takes the warnings that the calls have collected so far, without duplicates.
     pub(super) fn take_warnings(&self) -> Vec<String> {
         std::mem::take(&mut *self.warnings.locked())
     }

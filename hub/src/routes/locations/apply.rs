@@ -32,7 +32,8 @@ struct Write<'a> {
 }
 
 impl<'a> Write<'a> {
-    /// `None` if neither the object nor its Secret changes.
+    /// The write that creates `planned`, or patches the stored object `known` to match it. `None` if neither the object
+    /// nor its Secret changes.
     fn of<R: Resource>(planned: &R, known: Option<&R>, plan: &'a Plan) -> Result<Option<Self>, ApiError> {
         let meta = planned.meta();
         let owner = format!("{}.{}", R::INFO.singular, meta.name);
@@ -55,6 +56,7 @@ impl<'a> Write<'a> {
         Ok(Some(Self { info: R::INFO, object, is_new: known.is_none(), secret }))
     }
 
+    /// Creates or patches the object. `query` is appended to the URL.
     async fn send(&self, api: &Api, query: &str) -> Result<Value, ApiError> {
         let [namespace, name] =
             ["namespace", "name"].map(|field| self.object["metadata"][field].as_str().unwrap_or_default());
@@ -66,6 +68,8 @@ impl<'a> Write<'a> {
         }
     }
 
+    /// Writes the object, and creates, replaces or deletes the Secret with its options. That Secret is then owned by
+    /// the object.
     async fn store(&self, api: &Api) -> Result<(), ApiError> {
         let Some(secret) = self.secret else { return self.send(api, "").await.map(drop) };
         let all = collection(&Secret::INFO, &secret.namespace);
@@ -147,6 +151,7 @@ pub(super) async fn check(api: &Api, namespace: &str, known: &Known, plan: &Plan
     Ok(())
 }
 
+/// Writes a plan's Storages, datasets and Secrets, and then hands over its copies.
 pub(super) async fn store(state: &RoutesState, api: &Api, known: &Known, plan: &Plan) -> Result<(), ApiError> {
     for write in writes(known, plan)? {
         write.store(api).await?;
@@ -165,6 +170,8 @@ pub(super) async fn store(state: &RoutesState, api: &Api, known: &Known, plan: &
     Ok(())
 }
 
+/// One attempt to move the record of a copy to the dataset `to`, in a single transaction. Returns false if it must be
+/// tried again.
 async fn try_handover(state: &RoutesState, api: &Api, to: &Dataset, handover: &Handover) -> Result<bool, ApiError> {
     let action = AuditAction::of_fleet("transfer", "datasets/copies", &handover.from);
     let objects = state.objects.recorded(&Origin::of(&api.extensions), action, 200, &state.issuer.clock);

@@ -44,6 +44,8 @@ enum Depth {
     Probe,
 }
 
+/// The DataMigrate that the request's `sync` describes, if any. Its mode defaults to sync, and its version comes from a
+/// source of the form `NAME@VERSION`.
 fn operation(request: &LocationRequest) -> Result<Option<DataMigrate>, ApiError> {
     let Some(given) = &request.sync else { return Ok(None) };
     let refuse = |why: &str| ApiError::BadRequest(format!("`sync` {why}"));
@@ -62,6 +64,8 @@ fn operation(request: &LocationRequest) -> Result<Option<DataMigrate>, ApiError>
 }
 
 impl Command {
+    /// Sorts a request's arguments into names and locations, and has agents try each location. A repeat of an earlier
+    /// command skips the probes of servers.
     pub(super) async fn new(
         state: &RoutesState,
         api: &Api,
@@ -249,6 +253,8 @@ impl Command {
     }
 }
 
+/// The message for a location that the caller may not use. If it asks for the agent's cloud identity, the message
+/// suggests using one's own keys.
 fn forbidden(end: &End, error: &ApiError) -> String {
     if !lending::asks(&end.uri, &end.options) {
         return error.to_string();

@@ -13,6 +13,7 @@ use crate::routes::datasets::report;
 use crate::routes::state::RoutesState;
 use crate::status::ApiError;
 
+/// Has the agent of `cluster` compare two locations, and puts the result into `answer`.
 pub(super) async fn run(
     state: &RoutesState,
     cluster: &str,

@@ -61,6 +61,8 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
+/// Starts an inspection at a cluster's agent and polls until it has a result. Errors are retried until the agent has
+/// not answered for `PATIENCE`.
 pub(super) async fn inspect<T: DeserializeOwned>(
     state: &RoutesState,
     cluster: &str,
@@ -76,6 +78,7 @@ pub(super) async fn inspect<T: DeserializeOwned>(
     let mut answered = started;
     loop {
         match Box::pin(ask(state, cluster, Question::Inspect(request.clone()))).await {
+            // An empty reply means that the inspection is still running.
             Ok(data) if data.is_empty() => {
                 request = poll.clone();
                 answered = Instant::now();

@@ -36,7 +36,7 @@ async fn rows(state: &RoutesState, sql: &str) -> Result<Vec<Row>, ApiError> {
     serde_json::from_slice(&state.catalog.query(sql, Format::Json, &RowFilter::All).await?.bytes).map_err(internal)
 }
 
-/// The objects below a prefix of the store that are wanted.
+/// The objects below a prefix of the store for which `is_wanted` returns true.
 async fn select<R: Resource>(
     objects: &Objects,
     prefix: &str,
@@ -54,7 +54,9 @@ fn by_name<R: Resource>(objects: Vec<R>) -> BTreeMap<String, R> {
     objects.into_iter().map(|object| (object.meta().name.clone(), object)).collect()
 }
 
-/// The datasets whose sources or copies may lie above or below a location, or that have a name which it might get.
+/// An SQL query for the datasets whose sources or copies may lie above or below a location, or that have a name which
+/// it might get.
+///
 /// Schemes and servers have several spellings, so the query only finds candidates.
 fn datasets_near(namespace: &str, uri: &Uri) -> String {
     let own = sql_literal(&format!("{}{}/", uri.authority(), uri.path().trim_end_matches('/')));
@@ -95,6 +97,8 @@ async fn active_operations(state: &RoutesState, namespace: &str) -> Result<Vec<D
     Ok(operations)
 }
 
+/// Reads what planning a command needs: the clusters and Storages that the caller sees or is granted, the rules and
+/// active operations, and the datasets that are named or lie near `uris`.
 pub(super) async fn load(
     state: &RoutesState,
     api: &Api,
@@ -127,7 +131,8 @@ pub(super) async fn load(
     for storage in known.storages.values().filter(is_near) {
         let meta = &storage.metadata;
         let writers = known.operations.iter().filter(|operation| operation.targets().any(|name| name == meta.name));
-        let written = writers.filter_map(DataMigrate::dataset).filter(|(own, _)| *own == namespace);
+        let written =
+            writers.filter_map(DataMigrate::dataset).filter(|(dataset_namespace, _)| *dataset_namespace == namespace);
         names.extend(written.map(|(_, name)| name.to_owned()));
         near.push(storage);
     }
@@ -161,7 +166,7 @@ pub(super) async fn load(
     let placed = known
         .datasets
         .values()
-        .filter(|dataset| placements.iter().any(|by| by.spec.datasets.includes(&dataset.metadata)));
+        .filter(|dataset| placements.iter().any(|placement| placement.spec.datasets.includes(&dataset.metadata)));
     known.in_use.extend(placed.map(|dataset| dataset.metadata.name.clone()));
     known.in_use.extend(mounts.into_iter().map(|mount| mount.spec.dataset));
     Ok(known)

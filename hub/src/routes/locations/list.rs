@@ -10,6 +10,7 @@ use super::probe::{Prepared, as_source};
 use crate::routes::state::RoutesState;
 use crate::status::ApiError;
 
+/// Has the agent of `cluster` list one page of a location, and puts it into `answer`.
 pub(super) async fn page(
     state: &RoutesState,
     cluster: &str,

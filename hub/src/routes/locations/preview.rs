@@ -126,7 +126,7 @@ impl<'a> DryRun<'a> {
         Ok(ended)
     }
 
-    /// Has the dataset scanned if that is due. Returns whether a scan has succeeded.
+    /// Has an agent scan the dataset if a scan is due. Returns whether the last scan succeeded.
     async fn scan(&mut self, name: &str) -> Result<bool, ApiError> {
         let mut dataset = Box::new(self.get::<Dataset>(name).await?);
         let mut has_succeeded = false;
@@ -138,7 +138,8 @@ impl<'a> DryRun<'a> {
         Ok(has_succeeded)
     }
 
-    /// Has a pass estimated. If it reads through a relay, the other agent serves the sources meanwhile.
+    /// Has an agent estimate a pass, and reports the result to the preview. If the pass reads through a relay, the
+    /// other agent serves the sources meanwhile.
     async fn estimate(&self, cluster: &str, work: &Work, assigned: &[(String, Work)]) -> Result<(), ApiError> {
         let relay =
             assigned.iter().find(|(_, other)| matches!(other, Work::Serve(_)) && other.operation() == work.operation());
@@ -156,7 +157,7 @@ impl<'a> DryRun<'a> {
         Ok(self.preview.report(cluster, work, report.unwrap_or_else(|problem| failure(work, problem)))?)
     }
 
-    /// The agent's final report, or why the work has failed.
+    /// Has an agent run `work` as an inspection. Returns its final report, or the problem with which the work failed.
     async fn ask(&self, cluster: &str, work: &Work) -> Result<Result<Report, Problem>, ApiError> {
         let nearby_places = work.preconditions().into_iter().flat_map(Preconditions::endpoints);
         let endpoints: Vec<Endpoint> = work.endpoints().chain(nearby_places).cloned().collect();

@@ -18,12 +18,13 @@ use crate::reads::clusters;
 use crate::routes::state::RoutesState;
 use crate::status::ApiError;
 
-/// An end as an agent is given it.
+/// A source or target in the form that is sent to an agent: its endpoint and the values of its secrets.
 pub(super) struct Prepared {
     pub endpoint: Box<Endpoint>,
     pub secrets: HashMap<String, String>,
 }
 
+/// Builds the endpoint for a source or target, and collects its secret values under their ids.
 fn prepare(asker: &ObjectMeta, end: &End) -> Prepared {
     let endpoint = Box::new(probed::endpoint(asker, &end.uri, &end.options, end.secrets.0.keys()));
     let mut secrets = HashMap::new();
@@ -81,6 +82,7 @@ async fn prepare_for(state: &RoutesState, cluster: &str, asker: &ObjectMeta, end
     }
 }
 
+/// Has an agent try a source or target. If the agent is too old for that, the location counts as usable.
 pub(super) async fn probe(
     state: &RoutesState,
     cluster: &str,

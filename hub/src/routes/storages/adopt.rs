@@ -171,6 +171,8 @@ impl Adopter<'_> {
         allowed(self.extensions, verb, on, None)
     }
 
+    /// Records one found copy in its dataset, and creates the dataset if needed. The copy then counts as an occupant,
+    /// so that no later copy may overlap it.
     async fn adopt(&mut self, found: &FoundCopy) -> Result<Adoption, ApiError> {
         let (namespace, name) = adoption::name_of(found).unwrap_or_default();
         for _ in 0..ATTEMPTS {

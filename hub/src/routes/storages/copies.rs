@@ -1,5 +1,5 @@
-//! Removes a dataset's copies from Storages, or gives the copies to another dataset. A removal only marks the copies;
-//! the planner then tells agents to delete the files.
+//! Removes a dataset's copies from Storages, or transfers them to another dataset. A removal only marks the copies; the
+//! planner then has agents delete the files.
 
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{Extensions, StatusCode};
@@ -22,9 +22,10 @@ use crate::routes::lookup::subject;
 use crate::routes::state::RoutesState;
 use crate::status::ApiError;
 
-/// `DELETE datasets/NAME/copies?storage=&cluster=&check=&allowLoss=&dryRun=`. Each copy leaves `status.homes` when its files are
-/// gone. If the removal is refused later, `status.removal.refusal` says why. With `check=true` the removal stops once
-/// it is approved, which `status.removal.approvedTime` shows.
+/// `DELETE datasets/NAME/copies?storage=&cluster=&check=&allowLoss=&dryRun=`: marks the chosen copies for removal.
+///
+/// Each copy leaves `status.homes` when its files are gone. If the removal is refused later, `status.removal.refusal`
+/// says why. With `check=true` the removal stops once it is approved, which `status.removal.approvedTime` shows.
 pub(crate) async fn remove(
     State(state): State<RoutesState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -63,8 +64,8 @@ pub(crate) async fn remove(
     Ok((StatusCode::ACCEPTED, axum::Json(json!({ "removing": uris }))).into_response())
 }
 
-/// `POST datasets/NAME/copies?to=&dryRun=`. One transaction changes both datasets, so a copy always has exactly one
-/// owner.
+/// `POST datasets/NAME/copies?to=&dryRun=`: transfers a dataset's copies to the dataset `to`. One transaction changes
+/// both datasets, so a copy always has exactly one owner.
 pub(crate) async fn transfer(
     State(state): State<RoutesState>,
     Path((namespace, name)): Path<(String, String)>,

@@ -34,7 +34,8 @@ pub(crate) struct PlaceQuery {
     after: Option<String>,
 }
 
-/// `GET lostsources`, in one namespace or in all.
+/// `GET lostsources`, in one namespace or in all: plans a cutover for each dataset with a source in the lost cluster or
+/// cloud, one page of datasets at a time.
 pub(crate) async fn lost_sources(
     State(state): State<RoutesState>,
     namespace: Option<Path<String>>,
@@ -50,7 +51,6 @@ pub(crate) async fn lost_sources(
     let request = ListRequest {
         prefix: prefix.clone(),
         after: query.after.as_ref().map(|after| format!("{prefix}{after}")),
-
         consistency: Consistency::Linearizable,
         ..ListRequest::page(PAGE)
     };
@@ -105,6 +105,7 @@ pub(crate) async fn loss(
     Ok(Json(loss))
 }
 
+/// Counts an added or changed file as lost, and lists the first `NAMED` by name. Removals and directories are ignored.
 fn count(loss: &mut Loss, difference: &Difference) {
     let (entry, what) = match &difference.change {
         Change::Added(after) => (after, "added"),

@@ -247,6 +247,7 @@ impl Export {
         Ok(totals)
     }
 
+    /// Uploads a file into the export's directory, after checking that the caller's rights have not changed.
     async fn put(&self, name: &str, data: Bytes) -> Result<(), ApiError> {
         if authorize(&self.state, &self.extensions, &self.storage.metadata.name)? != self.filter {
             return Err(ApiError::NotNow { message: "your rights changed during the export: run it again".into() });

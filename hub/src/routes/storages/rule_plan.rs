@@ -39,7 +39,7 @@ pub(crate) struct PlanQuery {
     merge: bool,
 }
 
-/// `POST plan`, with the rule as the body.
+/// `POST plan`: validates the CopyRule in the body, and returns the copies that it would make and their cost.
 pub(crate) async fn create(
     State(state): State<RoutesState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -110,16 +110,16 @@ pub(crate) async fn plan(
 ) -> Result<RulePlan, ApiError> {
     let objects = &state.objects;
     let namespace = &rule.metadata.namespace;
-    let choice = &rule.spec.datasets;
+    let selection = &rule.spec.datasets;
     let mut plan = RulePlan { datasets: selected.len() as u64, spec: rule.spec.clone(), ..RulePlan::default() };
     let given: Vec<String> = selected.iter().map(|dataset| dataset.metadata.name.clone()).collect();
     // Find the stored datasets that the rule selects. A few names are read one by one; otherwise the namespace is
     // listed.
-    if choice.selector.is_some() || choice.names.len() > MAX_ITEMS {
+    if selection.selector.is_some() || selection.names.len() > MAX_ITEMS {
         visit_all(&*objects.store, &Dataset::INFO.namespace_prefix(namespace), Consistency::Linearizable, |page| {
             let all = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
             for dataset in
-                all.filter(|dataset| choice.includes(&dataset.metadata) && !given.contains(&dataset.metadata.name))
+                all.filter(|dataset| selection.includes(&dataset.metadata) && !given.contains(&dataset.metadata.name))
             {
                 plan.datasets += 1;
                 if selected.len() < MAX_ITEMS {
@@ -129,7 +129,7 @@ pub(crate) async fn plan(
         })
         .await?;
     } else {
-        let names: BTreeSet<&String> = choice.names.iter().filter(|name| !given.contains(name)).collect();
+        let names: BTreeSet<&String> = selection.names.iter().filter(|name| !given.contains(name)).collect();
         for name in names {
             selected.extend(
                 objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?.map(|stored| stored.object),
@@ -143,14 +143,8 @@ pub(crate) async fn plan(
         others.extend(objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?.map(|stored| stored.object));
     }
     let grants = &fluvial_hub_core::grants::load(objects).await?;
-    let storages = by_name(
-        objects
-            .list::<Storage>(Consistency::Stale)
-            .await?
-            .into_iter()
-            .map(|stored| stored.object)
-            .chain(given_storages),
-    );
+    let stored_storages = objects.list::<Storage>(Consistency::Stale).await?;
+    let storages = by_name(stored_storages.into_iter().map(|stored| stored.object).chain(given_storages));
     let links = by_name(objects.list::<Link>(Consistency::Stale).await?.into_iter().map(|stored| stored.object));
     let clusters = by_name(clusters(objects, true).await?);
     let now = state.issuer.clock.now();
@@ -187,7 +181,8 @@ pub(crate) async fn plan(
     }
     let copies = || plan.items.iter().flat_map(|item| &item.copies);
     // A total cost is unknown as soon as the cost of one copy is.
-    let total = |of: fn(&PlannedCopy) -> Option<f64>| copies().try_fold(0.0, |sum, copy| Some(sum + of(copy)?));
+    let total =
+        |cost_of: fn(&PlannedCopy) -> Option<f64>| copies().try_fold(0.0, |sum, copy| Some(sum + cost_of(copy)?));
     let totals = (copies().map(|copy| copy.bytes).sum(), total(|copy| copy.cost), total(|copy| copy.cost_per_month));
     (plan.bytes, plan.cost, plan.cost_per_month) = totals;
     plan.keep_seconds = rule.spec.keep_seconds();

@@ -58,7 +58,7 @@ pub(crate) async fn check(
 /// Asks the Storage's own agent to check the Storage, and records the result. Returns whether the agent ran the check.
 pub(crate) async fn check_own(state: &RoutesState, storage: &Storage) -> bool {
     let cluster = &storage.spec.cluster;
-    let found = match state.objects.get::<Cluster>("", cluster, Consistency::Stale).await {
+    let result = match state.objects.get::<Cluster>("", cluster, Consistency::Stale).await {
         Ok(None) => Readiness::new(Health::Reconciling, "ClusterNotFound", format!("no cluster {cluster}")),
         Ok(Some(_)) => match Box::pin(ask_agent(state, storage, None, false)).await {
             Ok(answer) => readiness(&answer),
@@ -66,10 +66,11 @@ pub(crate) async fn check_own(state: &RoutesState, storage: &Storage) -> bool {
         },
         Err(_) => return false,
     };
-    record(state, storage, &found).await;
-    found.health != Health::Reconciling
+    record(state, storage, &result).await;
+    result.health != Health::Reconciling
 }
 
+/// Converts the JSON result of a check into the Storage's readiness.
 fn readiness(answer: &Value) -> Readiness {
     let message = answer["message"].as_str().unwrap_or_default();
     match answer["writable"].as_bool() {
@@ -82,28 +83,30 @@ fn readiness(answer: &Value) -> Readiness {
 
 /// Stores the result in the condition `Ready`, unless the Storage's spec has changed since it was read. A failure to
 /// store is ignored, because a later check stores its own result.
-async fn record(state: &RoutesState, checked: &Storage, found: &Readiness) {
+async fn record(state: &RoutesState, checked: &Storage, result: &Readiness) {
     const ATTEMPTS: usize = 4;
     let objects = &state.objects;
     let metadata = &checked.metadata;
     for _ in 0..ATTEMPTS {
-        let Ok(Some(held)) = objects.get::<Storage>("", &metadata.name, Consistency::Linearizable).await else {
+        let Ok(Some(stored)) = objects.get::<Storage>("", &metadata.name, Consistency::Linearizable).await else {
             return;
         };
-        let mut next = held.object.clone();
-        found.record(&mut next.status.get_or_insert_default().conditions, metadata.generation, Timestamp::now());
-        if (&next.metadata.uid, next.metadata.generation) != (&metadata.uid, metadata.generation) || next == held.object
-        {
+        let mut next = stored.object.clone();
+        result.record(&mut next.status.get_or_insert_default().conditions, metadata.generation, Timestamp::now());
+        let is_same_spec = (&next.metadata.uid, next.metadata.generation) == (&metadata.uid, metadata.generation);
+        if !is_same_spec || next == stored.object {
             return;
         }
         let Ok(value) = objects.encode(&next) else { return };
-        if !matches!(objects.txn(Txn::replace(next.key(), held.revision, value)).await, Ok(TxnOutcome::Conflict { .. }))
-        {
+        let outcome = objects.txn(Txn::replace(next.key(), stored.revision, value)).await;
+        if !matches!(outcome, Ok(TxnOutcome::Conflict { .. })) {
             return;
         }
     }
 }
 
+/// Has the agent of `cluster`, by default the Storage's own, check the Storage. Returns the result as the JSON that
+/// clients receive.
 async fn ask_agent(
     state: &RoutesState,
     storage: &Storage,

@@ -37,6 +37,8 @@ impl Key {
         Ok((run.unwrap_or_default(), stored.map(|stored| stored.mod_revision)))
     }
 
+    /// Merges an event into the stored run, and deletes the user's oldest runs beyond the limits. Retries after a
+    /// conflict.
     pub async fn add(&self, objects: &Objects, event: &Event, now: Timestamp) -> Result<(), ApiError> {
         for _ in 0..ATTEMPTS {
             let (before, revision) = self.get(objects).await?;
