@@ -182,6 +182,7 @@ impl Authority {
         Self::assemble(own, key)
     }
 
+    /// Builds the authority from its certificate and key, after checking that the certificate is a CA for that key.
     fn assemble(der: CertificateDer<'static>, key: KeyPair) -> Result<Self, Error> {
         let (_, certificate) = X509Certificate::from_der(&der).map_err(|_| Error::Malformed)?;
         if !certificate.is_ca() {
@@ -241,8 +242,10 @@ impl Authority {
         self.issue_dated(csr, identity, extra, now, now, lifetime)
     }
 
-    /// As [`Authority::issue`], but revocations see the leaf as issued at `issued_at`. Its validity still begins `now`, so
-    /// it works at once even after a revocation that a wrong clock has dated in the future.
+    /// As [`Authority::issue`], but revocations see the leaf as issued at `issued_at`.
+    ///
+    /// Its validity still begins `now`, so it works immediately even after a revocation that a wrong clock has dated in
+    /// the future.
     pub fn issue_dated(
         &self,
         csr: &Csr,
@@ -275,6 +278,8 @@ impl Authority {
         Ok(())
     }
 
+    /// Checks the request and signs a leaf for `public_key`. Its validity counts from `now`; `issued_at` goes into its
+    /// serial number, where the deny list reads it.
     fn issue_for(
         &self,
         public_key: &impl PublicKeyData,
@@ -297,9 +302,9 @@ impl Authority {
         self.check_valid(now)?;
         let not_before = backdated(now)?;
         // A lifetime that overflows certainly exceeds the CA's expiry.
-        let wanted = SignedDuration::try_from(lifetime).ok().and_then(|life| now.checked_add(life).ok());
-        let not_after =
-            whole_second(wanted.map_or(self.not_after, |end| end.min(self.not_after))).ok_or(Error::Time { now })?;
+        let requested_end = SignedDuration::try_from(lifetime).ok().and_then(|life| now.checked_add(life).ok());
+        let not_after = whole_second(requested_end.map_or(self.not_after, |end| end.min(self.not_after)))
+            .ok_or(Error::Time { now })?;
 
         let serial = serial(issued_at)?;
         let mut params = CertificateParams::default();
@@ -355,6 +360,7 @@ fn purposes(identity: &Identity) -> Vec<ExtendedKeyUsagePurpose> {
     }
 }
 
+/// Reads the trust domain from a CA certificate, whose only URI must be `spiffe://TRUST`.
 fn trust_domain_of(certificate: &X509Certificate<'_>) -> Result<TrustDomain, Error> {
     let names = certificate.subject_alternative_name().map_err(|_| Error::TrustDomain)?;
     let uris: Vec<&str> = names
@@ -371,6 +377,7 @@ fn uri_san(uri: &str) -> Result<SanType, Error> {
     Ia5String::try_from(uri).map(SanType::URI).map_err(Error::Sign)
 }
 
+/// A new serial number: the time of issue, followed by random bytes.
 fn serial(now: Timestamp) -> Result<SerialNumber, Error> {
     let mut random = [0u8; 8];
     rand::fill(&mut random);
@@ -378,6 +385,7 @@ fn serial(now: Timestamp) -> Result<SerialNumber, Error> {
     Ok(SerialNumber::from_slice(&serial))
 }
 
+/// The start of validity of a certificate that is issued at `now`.
 fn backdated(now: Timestamp) -> Result<Timestamp, Error> {
     now.checked_sub(BACKDATE).ok().and_then(whole_second).ok_or(Error::Time { now })
 }

@@ -49,12 +49,13 @@ impl Bundle {
             return Err(Error::KeyMismatch);
         }
         let mut chain = vec![leaf.clone()];
-        let mut shown = 0;
-        while let Some(last) = chain.get(shown).cloned() {
-            let leading = authorities.iter().filter(|authority| signed(authority, &last));
-            let more: Vec<_> = leading.filter(|authority| !chain.contains(authority)).cloned().collect();
-            chain.extend(more);
-            shown += 1;
+        // Append the signers of each certificate in the chain, breadth first, until no new ones are found.
+        let mut visited = 0;
+        while let Some(certificate) = chain.get(visited).cloned() {
+            let signers = authorities.iter().filter(|authority| signed(authority, &certificate));
+            let new_signers: Vec<_> = signers.filter(|authority| !chain.contains(authority)).cloned().collect();
+            chain.extend(new_signers);
+            visited += 1;
         }
         if chain.len() == 1 {
             return Err(Error::Issuer);

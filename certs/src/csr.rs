@@ -66,7 +66,7 @@ impl Csr {
         hex::encode(Sha256::digest(self.key.subject_public_key_info()))
     }
 
-    /// The public key.
+    /// The public key for which a certificate is requested.
     pub fn public_key(&self) -> &SubjectPublicKeyInfo {
         &self.key
     }

@@ -60,7 +60,8 @@ pub fn read_public(path: &Path) -> Result<String, Error> {
     fs::read(path).map(text).map_err(|source| Error::Read { path: path.to_owned(), source })
 }
 
-/// Replaces bytes that are not UTF-8. The caller's parser then reports the damage, and knows the remedy.
+/// Converts a file's bytes to text, replacing those that are not UTF-8. The caller's parser then reports the damage,
+/// with advice that fits the kind of file.
 fn text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
 }
@@ -72,6 +73,7 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
+/// Replaces the file at `path` atomically, and syncs both the file and its directory.
 fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let directory = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,

@@ -270,15 +270,16 @@ impl Identity {
             return Err(Error::OtherTrustDomain { uri: shorten(uri), expected: trust_domain.to_string() });
         }
         let (kind, name) = path.split_once('/').ok_or_else(form)?;
-        type Of = fn(String, String) -> Identity;
-        let of_clusters: [(&str, Of); 3] = [
+        // Nodes, readers and PVC exporters have a path of the form `cluster/NAME/PART/NAME`.
+        type Constructor = fn(String, String) -> Identity;
+        let cluster_parts: [(&str, Constructor); 3] = [
             ("/node/", |cluster, name| Self::Node { cluster, name }),
             ("/reader/", |cluster, dataset| Self::Reader { cluster, dataset }),
             ("/claims/", |cluster, namespace| Self::Claims { cluster, namespace }),
         ];
-        let found = of_clusters.into_iter().find_map(|(part, of)| Some((of, name.split_once(part)?)));
-        if let ("cluster", Some((of, (cluster, rest)))) = (kind, found) {
-            let identity = of(cluster.to_owned(), rest.to_owned());
+        let matched = cluster_parts.into_iter().find_map(|(part, build)| Some((build, name.split_once(part)?)));
+        if let ("cluster", Some((build, (cluster, rest)))) = (kind, matched) {
+            let identity = build(cluster.to_owned(), rest.to_owned());
             return identity.check().map(|()| identity);
         }
         if name.contains('/') {
@@ -420,6 +421,7 @@ fn subject_parts(subject: &X509Name<'_>) -> Option<(String, Vec<String>)> {
     (subject.iter_attributes().count() == 1 + organizations.len()).then_some((name, organizations))
 }
 
+/// Parses a hub id in its canonical decimal form: without a sign or leading zeros.
 fn parse_hub_id(text: &str) -> Result<u64, Error> {
     let id = text.parse::<u64>().ok().filter(|id| id.to_string() == text);
     id.ok_or_else(|| Error::HubId { value: shorten(text) })
@@ -442,6 +444,7 @@ fn check_node_name(name: &str) -> Result<(), Error> {
     if good { Ok(()) } else { Err(Error::NodeName { value: shorten(name) }) }
 }
 
+/// Whether `name` consists of 1 to 63 lower-case letters, digits and hyphens.
 fn is_plain(name: &str) -> bool {
     (1..=NAME_MAX).contains(&name.len()) && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }

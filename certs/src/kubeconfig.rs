@@ -41,7 +41,8 @@ impl UserCertificate {
     /// Whether the certificate has expired or expires within a month. For a certificate that lasts under three months,
     /// the notice period is a third of its lifetime instead.
     pub fn ends_soon(&self, now: Timestamp) -> bool {
-        self.not_after.duration_since(now) < NOTICE.min(self.not_after.duration_since(self.not_before) / 3)
+        let lifetime = self.not_after.duration_since(self.not_before);
+        self.not_after.duration_since(now) < NOTICE.min(lifetime / 3)
     }
 }
 

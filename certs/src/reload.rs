@@ -92,6 +92,8 @@ impl Reloadable {
     }
 }
 
+/// Builds the server and client configurations for `bundle`, as generation 1. The server also admits expired agents and
+/// nodes of the trust domain `renews`.
 fn build(bundle: Bundle, client_alpn: &[&[u8]], renews: Option<&TrustDomain>) -> Result<Current, Error> {
     let server = Arc::new(tls::server_config_with(&bundle, renews)?);
     let client = Arc::new(tls::client_config(Some(&bundle), bundle.roots(), client_alpn)?);

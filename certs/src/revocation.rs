@@ -71,8 +71,8 @@ impl Denied {
         // certificates of a denied hub are rejected.
         let is_hub = matches!(leaf.identity, Identity::Hub { .. });
         // Denying a cluster also denies its nodes and pods.
-        let whole = leaf.identity.cluster().map(|cluster| Identity::Cluster { name: cluster.to_owned() }.path());
-        for identity in std::iter::once(leaf.identity.path()).chain(whole) {
+        let cluster_path = leaf.identity.cluster().map(|cluster| Identity::Cluster { name: cluster.to_owned() }.path());
+        for identity in std::iter::once(leaf.identity.path()).chain(cluster_path) {
             if let Some(&until) = self.identities.get(&identity)
                 && (is_hub || leaf.issued_at <= until)
             {

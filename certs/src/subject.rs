@@ -28,10 +28,12 @@ pub(crate) fn with_subject(certificate: &[u8], identity: &Identity, signer: &imp
                 let mut fields =
                     |count: usize| (0..count).map(|_| tbs.next().read_der()).collect::<Result<Vec<_>, _>>();
                 let before = fields(FIELDS_BEFORE_SUBJECT)?;
+                // Skip the old subject.
                 fields(1)?;
                 Ok((before, fields(FIELDS_AFTER_SUBJECT)?))
             })?;
             let algorithm = reader.next().read_der()?;
+            // Skip the old signature.
             reader.next().read_der()?;
             Ok((before, after, algorithm))
         })
@@ -55,6 +57,7 @@ pub(crate) fn with_subject(certificate: &[u8], identity: &Identity, signer: &imp
     }))
 }
 
+/// Writes the X.509 name of `identity`: one organization for each group, then the common name.
 fn write_subject(writer: DERWriter<'_>, identity: &Identity) {
     writer.write_sequence(|names| {
         let organizations = identity.groups().iter().map(|group| (ORGANIZATION, group.clone()));

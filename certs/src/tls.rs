@@ -187,6 +187,7 @@ pub fn peer_client_config(
     Ok(finished(config, &[alpn]))
 }
 
+/// Applies the settings that all clients share: the protocols to offer, and no session resumption.
 fn finished(mut config: ClientConfig, alpn: &[&[u8]]) -> ClientConfig {
     config.alpn_protocols = protocols(alpn);
     config.resumption = Resumption::disabled();
@@ -238,8 +239,8 @@ macro_rules! signatures_of_provider {
     };
 }
 
-/// Verifies a certificate of an agent or a node that has expired, or is not valid yet because a clock was ahead, as if it
-/// were the last second of its validity. Issuer, purpose and possession of the key are checked as usual. The grace
+/// Verifies a certificate of an agent or a node that has expired, or is not valid yet because a clock was ahead, as if
+/// it were the last second of its validity. Issuer, purpose and possession of the key are checked as usual. The grace
 /// period is checked later for each request, where a refusal can state its reason.
 #[derive(Debug)]
 struct AllowExpired {
@@ -266,11 +267,11 @@ impl ClientCertVerifier for AllowExpired {
         self.strict.verify_client_cert(end_entity, intermediates, now).or_else(|error| {
             let leaf = Identity::from_leaf(end_entity, &self.trust_domain).ok();
             let validity = leaf.filter(|leaf| leaf.identity.has_grace_period()).and_then(|leaf| {
-                Some(
-                    u64::try_from(leaf.not_before.as_second()).ok()?
-                        ..=u64::try_from(leaf.not_after.as_second()).ok()?,
-                )
+                let first_second = u64::try_from(leaf.not_before.as_second()).ok()?;
+                let last_second = u64::try_from(leaf.not_after.as_second()).ok()?;
+                Some(first_second..=last_second)
             });
+            // Verify again only an agent or a node that is outside its validity. Otherwise the first error stands.
             let last_valid = *validity.filter(|validity| !validity.contains(&now.as_secs())).ok_or(error)?.end();
             let last_valid = UnixTime::since_unix_epoch(Duration::from_secs(last_valid));
             self.strict.verify_client_cert(end_entity, intermediates, last_valid)
@@ -344,6 +345,7 @@ struct PeerIdentity {
     provider: Arc<CryptoProvider>,
 }
 
+/// Wraps `error` as the reason for which a certificate is rejected.
 fn refused(error: impl std::error::Error + Send + Sync + 'static) -> rustls::Error {
     CertificateError::Other(OtherError(Arc::new(error))).into()
 }

@@ -30,7 +30,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after the system refused a connection, for example because there are no more file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A server that takes connections until it is shut down; dropping it ends everything at once.
+/// A server that takes connections until it is shut down; dropping it ends all connections immediately.
 #[derive(Debug)]
 pub struct RunningServer {
     address: SocketAddr,
@@ -125,6 +125,8 @@ impl Acceptor {
         }
     }
 
+    /// Starts the task of an accepted connection, which performs the handshake, identifies the peer and serves it. The
+    /// task holds `permit` until the connection ends.
     fn spawn(&self, socket: Stream, address: SocketAddr, permit: OwnedSemaphorePermit) {
         let Some(unauthenticated_slot) = self.unauthenticated.enter(address.ip()) else {
             return debug!(%address, "too many unauthenticated connections from this address");
@@ -171,8 +173,8 @@ async fn handshake(
     // Wait for the ClientHello without a permit, so that a silent client blocks nobody.
     let started = LazyConfigAcceptor::new(ClientHello::default(), socket).await?;
     // Take the per-address permit first, so that a stalling address holds only a few global permits.
-    let _own = unauthenticated_slot.permit().await;
-    let _permit = handshakes.acquire().await.map_err(io::Error::other)?;
+    let _address_permit = unauthenticated_slot.permit().await;
+    let _global_permit = handshakes.acquire().await.map_err(io::Error::other)?;
     let stream =
         tokio::time::timeout(PERMIT_TIMEOUT, started.into_stream(authenticator.credentials.server_config())).await;
     let stream = stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;

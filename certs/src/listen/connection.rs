@@ -96,10 +96,10 @@ impl Connection {
                 () = renewal_due(&peer) => {}
             }
         });
-        // Both `leaving` (a shutdown or a due renewal) and `rejected` stop new requests. Only `rejected` also sets
-        // `cut`, the deadline for the requests that are still running.
+        // Both `leaving` (a shutdown or a due renewal) and `rejected` stop new requests. Only `rejected` also sets a
+        // `deadline` for the requests that are still running.
         let mut finishing = false;
-        let mut cut: Option<Pin<Box<tokio::time::Sleep>>> = None;
+        let mut deadline: Option<Pin<Box<tokio::time::Sleep>>> = None;
         loop {
             tokio::select! {
                 done = connection.as_mut() => {
@@ -108,13 +108,13 @@ impl Connection {
                     }
                     return;
                 }
-                why = rejected.as_mut(), if cut.is_none() => {
+                why = rejected.as_mut(), if deadline.is_none() => {
                     debug!(address = %peer.address, why, "connection closed");
                     finishing = true;
                     connection.as_mut().graceful_shutdown();
-                    cut = Some(Box::pin(tokio::time::sleep(CLOSE_GRACE)));
+                    deadline = Some(Box::pin(tokio::time::sleep(CLOSE_GRACE)));
                 }
-                () = async { if let Some(cut) = cut.as_mut() { cut.await } }, if cut.is_some() => return,
+                () = async { if let Some(timer) = deadline.as_mut() { timer.await } }, if deadline.is_some() => return,
                 () = displaced.as_mut() => return debug!(address = %peer.address, "connection evicted to admit another"),
                 () = life.cancelled() => return,
                 () = leaving.as_mut(), if !finishing => {
@@ -179,6 +179,7 @@ fn time_left(verified: &Verified) -> Duration {
     Duration::try_from(verified.not_after.duration_since(Timestamp::now())).unwrap_or(Duration::ZERO)
 }
 
+/// The HTTP/1 and HTTP/2 server for one connection, with its timeouts and `limits`.
 fn builder(limits: Limits, executor: TrackedExecutor) -> Builder<TrackedExecutor> {
     let mut builder = Builder::new(executor);
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEADERS as usize);

@@ -24,8 +24,8 @@ pub struct Peer {
     pub address: SocketAddr,
     /// The peer's verified certificate, if it presented one.
     pub verified: Option<Arc<Verified>>,
-    /// Set in place of `verified` if the certificate is genuine but was not valid at the handshake. Such a connection has
-    /// the limits of an unauthenticated one, and is good for a renewal only.
+    /// Set in place of `verified` if the certificate is genuine but was not valid at the handshake. Such a connection
+    /// has the limits of an unauthenticated one, and is good for a renewal only.
     pub expired: Option<Arc<Verified>>,
     /// Set by the request handler once a request has authenticated by token. The connection may then stay open without
     /// a certificate.

@@ -25,7 +25,7 @@ use crate::tls::ALPN_REVERSE;
 
 /// The timeout for the dialler to send the purpose.
 const PURPOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for the first request. The accepting side sends it at once, or closes the connection.
+/// The timeout for the first request. The accepting side sends it immediately, or closes the connection.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The buffer size per side and direction.
 pub const BUFFER: usize = 64 << 10;
@@ -60,12 +60,14 @@ impl Connection {
     }
 }
 
+/// Reads the connection's purpose: a length byte, and that many bytes of UTF-8.
 async fn purpose(stream: &mut TlsStream<Stream>) -> io::Result<String> {
     let mut purpose = vec![0; usize::from(stream.read_u8().await?)];
     stream.read_exact(&mut purpose).await?;
     String::from_utf8(purpose).map_err(io::Error::other)
 }
 
+/// Copies bytes both ways between the peer and the local client `inside`. Returns, for the log, why the copying ended.
 async fn forward(stream: Box<TlsStream<Stream>>, inside: DuplexStream) -> &'static str {
     let (from_peer, mut to_peer) = tokio::io::split(stream);
     let (from_inside, mut to_inside) = tokio::io::split(inside);
@@ -88,12 +90,12 @@ pub async fn answer(
     let mut stream = Box::new(TlsStream::Client(stream));
     let address: SocketAddr = stream.get_ref().0.peer_addr()?;
     let Some(peer) = identify(&stream, address, &authenticator) else { return Ok(false) };
-    let mut word = vec![u8::try_from(purpose.len()).map_err(io::Error::other)?];
-    word.extend_from_slice(purpose.as_bytes());
-    let reported = async {
-        stream.write_all(&word).await?;
+    let mut message = vec![u8::try_from(purpose.len()).map_err(io::Error::other)?];
+    message.extend_from_slice(purpose.as_bytes());
+    let sending = async {
+        stream.write_all(&message).await?;
         stream.flush().await
     };
-    tokio::time::timeout(PURPOSE_TIMEOUT, reported).await??;
+    tokio::time::timeout(PURPOSE_TIMEOUT, sending).await??;
     Ok(Dialled::new(stream, peer, authenticator, handler).serve_if_asked(FIRST_REQUEST_TIMEOUT).await)
 }

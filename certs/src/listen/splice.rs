@@ -32,6 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// limited number of splices. Running requests still finish.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Sends `message` after its length in two bytes, big-endian.
 async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(io::Error::other)?;
     let sending = async {
@@ -41,6 +42,7 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Res
     tokio::time::timeout(TIMEOUT, sending).await?
 }
 
+/// Receives one message, which is preceded by its length in two bytes.
 async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let receiving = async {
         let mut message = vec![0; usize::from(stream.read_u16().await?)];

@@ -30,6 +30,7 @@ pub struct UnauthenticatedConnections {
 
 #[derive(Debug, Default)]
 struct Inner {
+    /// The number of the most recent connection.
     last: u64,
     /// The cancellation token of each connection, oldest first.
     present: BTreeMap<u64, CancellationToken>,
