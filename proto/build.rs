@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 /// Third-party protocols: CSI and kubelet plugin registration.
 const OF_KUBELETS: [&str; 2] = ["csi/v1/csi.proto", "kubelet/v1/registration.proto"];
 
+/// Generates the messages and services, the list of all method paths, and the calls of the wrapper macros.
 fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new("proto");
     println!("cargo:rerun-if-changed=proto");

@@ -1,4 +1,5 @@
-//! The layout of earlier releases: a file for each block, in 256 directories that are named after its hash's first byte.
+//! The layout of earlier releases: a file for each block, in 256 directories that are named after its hash's first
+//! byte.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -59,8 +60,8 @@ pub(crate) fn move_all(directory: &Path, put: &dyn Fn(&[Vec<u8>]) -> io::Result<
             files.push(file.path());
             // A file with another name is left from an interrupted write.
             let Ok(hash) = format!("{name}{}", file.file_name().display()).parse() else { continue };
-            if let Some(full) = read(directory, &hash)?.and_then(|block| batch.push(block)) {
-                commit(&full, &mut files)?;
+            if let Some(full_batch) = read(directory, &hash)?.and_then(|block| batch.push(block)) {
+                commit(&full_batch, &mut files)?;
             }
         }
         commit(&batch.blocks, &mut files)?;

@@ -43,10 +43,10 @@ const SALVAGE_RESERVE: u64 = 1 << 30;
 const MOST_IDLE_READERS: usize = 4;
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Who else uses a database.
+/// Which other processes use a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// No other process, so that no file is memory-mapped.
+    /// No other process uses the database, so SQLite needs no memory-mapped file.
     Exclusive,
     /// This process writes, and others may read.
     Shared,
@@ -75,6 +75,7 @@ pub struct BlockDatabase {
     room: fn(&Path) -> io::Result<u64>,
 }
 
+/// The bytes that a salvage may use: the free space of the directory's disk, less a reserve.
 fn room_on_disk(directory: &Path) -> io::Result<u64> {
     let disk = nix::sys::statvfs::statvfs(directory)?;
     let reserve = (disk.blocks().saturating_mul(disk.fragment_size()) / 4).min(SALVAGE_RESERVE);
@@ -93,7 +94,7 @@ impl BlockDatabase {
         &self.directory
     }
 
-    /// How often damage has been found. Whoever remembers which blocks exist must forget that when this changes.
+    /// How often damage has been found. A caller that caches which blocks exist must clear its cache when this changes.
     pub fn damage_count(&self) -> u64 {
         self.damage.load(Ordering::Relaxed)
     }
@@ -146,8 +147,8 @@ impl BlockDatabase {
         let mut after = 0;
         loop {
             let page = self.read(|connection| table::page(connection, after))?;
-            let Some(last) = page.last() else { return Ok(()) };
-            after = last.0;
+            let Some(&(last_id, ..)) = page.last() else { return Ok(()) };
+            after = last_id;
             page.into_iter().for_each(|(_, hash, used)| visit(hash, used));
         }
     }
@@ -171,8 +172,8 @@ impl BlockDatabase {
             .try_for_each(|hashes| self.write(&|connection| table::adopt(connection, hashes, owner)))
     }
 
-    /// Stops counting the blocks without an owner, so that [`Self::bytes_of`] shows whether more such blocks arrive. They can
-    /// still be adopted.
+    /// Stops counting the blocks without an owner, so that [`Self::bytes_of`] shows whether more such blocks arrive.
+    /// They can still be adopted.
     pub fn forget_unowned(&self) -> io::Result<()> {
         self.write(&|connection| table::forget_unowned(connection))
     }
@@ -191,6 +192,7 @@ impl BlockDatabase {
         fs::metadata(self.directory.join(FILE)).ok().map(|file| file.ino())
     }
 
+    /// Opens the database file `name` for reading and writing, with the additional `flags`.
     fn connect(&self, name: &str, flags: OpenFlags) -> rusqlite::Result<Connection> {
         let vfs = if self.access == Access::Exclusive { "unix-excl" } else { "unix" };
         let flags = flags | OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
@@ -199,6 +201,8 @@ impl BlockDatabase {
         Ok(connection)
     }
 
+    /// Runs `work` on a pooled connection, and repairs any damage that it finds. Returns the default value if nothing
+    /// has been written yet.
     fn read<T: Default>(&self, work: impl Fn(&Connection) -> rusqlite::Result<T>) -> io::Result<T> {
         self.repairing_damage(&|| {
             let Some(inode) = self.inode() else { return Ok(T::default()) };
@@ -226,6 +230,8 @@ impl BlockDatabase {
         self.repairing_damage(&|| self.try_write(work))
     }
 
+    /// Runs `work` on the single writing connection, without repairing damage. The connection is opened, and the
+    /// database created, on first use and after the file was replaced.
     fn try_write<T>(&self, work: &dyn Fn(&mut Connection) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
         let mut writer = self.writer.locked();
         let opened = match writer.take().filter(|opened| Some(opened.inode) == self.inode()) {
@@ -323,6 +329,7 @@ impl BlockDatabase {
         written.is_err_and(|error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
     }
 
+    /// Converts an SQLite error to an I/O error that names the database. Its kind is `StorageFull` if space is lacking.
     fn failure(&self, error: &rusqlite::Error) -> io::Error {
         let is_full = match error.sqlite_error_code() {
             Some(ErrorCode::DiskFull) => true,

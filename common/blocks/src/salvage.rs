@@ -36,11 +36,13 @@ pub(crate) fn copy(damaged: &Connection, put: &dyn Fn(&[Vec<u8>]) -> Result<()>)
                 batch.push(block).map_or(Ok(()), |full| put(&full))?;
             }
             Err(error) if is_damage(&error) => {
+                // Skip ahead, in growing steps, to find the first readable row after the damage.
                 after += 1 << (failures / TRIES_PER_DISTANCE);
                 failures += 1;
             }
             Err(error) => return Err(error),
         }
+        // No real table has row ids this high. The limit ends the search if the rest of the table is unreadable.
         if after > 1 << 36 {
             break;
         }
@@ -48,6 +50,7 @@ pub(crate) fn copy(damaged: &Connection, put: &dyn Fn(&[Vec<u8>]) -> Result<()>)
     put(&batch.blocks).map(|()| count)
 }
 
+/// The id and data of the first row whose id is greater than `after`.
 fn next_row(damaged: &Connection, after: i64) -> Result<Option<(i64, Vec<u8>)>> {
     // With `>`, SQLite would first seek the row `after`, and the first row behind a damaged page could never be read.
     let mut statement =

@@ -41,6 +41,7 @@ pub(crate) fn is_new(connection: &Connection) -> Result<bool> {
     connection.query_row("SELECT count(*) = 0 FROM sqlite_schema", [], |row| row.get(0))
 }
 
+/// The first eight bytes of a hash, by which rows are indexed.
 fn prefix(hash: &BlockHash) -> i64 {
     i64::from_be_bytes(hash.as_bytes().first_chunk().copied().unwrap_or_default())
 }
@@ -54,6 +55,7 @@ fn time(value: ValueRef<'_>) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(value.as_i64().unwrap_or_default().try_into().unwrap_or_default())
 }
 
+/// The bytes in a column. They are empty if damage has given the value another type.
 pub(crate) fn data<'a>(row: &'a Row<'_>, column: usize) -> Result<&'a [u8]> {
     Ok(row.get_ref(column)?.as_bytes().unwrap_or_default())
 }
@@ -66,6 +68,7 @@ pub(crate) struct Found {
     pub is_damaged: bool,
 }
 
+/// Looks up a block by the prefix of its hash, and checks each candidate by hashing its data.
 pub(crate) fn find(connection: &Connection, hash: &BlockHash) -> Result<Found> {
     let mut statement = connection.prepare_cached("SELECT id, used, data FROM blocks WHERE prefix = ?")?;
     let mut rows = statement.query([prefix(hash)])?;
@@ -92,6 +95,7 @@ fn set_used(connection: &Connection, id: i64, time: SystemTime) -> Result<()> {
     connection.prepare_cached("UPDATE blocks SET used = ? WHERE id = ?")?.execute([millis(time), id]).map(drop)
 }
 
+/// Adds `bytes`, which may be negative, to an owner's total.
 fn count_bytes(connection: &Connection, owner: i64, bytes: i64) -> Result<()> {
     connection.prepare_cached("UPDATE owners SET bytes = bytes + ? WHERE id = ?")?.execute([bytes, owner]).map(drop)
 }
@@ -100,11 +104,13 @@ fn row_bytes(data: &[u8]) -> i64 {
     i64::try_from(data.len()).unwrap_or_default() + ROW_BYTES
 }
 
+/// The id of the owner with this name, whose row is created if it is missing.
 fn owner_id(connection: &Connection, owner: &str) -> Result<i64> {
     connection.execute("INSERT OR IGNORE INTO owners (name, bytes) VALUES (?, 0)", [owner])?;
     connection.query_row("SELECT id FROM owners WHERE name = ?", [owner], |row| row.get(0))
 }
 
+/// Assigns those of the blocks that have no owner to `owner`, and moves their bytes to its total.
 pub(crate) fn adopt(connection: &mut Connection, hashes: &[BlockHash], owner: &str) -> Result<()> {
     const UNOWNED: &str = "SELECT blocks.id, owner, length(data) FROM blocks JOIN owners ON owners.id = owner
                            WHERE prefix = ? AND coalesce(name, '') = ''";
@@ -113,9 +119,9 @@ pub(crate) fn adopt(connection: &mut Connection, hashes: &[BlockHash], owner: &s
     for hash in hashes {
         let row =
             transaction.prepare_cached(UNOWNED)?.query_row([prefix(hash)], |row| <(i64, i64, i64)>::try_from(row));
-        let Some((id, nobody, length)) = row.optional()? else { continue };
+        let Some((id, placeholder_owner, length)) = row.optional()? else { continue };
         transaction.prepare_cached("UPDATE blocks SET owner = ? WHERE id = ?")?.execute([owner, id])?;
-        count_bytes(&transaction, nobody, -(length + ROW_BYTES))?;
+        count_bytes(&transaction, placeholder_owner, -(length + ROW_BYTES))?;
         count_bytes(&transaction, owner, length + ROW_BYTES)?;
     }
     transaction.commit()
@@ -127,6 +133,8 @@ pub(crate) fn forget_unowned(connection: &Connection) -> Result<()> {
     connection.execute("UPDATE owners SET name = NULL WHERE name = ''", []).map(drop)
 }
 
+/// Stores blocks in one durable transaction. An existing block only gets `now` as its time of use, a damaged one is
+/// replaced, and new ones count towards the bytes of `owner`.
 pub(crate) fn put(connection: &mut Connection, blocks: &[&[u8]], owner: &str, now: SystemTime) -> Result<()> {
     let transaction = begin(connection, true)?;
     let owner = owner_id(&transaction, owner)?;
@@ -164,9 +172,12 @@ pub(crate) fn page(connection: &Connection, after: i64) -> Result<Vec<(i64, Bloc
     let mut statement =
         connection.prepare_cached("SELECT id, used, data FROM blocks WHERE id > ? ORDER BY id LIMIT ?")?;
     let row = |row: &Row<'_>| Ok((row.get(0)?, BlockHash::of(data(row, 2)?), time(row.get_ref(1)?)));
+    // A damaged table may return ids that are not above `after`. They are dropped, so that paging always advances.
     statement.query_map([after, PAGE_ROWS], row)?.filter(|row| !row.as_ref().is_ok_and(|row| row.0 <= after)).collect()
 }
 
+/// Deletes those of the blocks that were last used no later than `unused_since`, and shrinks the file. Returns their
+/// number.
 pub(crate) fn remove(connection: &mut Connection, hashes: &[BlockHash], unused_since: SystemTime) -> Result<usize> {
     let transaction = begin(connection, false)?;
     let mut removed = 0;

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
-/// A large file is read in this many ranges at once, which keeps the disk and several cores busy.
+/// A large file is read in this many ranges in parallel, which keeps the disk and several cores busy.
 const READERS: u64 = 8;
 const SMALLEST_RANGE: u64 = 64 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
@@ -29,6 +29,7 @@ impl Checksum {
         Self::in_ranges(path, length, length.div_ceil(READERS).max(SMALLEST_RANGE), deadline)
     }
 
+    /// Checksums the file in ranges of `range` bytes, each on its own thread, and combines the results in order.
     fn in_ranges(path: &Path, length: u64, range: u64, deadline: Option<Instant>) -> io::Result<Self> {
         let read = |number: u64| Self::of_range(path, number * range, range, deadline);
         std::thread::scope(|scope| {
@@ -44,6 +45,7 @@ impl Checksum {
         })
     }
 
+    /// The checksum of at most `length` bytes of the file, from the offset `start`.
     fn of_range(path: &Path, start: u64, length: u64, deadline: Option<Instant>) -> io::Result<Self> {
         let mut file = File::open(path)?;
         file.seek(SeekFrom::Start(start))?;

@@ -27,6 +27,7 @@ pub struct Decoded<T> {
 /// The length of the checksum's line, with its line break.
 const LINE_BYTES: usize = u32::BITS as usize + 1;
 
+/// The CRC-32C of `text` as a line of white space: a space for each 0 and a tab for each 1, lowest bit first.
 fn checksum_line(text: &[u8]) -> String {
     let checksum = crc32c::crc32c(text);
     (0..u32::BITS).map(|bit| if checksum & (1 << bit) == 0 { ' ' } else { '\t' }).chain(['\n']).collect()

@@ -12,13 +12,13 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The disk space of the file system that holds `path`, or `None` if the file system does not answer.
 pub async fn disk(path: &Path) -> Option<Disk> {
     let owned = path.to_owned();
-    let found = tokio::task::spawn_blocking(move || nix::sys::statvfs::statvfs(&owned));
-    let found = tokio::time::timeout(DISK_TIMEOUT, found).await.ok()?.ok()?.ok()?;
-    let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
-    let available_bytes = bytes(found.blocks_available());
-    let size_bytes = bytes(found.blocks());
-    let available_inodes = found.files_available();
-    let inodes = found.files();
+    let stats = tokio::task::spawn_blocking(move || nix::sys::statvfs::statvfs(&owned));
+    let stats = tokio::time::timeout(DISK_TIMEOUT, stats).await.ok()?.ok()?.ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size());
+    let available_bytes = bytes(stats.blocks_available());
+    let size_bytes = bytes(stats.blocks());
+    let available_inodes = stats.files_available();
+    let inodes = stats.files();
     Some(Disk { path: path.display().to_string(), available_bytes, size_bytes, available_inodes, inodes })
 }
 
@@ -27,8 +27,8 @@ pub async fn disk(path: &Path) -> Option<Disk> {
 pub async fn measure(name: &str, directories: &[PathBuf], serves_mounts: bool) -> Machine {
     let mut disks = Vec::new();
     for directory in directories {
-        let silent = || Disk { path: directory.display().to_string(), ..Disk::default() };
-        disks.push(disk(directory).await.unwrap_or_else(silent));
+        let unmeasured = || Disk { path: directory.display().to_string(), ..Disk::default() };
+        disks.push(disk(directory).await.unwrap_or_else(unmeasured));
     }
     let mounts = Mounts { has_fuse: Path::new("/dev/fuse").exists(), is_root: nix::unistd::geteuid().is_root() };
     Machine {
@@ -48,6 +48,7 @@ pub fn memory_limit() -> Option<u64> {
     memory_limit_in(&|path| std::fs::read_to_string(path).unwrap_or_default())
 }
 
+/// Computes [`memory_limit`] from the files in `/proc` and `/sys`, whose contents `read` returns.
 fn memory_limit_in(read: &dyn Fn(&Path) -> String) -> Option<u64> {
     let number = |path: &Path, label: &str| {
         read(path).lines().find_map(|line| line.strip_prefix(label)?.split_whitespace().next()?.parse::<u64>().ok())
@@ -55,11 +56,13 @@ fn memory_limit_in(read: &dyn Fn(&Path) -> String) -> Option<u64> {
     let mut limits = vec![number(Path::new("/proc/meminfo"), "MemTotal:").map(|kib| kib << 10)];
     limits.extend(["Max data size", "Max address space"].map(|label| number(Path::new("/proc/self/limits"), label)));
     for line in read(Path::new("/proc/self/cgroup")).lines() {
+        // A line is `ID:CONTROLLERS:PATH`. It names no controller in cgroup v2, and `memory` in cgroup v1.
         let (top, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
             [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
             [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
             _ => continue,
         };
+        // The limits of all parent groups apply too.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
         limits.extend(groups.map(|group| number(&Path::new(top).join(group).join(file), "")));
     }

@@ -51,10 +51,12 @@ impl Trace {
         u128::from_str_radix(&digits, 16).ok().map(Self)
     }
 
+    /// The id of the command's span: the lower half of the trace id.
     pub const fn command_span(self) -> u64 {
         self.0 as u64
     }
 
+    /// The id of the operation's span: the upper half of the trace id.
     pub const fn operation_span(self) -> u64 {
         (self.0 >> 64) as u64
     }
@@ -85,16 +87,18 @@ pub struct Span {
 }
 
 impl Span {
+    /// Ends the span and queues it for the collector. The span is dropped if the queue is full.
     pub fn end(self, end: Timestamp, error: Option<&str>) {
         let span = json!({
             "traceId": format!("{:032x}", self.trace.0),
             "spanId": format!("{:016x}", self.id),
             "parentSpanId": self.parent.map(|id| format!("{id:016x}")).unwrap_or_default(),
             "name": self.name,
-            "kind": 1,
+            "kind": 1, // SPAN_KIND_INTERNAL
             "startTimeUnixNano": self.start.as_nanosecond().to_string(),
             "endTimeUnixNano": end.max(self.start).as_nanosecond().to_string(),
             "attributes": self.attributes.iter().map(|(key, value)| attribute(key, value)).collect::<Vec<_>>(),
+            // Code 2 is STATUS_CODE_ERROR.
             "status": error.map_or_else(|| json!({}), |message| json!({ "code": 2, "message": message })),
         });
         if let Some(spans) = SPANS.get() {
@@ -103,6 +107,7 @@ impl Span {
     }
 }
 
+/// Encodes a number or a string as an OTLP attribute.
 fn attribute(key: &str, value: &Value) -> Value {
     let value = match value {
         Value::Number(number) => json!({ "intValue": number.to_string() }),
@@ -125,8 +130,9 @@ pub fn start(service: &str) -> Result<(), String> {
     // path appended.
     let setting =
         |name| variable(&format!("EXPORTER_OTLP_TRACES_{name}")).or_else(|| variable(&format!("EXPORTER_OTLP_{name}")));
-    let below = |base: String| format!("{}/v1/traces", base.trim_end_matches('/'));
-    let url = variable("EXPORTER_OTLP_TRACES_ENDPOINT").or_else(|| variable("EXPORTER_OTLP_ENDPOINT").map(below));
+    let with_traces_path = |base: String| format!("{}/v1/traces", base.trim_end_matches('/'));
+    let url =
+        variable("EXPORTER_OTLP_TRACES_ENDPOINT").or_else(|| variable("EXPORTER_OTLP_ENDPOINT").map(with_traces_path));
     let is_off = variable("SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
         || variable("TRACES_EXPORTER").is_some_and(|value| value == "none");
     if is_off {
@@ -177,6 +183,8 @@ pub async fn finish(command: &str, start: Timestamp, error: Option<&str>) {
     }
 }
 
+/// Sends the queued spans to the collector in batches, and acknowledges each flush after the spans before it. Only the
+/// first of consecutive failures is logged.
 async fn export(request: reqwest::RequestBuilder, resource: Value, mut queue: mpsc::Receiver<Message>) {
     let mut messages = Vec::new();
     let mut is_failing = false;
@@ -211,13 +219,13 @@ async fn send(request: &reqwest::RequestBuilder, body: &str) -> Result<(), Strin
     let mut delays = RETRY_DELAYS.iter();
     loop {
         let request = request.try_clone().ok_or("the request cannot be repeated")?;
-        let (why, may_pass) = match request.body(body.to_owned()).send().await.map(|response| response.status()) {
+        let (why, is_retryable) = match request.body(body.to_owned()).send().await.map(|response| response.status()) {
             Ok(status) if status.is_success() => return Ok(()),
             Ok(status) => (format!("it answered {status}"), matches!(status.as_u16(), 429 | 502..=504)),
             Err(error) => (chain(&error.without_url()), true),
         };
         match delays.next() {
-            Some(delay) if may_pass => tokio::time::sleep(*delay).await,
+            Some(delay) if is_retryable => tokio::time::sleep(*delay).await,
             _ => return Err(why),
         }
     }

@@ -82,6 +82,7 @@ pub fn current_context(file: &Kubeconfig) -> Result<Config, KubeconfigError> {
     Ok(config)
 }
 
+/// The DER bytes of each certificate in a PEM bundle.
 fn certificates(bundle: &[u8]) -> Result<Vec<Vec<u8>>, KubeconfigError> {
     let blocks = pem::parse_many(bundle).map_err(KubeconfigError::ParseCertificates)?;
     Ok(blocks.into_iter().filter(|block| block.tag() == "CERTIFICATE").map(pem::Pem::into_contents).collect())
@@ -102,7 +103,7 @@ pub fn choose_proxy(config: &mut Config) -> Result<(), KubeconfigError> {
     Ok(())
 }
 
-/// The deadline covers only the start of the response, so watches can last longer.
+/// A client whose requests fail unless the response starts within `deadline`. A watch can therefore last longer.
 fn answered_within(deadline: Duration, mut config: Config) -> Result<Client, kube::Error> {
     config.read_timeout = Some(IDLE_TIMEOUT);
     Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(deadline)).build())

@@ -1,8 +1,8 @@
 //! [`macro@dyn_async`]: async methods in traits that are used as trait objects.
 //!
-//! The library `async-trait` does the same, but gives each method a `where` clause about its lifetimes. Under such a clause
-//! the compiler does not cache its proofs that a type is `Send` or `Sync`, and repeats them for every field of everything
-//! that the method touches. That took a third of the time to compile the data path and the agent
+//! The library `async-trait` does the same, but gives each method a `where` clause about its lifetimes. Under such a
+//! clause the compiler does not cache its proofs that a type is `Send` or `Sync`, and repeats them for every field of
+//! everything that the method touches. That took a third of the time to compile the data path and the agent
 //! (docs/decisions/0035-crate-boundaries.md). This macro uses a single lifetime, which needs no clause.
 
 use proc_macro::TokenStream;
@@ -15,8 +15,8 @@ use syn::{
 
 /// Makes each `async fn` of a trait, or of an implementation of that trait, return a boxed future that is `Send`.
 ///
-/// The future owns all arguments. All lifetimes that the signature leaves out become one, so a result that borrows from one
-/// argument also keeps the others borrowed.
+/// The future owns all arguments. All lifetimes that the signature leaves out become one, so a result that borrows from
+/// one argument also keeps the others borrowed.
 #[proc_macro_attribute]
 pub fn dyn_async(_options: TokenStream, item: TokenStream) -> TokenStream {
     let mut item = parse_macro_input!(item as Item);
@@ -40,6 +40,8 @@ pub fn dyn_async(_options: TokenStream, item: TokenStream) -> TokenStream {
     quote!(#item).into()
 }
 
+/// Rewrites an `async fn` into a plain one that returns a boxed future, and wraps its body, if any, in that future.
+/// Other methods are left unchanged.
 fn box_method(signature: &mut Signature, body: Option<&mut Block>) {
     if signature.asyncness.take().is_none() {
         return;
@@ -77,8 +79,8 @@ fn box_method(signature: &mut Signature, body: Option<&mut Block>) {
     };
 }
 
-/// Gives the arguments plain names, and returns the statements that bind their patterns inside the future. Without these, an
-/// argument that the body does not use, such as a guard, would be dropped before the future has run.
+/// Gives the arguments plain names, and returns the statements that bind their patterns inside the future. Without
+/// these, an argument that the body does not use, such as a guard, would be dropped before the future has run.
 fn move_arguments(signature: &mut Signature) -> Vec<syn::Stmt> {
     let mut bindings = Vec::new();
     for (index, argument) in signature.inputs.iter_mut().enumerate() {
@@ -102,6 +104,7 @@ struct Elided {
 }
 
 impl Elided {
+    /// Returns the lifetime, and notes that the signature must declare it.
     fn take(&mut self) -> Lifetime {
         self.is_used = true;
         self.lifetime.clone()

@@ -58,6 +58,7 @@ impl State {
             return Self::at(wall);
         }
         if offset.signum() != self.jump.signum() {
+            // A new jump begins, or the clock has jumped in the other direction.
             return Self { trusted, jump: offset, lasted: 0 };
         }
         let jump = std::cmp::min_by_key(self.jump, offset, |shift| shift.unsigned_abs());
@@ -65,6 +66,7 @@ impl State {
         if lasted < micros(settle) {
             return Self { trusted, jump, lasted };
         }
+        // Trust the part of the jump that has lasted throughout. What remains may begin a new jump.
         Self::at(trusted.saturating_add(jump)).advance(Duration::ZERO, wall, settle)
     }
 
@@ -73,6 +75,7 @@ impl State {
         format!("{} {} {}\n", self.trusted, self.jump, self.lasted).repeat(2)
     }
 
+    /// Parses the text that `encode` has written. Returns `None` if it is damaged.
     fn decode(text: &str) -> Option<Self> {
         let mut numbers = text.split_whitespace().map(|word| word.parse().ok());
         let state = Self { trusted: numbers.next()??, jump: numbers.next()??, lasted: numbers.next()?? };
@@ -101,6 +104,7 @@ fn update() -> (SystemTime, Option<State>) {
     (wall, state)
 }
 
+/// The wall clock's time and the trusted time. They are equal unless a jump has yet to settle.
 fn wall_and_trusted() -> (SystemTime, SystemTime) {
     match update() {
         (wall, Some(state)) if state.jump != 0 => {
@@ -127,8 +131,10 @@ pub fn is_settled() -> bool {
     update().1.is_none_or(|state| state.jump == 0)
 }
 
-/// Starts to track the clock at once, from the state that is saved in `directory`. The returned future keeps that state
-/// up to date and never ends. If a process has several data directories, it reads the first and writes all.
+/// Starts to track the clock immediately, from the state that is saved in `directory`. The returned future keeps that
+/// state up to date and never ends.
+///
+/// If a process has several data directories, it reads the first and writes all.
 pub fn track(directory: &Path) -> impl Future<Output = ()> + Send + use<> {
     let path = directory.join(FILE);
     let settle = (!is_simulated()).then(|| {
@@ -156,7 +162,7 @@ pub fn track(directory: &Path) -> impl Future<Output = ()> + Send + use<> {
     }
 }
 
-/// The machines of a simulation share a process, but not a clock.
+/// Whether this thread runs a simulation. Its machines share a process but not a clock, so the clock is not tracked.
 fn is_simulated() -> bool {
     #[cfg(debug_assertions)]
     if crate::simulation::with(|_| ()).is_some() {
@@ -177,6 +183,7 @@ fn log(state: State, settle: Duration) {
     }
 }
 
+/// Creates the tracker from the state saved at `path`, or from the wall clock's time if there is no readable state.
 fn load(path: &Path) -> Tracker {
     let saved = std::fs::read_to_string(path).ok().and_then(|text| State::decode(&text));
     if saved.is_none() && path.exists() {
@@ -193,6 +200,7 @@ fn load(path: &Path) -> Tracker {
     }
 }
 
+/// Replaces the file at `path` atomically with `state`.
 fn save(path: &Path, state: State) -> io::Result<()> {
     let temporary = path.with_extension("new");
     let mut options = std::fs::File::options();

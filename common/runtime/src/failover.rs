@@ -36,6 +36,7 @@ struct State {
 }
 
 impl State {
+    /// How long the slowest recent answer took; zero if there is none.
     fn slowest(&self) -> Duration {
         self.slowest.filter(|(at, _)| at.elapsed() < SLOW_FOR).map(|(_, took)| took).unwrap_or_default()
     }
@@ -92,9 +93,10 @@ struct Attempt<F> {
 
 /// Removes the next place to try from `untried`, and returns its index and how long to wait for it.
 fn take_next(places: &[&Health], untried: &mut Vec<usize>) -> Option<(usize, Duration)> {
-    let admitted = untried.iter().enumerate().find_map(|(at, place)| Some((at, places[*place].admit()?)));
-    let (at, patience) = admitted.unwrap_or((0, RETRY_PATIENCE));
-    (at < untried.len()).then(|| (untried.remove(at), patience))
+    let admitted = untried.iter().enumerate().find_map(|(position, place)| Some((position, places[*place].admit()?)));
+    // If all remaining places are paused, try the first of them anyway.
+    let (position, patience) = admitted.unwrap_or((0, RETRY_PATIENCE));
+    (position < untried.len()).then(|| (untried.remove(position), patience))
 }
 
 /// Calls `attempt` with the indexes of `places`, which are in order of preference, until one attempt succeeds. The

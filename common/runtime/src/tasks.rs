@@ -18,7 +18,7 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
     tokio::spawn(Box::pin(future) as Pin<Box<dyn Future<Output = T> + Send>>)
 }
 
-/// Like [`tokio::task::spawn_blocking`]. Unlike [`crate::blocking()`], it starts at once, and on a thread even in a
+/// Like [`tokio::task::spawn_blocking`]. Unlike [`crate::blocking()`], it starts immediately, and on a thread even in a
 /// simulation.
 #[track_caller]
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> BlockingTask<T> {

@@ -74,6 +74,7 @@ impl Turns {
 }
 
 impl State {
+    /// Queues a waiter of `tenant`, grants any free places, and returns the ticket that identifies the waiter.
     fn enqueue(&mut self, tenant: &str, sender: oneshot::Sender<()>) -> u64 {
         self.sequence += 1;
         let ticket = self.sequence;
@@ -83,6 +84,7 @@ impl State {
         ticket
     }
 
+    /// Hands out free places, each to the waiting tenant that holds the fewest and, among equals, has waited longest.
     fn grant(&mut self) {
         while self.free > 0 {
             let waiting = self.tenants.values_mut().filter(|tenant| !tenant.waiters.is_empty());
@@ -106,6 +108,7 @@ impl Drop for Turn {
     fn drop(&mut self) {
         let state = &mut *self.turns.state();
         let Some(tenant) = state.tenants.get_mut(&self.tenant) else { return };
+        // A ticket that is no longer queued was granted a place, which is now released.
         if tenant.waiters.remove(&self.ticket).is_none() {
             tenant.held -= 1;
             state.free += 1;
