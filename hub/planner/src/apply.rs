@@ -51,6 +51,7 @@ impl Change {
         });
     }
 
+    /// Writes `value`, on condition that `key` is still at `revision`, or absent if that is `None`.
     pub(super) fn put_bytes(&mut self, key: String, revision: Option<Revision>, value: Vec<u8>) {
         self.require_revision(key.clone(), revision);
         self.txn.ops.push(Op::Put { key, value });
@@ -61,6 +62,7 @@ impl Change {
         self.txn.ops.push(Op::Delete { key });
     }
 
+    /// Writes `object`, on condition that it is still at `revision`, or absent if that is `None`.
     pub(super) fn put<R: Resource>(
         &mut self,
         context: &PlannerContext,
@@ -90,12 +92,12 @@ impl Change {
         &mut self,
         cluster: &str,
         work: &Work,
-        known: Option<&Revisioned<Work>>,
+        current: Option<&Revisioned<Work>>,
     ) -> Result<(), ObjectError> {
-        if known.is_some_and(|at| at.value == *work) {
+        if current.is_some_and(|current| current.value == *work) {
             return Ok(());
         }
-        self.put_work(cluster, work, known.map(|at| at.revision))
+        self.put_work(cluster, work, current.map(|current| current.revision))
     }
 
     /// Makes `desired` the only work of `owner` (see [`InformerCache::work_of`]). Each piece of work is first
@@ -107,15 +109,15 @@ impl Change {
         object: &ObjectMeta,
         desired: &[(String, Work)],
     ) -> Result<(), ObjectError> {
-        let mut kept = HashSet::new();
+        let mut desired_keys = HashSet::new();
         for (cluster, work) in desired {
             let key = (cluster.clone(), work.id());
-            let known = informer.assignments.get(&key);
-            let Some(work) = informer.boundary(object).admit(cluster, work, known.is_some()) else { continue };
-            self.assign(cluster, &lending::for_cluster(&informer.loans, cluster, &work), known)?;
-            kept.insert(key);
+            let current = informer.assignments.get(&key);
+            let Some(work) = informer.boundary(object).admit(cluster, work, current.is_some()) else { continue };
+            self.assign(cluster, &lending::for_cluster(&informer.loans, cluster, &work), current)?;
+            desired_keys.insert(key);
         }
-        for (cluster, id) in informer.work_keys(owner).filter(|key| !kept.contains(*key)).take(UNASSIGN_BATCH) {
+        for (cluster, id) in informer.work_keys(owner).filter(|key| !desired_keys.contains(*key)).take(UNASSIGN_BATCH) {
             self.unassign(informer, cluster, id);
         }
         Ok(())

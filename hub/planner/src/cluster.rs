@@ -69,13 +69,15 @@ pub(super) async fn update_liveness(
         let leaving = cluster.metadata.deletion_timestamp.is_some();
         let state = if leaving { ClusterState::Leaving } else { liveness::state(previous, silence, leading) };
         let update = LivenessUpdate { cluster, revision: *revision, state, silence };
-        let seen = cluster.status.as_ref().and_then(|s| s.last_seen);
+        let last_seen = cluster.status.as_ref().and_then(|s| s.last_seen);
         let is_alive = silence.is_some_and(|silence| silence < liveness::SUSPECT_AFTER);
         let is_observed =
             cluster.status.as_ref().is_some_and(|status| status.observed_generation == cluster.metadata.generation);
         if state != previous || !is_observed {
             changed.push(update);
-        } else if is_alive && seen.is_none_or(|seen| now.duration_since(seen).unsigned_abs() >= LAST_SEEN_INTERVAL) {
+        } else if is_alive
+            && last_seen.is_none_or(|last_seen| now.duration_since(last_seen).unsigned_abs() >= LAST_SEEN_INTERVAL)
+        {
             refreshed.push(update);
         }
     }
@@ -207,11 +209,16 @@ pub(super) async fn reconcile(
     let key = cluster.key();
     let operations = informer.assignments.keys().chain(informer.reports.keys()).filter(|(cluster, _)| cluster == name);
     let operations = operations.map(|(_, id)| id.clone());
-    let left: BTreeSet<String> = informer.dataset_work.in_cluster(name).map(str::to_owned).chain(operations).collect();
-    let left = Vec::from_iter(left);
-    let has_work = !left.iter().all(|id| id.starts_with("leave/"));
+    let remaining_ids: BTreeSet<String> =
+        informer.dataset_work.in_cluster(name).map(str::to_owned).chain(operations).collect();
+    let remaining_ids = Vec::from_iter(remaining_ids);
+    let has_work = !remaining_ids.iter().all(|id| id.starts_with("leave/"));
     if !has_left || has_work {
-        warn!(cluster = name, assignments = left.len(), "the cluster is being removed before its agent has cleaned up");
+        warn!(
+            cluster = name,
+            assignments = remaining_ids.len(),
+            "the cluster is being removed before its agent has cleaned up"
+        );
     }
     let identity = Identity::Cluster { name: name.to_owned() };
     if has_work && waited >= LEAVE_TIMEOUT {
@@ -222,7 +229,7 @@ pub(super) async fn reconcile(
         change.commit(context).await?;
     }
     // There may be more assignments than fit into one transaction.
-    for batch in left.chunks(UNASSIGN_BATCH) {
+    for batch in remaining_ids.chunks(UNASSIGN_BATCH) {
         let mut change = Change::default();
         for id in batch {
             change.unassign(informer, name, id);
@@ -276,9 +283,10 @@ async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Rev
         next.spec.revoked_nodes.remove(node);
         let identity = Identity::Node { cluster: cluster.metadata.name.clone(), name: node.clone() };
         let key = revocations::revocation_key(&identity);
-        let known = context.objects.store.get(&key, Consistency::Linearizable).await;
-        let known = known.map_err(|source| ObjectError::Store { key, source })?;
-        if known.is_some_and(|kv| NodeRevocation::fulfils(&kv.value, requested)) {
+        let stored = context.objects.store.get(&key, Consistency::Linearizable).await;
+        let stored = stored.map_err(|source| ObjectError::Store { key, source })?;
+        // Skip a request that an earlier revocation has already fulfilled.
+        if stored.is_some_and(|kv| NodeRevocation::fulfils(&kv.value, requested)) {
             continue;
         }
         let encode = |before| NodeRevocation { before, requested: Some(requested) }.to_bytes();
@@ -308,9 +316,10 @@ async fn has_left(context: &PlannerContext, informer: &InformerCache, cluster: &
     let work = Work::Leave(LeaveWork { cluster: DatasetKey { namespace: String::new(), name: name.clone(), uid } });
     let key = (name, work.id());
     let mut change = Change::default();
-    change.assign(&key.0, &work, informer.assignments.get(&key))?;
+    change.assign(&cluster.metadata.name, &work, informer.assignments.get(&key))?;
     change.commit(context).await?;
-    Ok(matches!(informer.reports.get(&key).map(|stored| &stored.report), Some(Report::Leave(leave)) if leave.left))
+    let report = informer.reports.get(&key).map(|stored| &stored.report);
+    Ok(matches!(report, Some(Report::Leave(leave)) if leave.left))
 }
 
 /// Whether the agent has connected and still has something to clean up.
@@ -321,8 +330,9 @@ fn may_still_clean(informer: &InformerCache, name: &str, cluster: &Cluster) -> b
     }
     // The dataset controller unassigns caches once the cluster is Leaving; migrations end on their own.
     let assigned = |id: &str| informer.dataset_work.get(name, id).is_some_and(|piece| piece.assigned.is_some());
-    let has_work =
-        |((at, _), work): (&NamespacedName, &Revisioned<Work>)| at == name && !matches!(work.value, Work::Leave(_));
+    let has_work = |((assignee, _), work): (&NamespacedName, &Revisioned<Work>)| {
+        assignee == name && !matches!(work.value, Work::Leave(_))
+    };
     let only_reads = |id: &str| matches!(id.split_once('/'), Some(("scan" | "contents" | "digests", _)));
     let busy = informer.assignments.iter().any(has_work)
         || informer.dataset_work.in_cluster(name).any(|id| !only_reads(id) && assigned(id));

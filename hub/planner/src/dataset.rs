@@ -108,12 +108,12 @@ async fn forget(context: &PlannerContext, informer: &InformerCache, name: &Datas
     quotas::forget(informer, name);
     retire_work(&mut change, informer, name, HashSet::new())?;
     retire_locations(&mut change, informer, name, &BTreeSet::new());
-    for at in informer.mounts_of(name) {
+    for mount in informer.mounts_of(name) {
         let message = format!("there is no dataset \"{}\" in namespace \"{}\"", name.name(), name.namespace());
-        let observed_generation = at.value.metadata.generation;
+        let observed_generation = mount.value.metadata.generation;
         let status =
             DatasetMountStatus { observed_generation, reason: Reason::DatasetNotFound, message, ..Default::default() };
-        put_mount(context, &mut change, at, status)?;
+        put_mount(context, &mut change, mount, status)?;
     }
     put_runtimes(context, &mut change, informer, name, None);
     change.commit_for(context, name.key(), None).await?;
@@ -131,6 +131,7 @@ async fn plan(
     let leaving = dataset.status.iter().chain([&next.status]).flat_map(dataset_controller::leaving);
     let places: Vec<_> = leaving.filter_map(DatasetCopy::place).collect();
     if !places.is_empty() {
+        // Copies are about to be removed. Decide again, knowing what else is stored at or near their places.
         next = decide(context, informer, &registry::around(context, informer, places).await?, name, &dataset);
     }
     Box::pin(registry::note_mirrored_source(context, informer, &dataset, &mut next.status)).await?;
@@ -138,8 +139,8 @@ async fn plan(
     protection::apply(context, informer, (name, &dataset), &mut next.status, &mut change).await?;
     quotas::limit_caches(informer, name, &dataset, &mut next);
     record_engine_exit(context, &mut change, &dataset, &next.status)?;
-    let has_news = dataset.status.as_ref().unwrap_or(&DatasetStatus::default()) != &next.status;
-    if has_news {
+    let has_status_changed = dataset.status.as_ref().unwrap_or(&DatasetStatus::default()) != &next.status;
+    if has_status_changed {
         dataset.status = Some(next.status.clone());
         change.put(context, &dataset, Some(revision))?;
     } else {
@@ -157,16 +158,16 @@ async fn plan(
     }
     desired.extend(dataset_controller::copies::descriptions::being_written(&next.status));
     retire_work(&mut change, informer, name, desired)?;
-    for at in informer.mounts_of(name) {
-        if let Some(status) = next.mounts.get(&at.value.metadata.name) {
-            put_mount(context, &mut change, at, status.clone())?;
+    for mount in informer.mounts_of(name) {
+        if let Some(status) = next.mounts.get(&mount.value.metadata.name) {
+            put_mount(context, &mut change, mount, status.clone())?;
         }
     }
     put_runtimes(context, &mut change, informer, name, Some(&dataset));
     match change.commit_for(context, name.key(), Some(revision)).await {
         Ok(is_committed) => {
-            let is_all = write_statuses(context, informer, name, next.cache_locations).await?;
-            Ok(Outcome { was_written: has_news && is_committed, is_unfinished: !is_all })
+            let wrote_all = write_statuses(context, informer, name, next.cache_locations).await?;
+            Ok(Outcome { was_written: has_status_changed && is_committed, is_unfinished: !wrote_all })
         }
         // An assignment that cannot be stored does not keep the other clusters from getting theirs, so still write the
         // locations.
@@ -207,19 +208,19 @@ async fn write_statuses(
     name: &DatasetName,
     locations: Vec<CacheLocation>,
 ) -> Result<bool, ObjectError> {
-    let located: BTreeSet<String> = locations.iter().map(|location| location.metadata.name.clone()).collect();
+    let wanted_names: BTreeSet<String> = locations.iter().map(|location| location.metadata.name.clone()).collect();
     let is_changed = |location: &CacheLocation| {
         let known = informer.locations.get(name, &location.spec.cluster);
         known.is_none_or(|known| !informer.locations.has_status(known, location.status.as_ref()))
     };
     let mut changed: Vec<CacheLocation> = locations.into_iter().filter(is_changed).collect();
-    let is_all = changed.len() <= LOCATION_BATCH;
+    let wrote_all = changed.len() <= LOCATION_BATCH;
     changed.truncate(LOCATION_BATCH);
     changed.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
     let is_known = |location: &&CacheLocation| informer.locations.get(name, &location.spec.cluster).is_some();
     let keys: Vec<String> = changed.iter().filter(is_known).map(Resource::key).collect();
     let stored = gather::read(&context.objects, &CacheLocation::INFO.prefix(), &keys).await?;
-    let mut reported = Change::default();
+    let mut change = Change::default();
     for mut location in changed {
         let known = stored.get(&location.key()).map(|kv| context.objects.decode::<CacheLocation>(kv)).transpose()?;
         if known.as_ref().is_some_and(|known| informer.locations.have_same_status(&known.object, &location)) {
@@ -233,11 +234,11 @@ async fn write_statuses(
                 location.metadata.creation_timestamp = Some(context.clock.now());
             }
         }
-        reported.put(context, &location, known.map(|known| known.revision))?;
+        change.put(context, &location, known.map(|known| known.revision))?;
     }
-    retire_locations(&mut reported, informer, name, &located);
-    reported.commit_unbatched(context).await?;
-    Ok(is_all)
+    retire_locations(&mut change, informer, name, &wanted_names);
+    change.commit_unbatched(context).await?;
+    Ok(wrote_all)
 }
 
 /// Gathers what the informer cache knows about a dataset, and has the model plan its work and status. Writes nothing.
@@ -251,16 +252,16 @@ pub(super) fn decide(
     let placements: Vec<(&Placement, &Decision)> = informer
         .placements
         .range((name.namespace().to_owned(), String::new())..)
-        .take_while(|(named, _)| named.0 == name.namespace())
-        .filter(|(_, p)| p.value.spec.datasets.includes(&dataset.metadata))
-        .filter_map(|(named, p)| Some((&p.value, informer.decisions.get(named)?)))
+        .take_while(|((namespace, _), _)| namespace == name.namespace())
+        .filter(|(_, placement)| placement.value.spec.datasets.includes(&dataset.metadata))
+        .filter_map(|(key, placement)| Some((&placement.value, informer.decisions.get(key)?)))
         .collect();
     let reports = informer.dataset_work.of(name.as_str());
     let reports: BTreeMap<NamespacedName, &StoredReport> = reports
         .filter_map(|(cluster, id, piece)| Some(((cluster.to_owned(), id.to_owned()), piece.report.as_deref()?)))
         .collect();
     let running = informer.migrations_of(name);
-    // The model is told separately of the migrations that make a new copy, and of those that work on an existing one.
+    // The model takes two lists: the migrations that make a new copy, and those that work on an existing one.
     let [migrations, syncs] = [true, false].map(|makes_new_copy| {
         let chosen =
             running.iter().filter(|m| !m.spec.common.dry_run && m.spec.mode.makes_new_copy() == makes_new_copy);
@@ -290,19 +291,23 @@ pub(super) fn decide(
     })
 }
 
+/// The versions of `dataset` that unfinished jobs read, each with the cluster, if any, whose pods mount it.
 fn job_inputs<'a>(informer: &'a InformerCache, name: &DatasetName, dataset: &Dataset) -> Vec<JobInput<'a>> {
-    let mut found = Vec::new();
+    let mut pinned = Vec::new();
     for job in informer.operations.unfinished_on::<DataProcess>(name) {
-        let has_pinned_pods = |work: &Work| matches!(work.underlying(), Work::Process(work) if work.directory.is_empty() && !work.versions.is_empty());
+        let has_pinned_pods = |work: &Work| match work.underlying() {
+            Work::Process(process) => process.directory.is_empty() && !process.versions.is_empty(),
+            _ => false,
+        };
         let pods_in = informer
             .work_of(&job.metadata.uid)
             .find(|assigned| has_pinned_pods(assigned.work))
             .map(|assigned| assigned.cluster);
         let inputs =
             job.status.iter().flat_map(|status| &status.inputs).filter(|input| input.uid == dataset.metadata.uid);
-        found.extend(inputs.map(|input| JobInput { version: input.version, pods_in }));
+        pinned.extend(inputs.map(|input| JobInput { version: input.version, pods_in }));
     }
-    found
+    pinned
 }
 
 /// Writes the status of the dataset's runtimes if it changed.
@@ -314,13 +319,15 @@ fn put_runtimes(
     dataset: Option<&Dataset>,
 ) {
     for cached in informer.runtimes.of(name) {
-        let known = dataset.and_then(|dataset| dataset.status.as_ref());
-        let mut status = cached.runtime.status(known.unwrap_or(&DatasetStatus::default()));
-        let read = |status: &Value| Vec::<Condition>::deserialize(&status["conditions"]).unwrap_or_default();
-        let mut conditions = read(&status);
+        let dataset_status = dataset.and_then(|dataset| dataset.status.as_ref());
+        let mut status = cached.runtime.status(dataset_status.unwrap_or(&DatasetStatus::default()));
+        let conditions_of = |status: &Value| Vec::<Condition>::deserialize(&status["conditions"]).unwrap_or_default();
+        let mut conditions = conditions_of(&status);
         // Start from the stored conditions, which have the transition times.
         conditions.extend(
-            read(&cached.object["status"]).into_iter().filter(|condition| condition.kind != engines::CONDITION),
+            conditions_of(&cached.object["status"])
+                .into_iter()
+                .filter(|condition| condition.kind != engines::CONDITION),
         );
         let generation = cached.object["metadata"]["generation"].as_i64().unwrap_or_default();
         cached.runtime.readiness(dataset).record(&mut conditions, generation, context.clock.now());
@@ -337,14 +344,14 @@ fn put_runtimes(
 fn put_mount(
     context: &PlannerContext,
     change: &mut Change,
-    at: &Revisioned<DatasetMount>,
+    mount: &Revisioned<DatasetMount>,
     status: DatasetMountStatus,
 ) -> Result<(), ObjectError> {
-    if at.value.status.as_ref() == Some(&status) {
+    if mount.value.status.as_ref() == Some(&status) {
         return Ok(());
     }
-    let object = DatasetMount { status: Some(status), ..at.value.clone() };
-    change.put(context, &object, Some(at.revision))
+    let object = DatasetMount { status: Some(status), ..mount.value.clone() };
+    change.put(context, &object, Some(mount.revision))
 }
 
 /// Unassigns the dataset's work whose cluster and id are not in `keep`. The work of a mount that still exists may be
@@ -355,13 +362,17 @@ fn retire_work<'a>(
     name: &'a DatasetName,
     mut keep: HashSet<(&'a str, String)>,
 ) -> Result<(), ObjectError> {
-    for at in informer.mounts_of(name) {
-        let cluster = at.value.spec.cluster.as_str();
-        if let Some(known) = informer.clusters.get(cluster)
-            && let Some(work) =
-                dataset_controller::paused_mount(&at.value, known, &informer.boundary(&at.value.metadata))
+    for mount in informer.mounts_of(name) {
+        let cluster = mount.value.spec.cluster.as_str();
+        // If the plan has dropped the work of an assigned mount that can be paused, keep it in its paused form.
+        if let Some(cluster_object) = informer.clusters.get(cluster)
+            && let Some(work) = dataset_controller::paused_mount(
+                &mount.value,
+                cluster_object,
+                &informer.boundary(&mount.value.metadata),
+            )
             && let Some(assigned) =
-                informer.dataset_work.get(cluster, &work.id()).and_then(|known| known.assigned.as_ref())
+                informer.dataset_work.get(cluster, &work.id()).and_then(|piece| piece.assigned.as_ref())
             && keep.insert((cluster, work.id()))
             && !informer.dataset_work.is(assigned, &work)
         {

@@ -36,7 +36,7 @@ pub(super) async fn apply(
     ];
     let may_become_idle = placement.spec.expire_after_idle.is_some() && !placement.is_expired();
     if may_become_idle && timers.into_iter().flatten().any(|at| at <= now) {
-        let namespace = &key.0;
+        let (namespace, _) = key;
         let names = informer.datasets.chosen(namespace, &placement.spec.datasets).names();
         let datasets: BTreeSet<&str> = names.iter().map(DatasetName::name).collect();
         let is_placed = |dataset: &str, cluster: &String| {
@@ -44,8 +44,8 @@ pub(super) async fn apply(
         };
         let mounts = informer.mounts.range((namespace.clone(), String::new())..);
         inputs.mount = mounts
-            .take_while(|(named, _)| named.0 == *namespace)
-            .map(|(_, at)| &at.value)
+            .take_while(|((mount_namespace, _), _)| mount_namespace == namespace)
+            .map(|(_, mount)| &mount.value)
             .find(|mount| is_placed(&mount.spec.dataset, &mount.spec.cluster));
         let prefixes = if datasets.len() > MAX_SINGLE_LISTS {
             vec![format!("{}{namespace}/", usage::PREFIX)]

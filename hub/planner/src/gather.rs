@@ -39,6 +39,7 @@ pub(super) async fn read_up_to(
         if rest.is_empty() || !are_adjacent {
             continue;
         }
+        // The next keys probably follow this one in the store, so try to read them with one list call.
         let request = ListRequest {
             prefix: prefix.to_owned(),
             after: Some(first.clone()),
@@ -46,15 +47,17 @@ pub(super) async fn read_up_to(
             ..ListRequest::page(rest.len())
         };
         let page = objects.store.list(request).await.map_err(|source| failed(prefix, source))?;
-        let read = page.items.len();
-        let upto = if page.more { page.items.last().map(|kv| kv.key.clone()) } else { None };
-        let before = found.len();
+        let listed_count = page.items.len();
+        let last_listed = if page.more { page.items.last().map(|kv| kv.key.clone()) } else { None };
+        let found_before = found.len();
         for kv in page.items.into_iter().filter(|kv| rest.binary_search(&kv.key).is_ok()) {
             bytes += kv.value.len();
             found.insert(kv.key.clone(), kv);
         }
-        are_adjacent = (found.len() - before) * 2 >= read;
-        rest = upto.map_or(&[], |upto| &rest[rest.partition_point(|key| *key <= upto)..]);
+        // Stop listing once less than half of a page was wanted; single reads are then cheaper.
+        are_adjacent = (found.len() - found_before) * 2 >= listed_count;
+        // The page has covered all keys up to its last one, or all remaining keys if it was the last page.
+        rest = last_listed.map_or(&[], |last_listed| &rest[rest.partition_point(|key| *key <= last_listed)..]);
     }
     Ok((found, keys.len() - rest.len()))
 }

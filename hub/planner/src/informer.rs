@@ -1,8 +1,8 @@
 //! The planner's informer cache: a view of the store kept current by watch events, which also feed the work queue.
 //!
-//! Reading order: [`names`], [`datasets`], [`work`] and [`cache_locations`] are compact indexes of up to a million entries
-//! each; this file applies events and caches all other objects whole; [`initial_list`] fills the cache; [`enqueue`]
-//! decides what to enqueue; [`work_queue`] is the work queue.
+//! Reading order: [`names`], [`datasets`], [`work`] and [`cache_locations`] are compact indexes of up to a million
+//! entries each; this file applies events and caches all other objects whole; [`initial_list`] fills the cache;
+//! [`enqueue`] decides what to enqueue; [`work_queue`] is the work queue.
 //!
 //! Deliberately absent: decisions. An undecodable object is logged and skipped so that it does not block the others.
 
@@ -90,6 +90,7 @@ pub(super) fn repository_owner(name: &str) -> String {
     format!("repository/{name}")
 }
 
+/// The owner under which `work` is indexed: its repository, or the uid of its operation. `None` for any other work.
 fn owner_of(work: &Work) -> Option<String> {
     match work {
         Work::Repository(work) => Some(repository_owner(&work.repository.name)),
@@ -186,8 +187,8 @@ impl InformerCache {
     /// The cluster and id of each assignment that belongs to `owner`. The owner is an operation's uid, or the
     /// [`repository_owner`] of a repository.
     pub(super) fn work_keys<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = &'a NamespacedName> {
-        let from = self.work_by_owner.range((owner.to_owned(), NamespacedName::default())..);
-        from.take_while(move |(of, _)| of == owner).map(|(_, key)| key)
+        let entries = self.work_by_owner.range((owner.to_owned(), NamespacedName::default())..);
+        entries.take_while(move |(entry_owner, _)| entry_owner == owner).map(|(_, key)| key)
     }
 
     /// The assignments of [`Self::work_keys`], with their reports.
@@ -198,19 +199,20 @@ impl InformerCache {
         })
     }
 
+    /// The DatasetMounts that refer to the dataset `name`.
     pub(super) fn mounts_of<'a>(&'a self, name: &'a DatasetName) -> impl Iterator<Item = &'a Revisioned<DatasetMount>> {
-        let from = self.mounts.range((name.namespace().to_owned(), String::new())..);
-        let existing = from.take_while(|(named, _)| named.0 == name.namespace()).map(|(_, at)| at);
-        existing.filter(|at| at.value.spec.dataset == name.name())
+        let entries = self.mounts.range((name.namespace().to_owned(), String::new())..);
+        let in_namespace = entries.take_while(|((namespace, _), _)| namespace == name.namespace());
+        in_namespace.map(|(_, mount)| mount).filter(|mount| mount.value.spec.dataset == name.name())
     }
 
     /// The unfinished migrations of a dataset, the oldest first.
     pub(super) fn migrations_of(&self, dataset: &DatasetName) -> Vec<&DataMigrate> {
         let unfinished = self.operations.unfinished_on::<DataMigrate>(dataset);
-        let mut found: Vec<&DataMigrate> =
+        let mut migrations: Vec<&DataMigrate> =
             unfinished.filter(|m| m.metadata.namespace == dataset.namespace() && m.repetition().is_none()).collect();
-        found.sort_by_key(|m| (m.metadata.creation_timestamp, m.metadata.uid.clone()));
-        found
+        migrations.sort_by_key(|m| (m.metadata.creation_timestamp, m.metadata.uid.clone()));
+        migrations
     }
 
     /// Caches a key that was written, and queues the objects whose plans depend on it.
@@ -240,13 +242,13 @@ impl InformerCache {
     fn put_object(&mut self, objects: &Objects, kv: &KeyValue) {
         let key = kv.key.as_str();
         if let Some(name) = DatasetName::of_key(key) {
-            if let Some(at) = read::<Dataset>(objects, kv) {
-                self.put_dataset(name, &at.value);
+            if let Some(stored) = read::<Dataset>(objects, kv) {
+                self.put_dataset(name, &stored.value);
             }
         } else if key.starts_with(&CacheLocation::INFO.prefix()) {
-            if let Some(at) = read::<CacheLocation>(objects, kv) {
-                self.locations.put(&at.value, at.revision);
-                self.note_cache_change(DatasetName::new(&at.value.metadata.namespace, &at.value.spec.dataset));
+            if let Some(stored) = read::<CacheLocation>(objects, kv) {
+                self.locations.put(&stored.value, stored.revision);
+                self.note_cache_change(DatasetName::new(&stored.value.metadata.namespace, &stored.value.spec.dataset));
             }
         } else if let Some((operation, decoder)) = self.operations.parse_key(key) {
             if let Some(cached) = logged(kv, (decoder.decode)(objects, kv)) {
@@ -261,28 +263,28 @@ impl InformerCache {
                 self.runtimes.put(runtime, object, kv.mod_revision);
             }
         } else if key.starts_with(&BackupRepository::INFO.prefix()) {
-            if let Some(at) = read::<BackupRepository>(objects, kv) {
-                let name = at.value.metadata.name.clone();
+            if let Some(stored) = read::<BackupRepository>(objects, kv) {
+                let name = stored.value.metadata.name.clone();
                 self.work_queue.repositories.insert(name.clone());
-                self.repositories.insert(name, at);
+                self.repositories.insert(name, stored);
                 self.refresh_loans();
             }
         } else if key.starts_with(&DatasetMount::INFO.prefix()) {
-            if let Some(at) = read::<DatasetMount>(objects, kv) {
-                let named = named(&at.value);
-                self.work_queue.dataset(DatasetName::new(&named.0, &at.value.spec.dataset));
-                self.enqueue_owners(&at.value.metadata);
-                self.mounts.insert(named, at);
+            if let Some(stored) = read::<DatasetMount>(objects, kv) {
+                let named = named(&stored.value);
+                self.work_queue.dataset(DatasetName::new(&named.0, &stored.value.spec.dataset));
+                self.enqueue_owners(&stored.value.metadata);
+                self.mounts.insert(named, stored);
             }
         } else if key.starts_with(&Placement::INFO.prefix()) {
-            if let Some(at) = read::<Placement>(objects, kv) {
-                let named = named(&at.value);
-                let old = self.placements.insert(named.clone(), at);
+            if let Some(stored) = read::<Placement>(objects, kv) {
+                let named = named(&stored.value);
+                let old = self.placements.insert(named.clone(), stored);
                 self.enqueue_placement(&named, old.map(|old| old.value.spec));
             }
         } else if key.starts_with(&CopyRule::INFO.prefix()) {
-            if let Some(at) = read::<CopyRule>(objects, kv) {
-                self.put_rule(named(&at.value), at);
+            if let Some(stored) = read::<CopyRule>(objects, kv) {
+                self.put_rule(named(&stored.value), stored);
             }
         } else {
             self.put_fleet_object(objects, kv);
@@ -293,17 +295,17 @@ impl InformerCache {
     fn put_fleet_object(&mut self, objects: &Objects, kv: &KeyValue) {
         let key = kv.key.as_str();
         if key.starts_with(&Cluster::INFO.prefix()) {
-            if let Some(at) = read::<Cluster>(objects, kv) {
-                self.put_cluster(at);
+            if let Some(stored) = read::<Cluster>(objects, kv) {
+                self.put_cluster(stored);
             }
         } else if key.starts_with(&Storage::INFO.prefix()) {
-            if let Some(at) = read::<Storage>(objects, kv) {
-                self.put_storage(at);
+            if let Some(stored) = read::<Storage>(objects, kv) {
+                self.put_storage(stored);
             }
         } else if let Some(name) = key.strip_prefix(&IdentityGrant::INFO.prefix()) {
             // Remove the old grant first, so that it does not stay in force if the new one cannot be decoded.
             self.grants.remove(name);
-            self.grants.extend(read(objects, kv).map(|at| (name.to_owned(), at.value)));
+            self.grants.extend(read(objects, kv).map(|stored| (name.to_owned(), stored.value)));
             self.refresh_loans();
         } else if let Some(key) = key.strip_prefix(&Quota::INFO.prefix()) {
             self.set_quota(key, read(objects, kv));
@@ -317,44 +319,50 @@ impl InformerCache {
         } else if key == Namespace::INFO.key("", DEFAULT_NAMESPACE) {
             // The default namespace's uid identifies the fleet: that namespace is created with the fleet, is never
             // deleted, and survives a restore.
-            self.registry.fleet.id = read::<Namespace>(objects, kv).map(|at| at.value.metadata.uid).unwrap_or_default();
+            self.registry.fleet.id =
+                read::<Namespace>(objects, kv).map(|stored| stored.value.metadata.uid).unwrap_or_default();
         } else if key.starts_with(&Link::INFO.prefix())
-            && let Some(at) = read::<Link>(objects, kv)
+            && let Some(stored) = read::<Link>(objects, kv)
         {
-            self.links.insert(at.value.metadata.name.clone(), at.value);
+            self.links.insert(stored.value.metadata.name.clone(), stored.value);
         }
     }
 
-    fn put_assignment(&mut self, cluster: &str, id: &str, at: Revisioned<Work>) {
+    /// Caches an assignment, and queues its owner and its cluster. The dataset controller's work has its own index.
+    fn put_assignment(&mut self, cluster: &str, id: &str, work: Revisioned<Work>) {
         self.enqueue_work_owner(id);
         self.work_queue.cluster(cluster);
         if work::owner(id).is_some() {
-            self.dataset_work.assign(cluster, id, &at.value, at.revision);
+            self.dataset_work.assign(cluster, id, &work.value, work.revision);
         } else {
             let key = (cluster.to_owned(), id.to_owned());
-            self.work_by_owner.extend(owner_of(&at.value).map(|owner| (owner, key.clone())));
-            self.assignments.insert(key, at);
+            self.work_by_owner.extend(owner_of(&work.value).map(|owner| (owner, key.clone())));
+            self.assignments.insert(key, work);
         }
     }
 
-    fn put_storage(&mut self, at: Revisioned<Storage>) {
-        let name = at.value.metadata.name.clone();
-        if self.storages.get(&name).is_none_or(|old| old.spec != at.value.spec || old.observed() != at.value.observed())
-        {
+    /// Caches a Storage, queues the objects that its change affects, and updates the loans of cloud identities if
+    /// needed.
+    fn put_storage(&mut self, stored: Revisioned<Storage>) {
+        let name = stored.value.metadata.name.clone();
+        let differs = |old: &Storage| old.spec != stored.value.spec || old.observed() != stored.value.observed();
+        if self.storages.get(&name).is_none_or(differs) {
             self.enqueue_for_storage();
         } else {
-            self.enqueue_for_storage_status(&at.value);
+            self.enqueue_for_storage_status(&stored.value);
         }
         self.work_queue.storage(&name);
-        self.storage_revisions.insert(name.clone(), at.revision);
+        self.storage_revisions.insert(name.clone(), stored.revision);
         let may_lend = |storage: &Storage| storage.spec.options.contains_key(lending::OPTION);
-        let affects_loans = may_lend(&at.value) || self.storages.get(&name).is_some_and(may_lend);
-        self.storages.insert(name, at.value);
+        let affects_loans = may_lend(&stored.value) || self.storages.get(&name).is_some_and(may_lend);
+        self.storages.insert(name, stored.value);
         if affects_loans {
             self.refresh_loans();
         }
     }
 
+    /// Caches a dataset's summary and queues the dataset, its migrations and the affected Storages. If its labels have
+    /// changed, the Placements of its namespace are queued too.
     fn put_dataset(&mut self, name: DatasetName, dataset: &Dataset) {
         let waiting: Vec<_> =
             self.migrations_of(&name).into_iter().map(|m| (DataMigrate::INFO.kind, named(m))).collect();
@@ -369,9 +377,9 @@ impl InformerCache {
             self.work_queue.storage(&storage);
         }
         if changes.labels {
-            let of = self.placements.range((name.namespace().to_owned(), String::new())..);
-            let of = of.map(|(named, _)| named).take_while(|named| named.0 == name.namespace());
-            self.work_queue.placements.extend(of.cloned());
+            let keys = self.placements.range((name.namespace().to_owned(), String::new())..).map(|(key, _)| key);
+            let in_namespace = keys.take_while(|(namespace, _)| namespace == name.namespace());
+            self.work_queue.placements.extend(in_namespace.cloned());
         }
     }
 
@@ -385,8 +393,10 @@ impl InformerCache {
         }
     }
 
-    fn put_cluster(&mut self, mut at: Revisioned<Cluster>) {
-        let name = at.value.metadata.name.clone();
+    /// Caches and queues a cluster. The objects that depend on it are queued only if a field that planning reads has
+    /// changed.
+    fn put_cluster(&mut self, mut stored: Revisioned<Cluster>) {
+        let name = stored.value.metadata.name.clone();
         let planning_inputs = |c: &Cluster| {
             let agent = c.status.as_ref().map(|status| {
                 let routes =
@@ -395,14 +405,14 @@ impl InformerCache {
             });
             (c.state(), agent, c.metadata.labels.clone(), c.spec.clone(), c.metadata.deletion_timestamp.is_some())
         };
-        if self.clusters.get(&name).is_none_or(|old| planning_inputs(old) != planning_inputs(&at.value)) {
+        if self.clusters.get(&name).is_none_or(|old| planning_inputs(old) != planning_inputs(&stored.value)) {
             self.enqueue_for_cluster(&name);
         }
         self.work_queue.cluster(&name);
-        self.cluster_revisions.insert(name.clone(), at.revision);
-        lending::attach(&self.loans, &mut at.value);
-        let changes_loans = at.value.has_local_identity() != self.loans.local.contains(&name);
-        self.clusters.insert(name, at.value);
+        self.cluster_revisions.insert(name.clone(), stored.revision);
+        lending::attach(&self.loans, &mut stored.value);
+        let changes_loans = stored.value.has_local_identity() != self.loans.local.contains(&name);
+        self.clusters.insert(name, stored.value);
         if changes_loans {
             self.refresh_loans();
         }
@@ -499,10 +509,12 @@ fn named<R: Resource>(object: &R) -> NamespacedName {
     (object.meta().namespace.clone(), object.meta().name.clone())
 }
 
+/// Decodes a stored object with its revision. Logs a warning and returns `None` if it cannot be decoded.
 fn read<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<Revisioned<R>> {
     logged(kv, objects.decode::<R>(kv)).map(|Stored { object, revision }| Revisioned { value: object, revision })
 }
 
+/// Returns the decoded value, or logs why `kv` could not be decoded.
 fn logged<T>(kv: &KeyValue, decoded: Result<T, ObjectError>) -> Option<T> {
     decoded
         .inspect_err(
@@ -511,6 +523,7 @@ fn logged<T>(kv: &KeyValue, decoded: Result<T, ObjectError>) -> Option<T> {
         .ok()
 }
 
+/// Parses a stored value with `from_json`. Logs a warning and returns `None` if that fails.
 fn json<T>(kv: &KeyValue, from_json: fn(&[u8]) -> serde_json::Result<T>) -> Option<T> {
     match from_json(&kv.value) {
         Ok(value) => Some(value),

@@ -51,6 +51,8 @@ pub(crate) async fn deliver(context: &PlannerContext) -> Infallible {
     }
 }
 
+/// Sends the oldest events to the server, in order, and deletes each once it is delivered, rejected or too old. Stops
+/// at the first that fails for another reason.
 async fn deliver_page(context: &PlannerContext, server: &LineageServer) -> Result<(), String> {
     let store = &context.objects.store;
     let oldest = key(context.clock.for_deletions().as_millisecond() - MAX_AGE_MILLISECONDS, "");

@@ -26,17 +26,17 @@ const CONCURRENCY: usize = 4;
 /// parts, and the preconditions that the parts share, without the owner's.
 fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
     let written: HashSet<String> = txn.ops.iter().map(|op| op.key().to_owned()).collect();
-    let (own, mut base): (Vec<_>, Vec<_>) =
+    let (of_written_keys, mut shared): (Vec<_>, Vec<_>) =
         txn.compares.into_iter().partition(|compare| written.contains(compare.key()));
-    let mut own: HashMap<String, Compare> =
-        own.into_iter().map(|compare| (compare.key().to_owned(), compare)).collect();
-    let mut first = Txn { compares: base.clone(), ops: Vec::new(), audit: txn.audit };
-    base.retain(|compare| compare.key() != owner);
+    let mut of_written_keys: HashMap<String, Compare> =
+        of_written_keys.into_iter().map(|compare| (compare.key().to_owned(), compare)).collect();
+    let mut first = Txn { compares: shared.clone(), ops: Vec::new(), audit: txn.audit };
+    shared.retain(|compare| compare.key() != owner);
     let mut parts: Vec<Txn> = Vec::new();
     let mut part = Txn::default();
     let mut bytes = 0;
     for op in txn.ops {
-        let compare = own.remove(op.key());
+        let compare = of_written_keys.remove(op.key());
         if op.key() == owner {
             first.compares.extend(compare);
             first.ops.push(op);
@@ -54,7 +54,7 @@ fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
     if !part.ops.is_empty() {
         parts.push(part);
     }
-    (first, parts, base)
+    (first, parts, shared)
 }
 
 impl Change {
@@ -74,6 +74,8 @@ impl Change {
         self.commit_in_parts(context, None).await
     }
 
+    /// Commits the change, split into several transactions if it is too large for one. The write of `owner` goes first,
+    /// and the other parts are conditional on it. Returns true if all parts committed.
     async fn commit_in_parts(
         self,
         context: &PlannerContext,
@@ -85,19 +87,19 @@ impl Change {
             return self.commit(context).await;
         }
         let name = owner.as_ref().map_or("", |(name, _)| name.as_str());
-        let (first, parts, mut base) = split(self.txn, name);
+        let (first, parts, mut shared_compares) = split(self.txn, name);
         if let Some((key, mut revision)) = owner {
             if !first.ops.is_empty() {
                 let Some(written) = committed(context, first).await? else { return Ok(false) };
                 revision = Some(written);
             }
-            base.push(match revision {
+            shared_compares.push(match revision {
                 Some(revision) => Compare::UnchangedSince { key, revision },
                 None => Compare::Absent { key },
             });
         }
         let commits = parts.into_iter().map(|mut part| {
-            part.compares.extend(base.iter().cloned());
+            part.compares.extend(shared_compares.iter().cloned());
             committed(context, part)
         });
         let mut commits = futures::stream::iter(commits).buffer_unordered(CONCURRENCY);

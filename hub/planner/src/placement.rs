@@ -28,12 +28,12 @@ pub(super) async fn reconcile(
     informer: &mut InformerCache,
     key: &NamespacedName,
 ) -> Result<(), ObjectError> {
-    let Some(at) = informer.placements.get(key).cloned() else {
+    let Some(stored) = informer.placements.get(key).cloned() else {
         informer.decisions.remove(key);
         informer.cache_checks.remove(key);
         return Ok(());
     };
-    let mut placement = at.value;
+    let mut placement = stored.value;
     let previous = placement.status.clone().unwrap_or_default();
     let failover = placement.failover_after().map(|after| Failover { after, now: context.clock.now() });
     let mut refused = without_identity(context, informer, &placement).await?;
@@ -100,7 +100,7 @@ pub(super) async fn reconcile(
     informer.decisions.insert(key.clone(), decision);
     if status != previous {
         placement.status = Some(status);
-        change.put(context, &placement, Some(at.revision))?;
+        change.put(context, &placement, Some(stored.revision))?;
         if !change.commit(context).await? {
             informer.cache_checks.remove(key);
             // Queue the Placement here: the conflicting write may have changed only labels, which would not queue it.
@@ -125,8 +125,8 @@ async fn without_identity(
     }
     let names = informer.datasets.chosen(&placement.metadata.namespace, &placement.spec.datasets).names();
     for name in names.into_iter().take(SAMPLE) {
-        let found = context.objects.get::<Dataset>(name.namespace(), name.name(), Consistency::Stale).await?;
-        let sources = found.map(|found| route::sources(&found.object, &informer.storages)).unwrap_or_default();
+        let dataset = context.objects.get::<Dataset>(name.namespace(), name.name(), Consistency::Stale).await?;
+        let sources = dataset.map(|dataset| route::sources(&dataset.object, &informer.storages)).unwrap_or_default();
         for (name, cluster) in &informer.clusters {
             refused.extend(
                 route::lacks_identity(&sources, cluster).map(|why| (name.clone(), format!("not chosen: {why}"))),

@@ -90,6 +90,8 @@ fn doubtful<'a>(
     }))
 }
 
+/// Reads the `doubtful` locations in batches, and returns a problem from the first batch that has any, a stalled one if
+/// possible. `None` if all of them satisfy the Placement.
 async fn first_problem(
     context: &PlannerContext,
     placement: &Placement,

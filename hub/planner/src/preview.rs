@@ -65,10 +65,10 @@ impl Preview {
             prefixes.extend(kinds.map(|kind| kind.prefix()));
             prefixes.extend((!targets.is_empty()).then(|| datasets.clone()));
             // There may be a million datasets, so decode only those that count for the quota or may lie near a target.
-            let own = Dataset::INFO.namespace_prefix(namespace);
+            let namespace_prefix = Dataset::INFO.namespace_prefix(namespace);
             let keeps = |kv: &KeyValue| {
                 !kv.key.starts_with(&datasets)
-                    || (has_quota && kv.key.starts_with(&own))
+                    || (has_quota && kv.key.starts_with(&namespace_prefix))
                     || targets.iter().any(|target| String::from_utf8_lossy(&kv.value).contains(&target.bucket))
             };
             let decoders = operations::decoders(operations::KINDS);

@@ -43,8 +43,8 @@ pub(super) async fn apply(
         let value = child::to_value(&operation)?;
         match Box::pin(child::create(context, change, &kind, value, Origin::Run { parent })).await? {
             Ok(()) => {
-                let previous = find(&protection::started(status, &start)).filter(|at| at.value.phase().is_final());
-                previous.into_iter().for_each(|at| change.delete(at.value.key(), at.revision));
+                let previous = find(&protection::started(status, &start)).filter(|old| old.value.phase().is_final());
+                previous.into_iter().for_each(|old| change.delete(old.value.key(), old.revision));
             }
             Err(refused) => protection::not_admitted(status, &start, &refused.why, context.clock.now()),
         }
@@ -52,7 +52,8 @@ pub(super) async fn apply(
     Ok(())
 }
 
-/// The model's actions, without the operations that have to wait for a slot.
+/// Has the model plan the protection of a dataset, and enters its requests in the rule queue. Returns the actions,
+/// without the operations that have to wait for a slot.
 fn decide(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -63,11 +64,12 @@ fn decide(
     let mut queue = informer.rule_queue.locked();
     let before = queue.release(name);
     let tasks = status.protection.iter().flat_map(|protection| &protection.tasks).filter(|task| task.running);
-    let named = tasks.filter_map(|task| {
+    let task_operations = tasks.filter_map(|task| {
         informer.operations.get::<DataMigrate>(&(name.namespace().to_owned(), task.operation.clone()))
     });
+    // Add the operations of running tasks that have just finished, since `migrations_of` omits them.
     let mut operations = informer.migrations_of(name);
-    operations.extend(named.map(|at| at.value).filter(|operation| operation.phase().is_final()));
+    operations.extend(task_operations.map(|cached| cached.value).filter(|operation| operation.phase().is_final()));
     let inputs = Inputs {
         dataset,
         rules,
@@ -101,9 +103,9 @@ pub(super) async fn reconcile(
     informer: &InformerCache,
     key: &NamespacedName,
 ) -> Result<(), ObjectError> {
-    let Some(at) = informer.rules.get(key) else { return Ok(()) };
-    let rule = &at.value;
-    let tally = informer.rules.tally(&at.value);
+    let Some(stored) = informer.rules.get(key) else { return Ok(()) };
+    let rule = &stored.value;
+    let tally = informer.rules.tally(&stored.value);
     let datasets = u64::try_from(informer.datasets.chosen(&key.0, &rule.spec.datasets).len()).unwrap_or(u64::MAX);
     let protected = tally.map_or(0, |tally| tally.met).min(datasets);
     let unmet: Vec<_> = tally.iter().flat_map(|tally| &tally.unmet).take(NAMED).collect();
@@ -125,7 +127,7 @@ pub(super) async fn reconcile(
     readiness.record(&mut status.conditions, observed_generation, context.clock.now());
     if status != previous {
         let mut change = Change::default();
-        change.put(context, &CopyRule { status: Some(status), ..rule.clone() }, Some(at.revision))?;
+        change.put(context, &CopyRule { status: Some(status), ..rule.clone() }, Some(stored.revision))?;
         change.commit(context).await?;
     }
     Ok(())

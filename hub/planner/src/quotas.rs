@@ -34,16 +34,16 @@ pub(super) fn forget(informer: &InformerCache, name: &DatasetName) {
 /// Runs `work` on a namespace's cache shares. On first use, the shares are initialized from the caches' reports.
 fn with_shares<T>(informer: &InformerCache, namespace: &str, work: impl FnOnce(&mut CacheShares) -> T) -> T {
     let reported = || {
-        let mut found = BTreeMap::<&str, Shares>::new();
-        let mut all = CacheShares::default();
+        let mut by_dataset = BTreeMap::<&str, Shares>::new();
+        let mut namespace_shares = CacheShares::default();
         for (dataset, cluster, report) in informer.dataset_work.caches_in(namespace) {
             let native = report.filter(|report| report.engine.is_empty());
-            found.entry(dataset).or_default().extend(native.map(|report| (cluster.to_owned(), Share::of(report))));
+            by_dataset.entry(dataset).or_default().extend(native.map(|report| (cluster.to_owned(), Share::of(report))));
         }
-        for (dataset, shares) in found {
-            all.set(&dataset.into(), shares);
+        for (dataset, shares) in by_dataset {
+            namespace_shares.set(&dataset.into(), shares);
         }
-        all
+        namespace_shares
     };
     work(informer.quotas.caches().entry(namespace.to_owned()).or_insert_with(reported))
 }
@@ -58,15 +58,17 @@ pub(super) async fn tick(context: &PlannerContext, informer: &mut InformerCache)
         }
     }
     let mut outdated = Vec::new();
-    for at in informer.quotas.all() {
-        let spec = &at.value.spec;
-        let namespace = &at.value.metadata.namespace;
+    for cached in informer.quotas.all() {
+        let spec = &cached.value.spec;
+        let namespace = &cached.value.metadata.namespace;
         let storage_bytes = spec.storage_bytes.map(|_| informer.datasets.stored_by(namespace));
         let cache_bytes = spec.cache_bytes.map(|_| with_shares(informer, namespace, |all| all.total));
-        let known = at.value.status.as_ref();
-        if known.map_or((None, None), |used| (used.storage_bytes, used.cache_bytes)) != (storage_bytes, cache_bytes) {
-            let status = Some(QuotaStatus { storage_bytes, cache_bytes, ..known.cloned().unwrap_or_default() });
-            outdated.push((Quota { status, ..at.value.clone() }, at.revision));
+        let old_status = cached.value.status.as_ref();
+        if old_status.map_or((None, None), |used| (used.storage_bytes, used.cache_bytes))
+            != (storage_bytes, cache_bytes)
+        {
+            let status = Some(QuotaStatus { storage_bytes, cache_bytes, ..old_status.cloned().unwrap_or_default() });
+            outdated.push((Quota { status, ..cached.value.clone() }, cached.revision));
         }
     }
     for (quota, revision) in outdated {

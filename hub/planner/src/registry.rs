@@ -52,11 +52,11 @@ pub(super) async fn note_mirrored_source(
     dataset: &Dataset,
     next: &mut DatasetStatus,
 ) -> Result<(), ObjectError> {
-    let known = dataset.status.as_ref();
-    let is_new = known.map(|known| known.observed_generation) != Some(next.observed_generation);
+    let previous = dataset.status.as_ref();
+    let is_new_spec = previous.map(|previous| previous.observed_generation) != Some(next.observed_generation);
     let is_noted = next.conditions.iter().any(|condition| condition.kind == SOURCE_IS_MIRROR);
-    let was_scanned = known.and_then(|known| known.scanned_time) != next.scanned_time;
-    if !(was_scanned && (is_new || is_noted)) {
+    let was_scanned = previous.and_then(|previous| previous.scanned_time) != next.scanned_time;
+    if !(was_scanned && (is_new_spec || is_noted)) {
         return Ok(());
     }
     let mut nearby = Vec::new();
@@ -73,14 +73,15 @@ pub(super) async fn note_mirrored_source(
 /// The names under which a place may be indexed. A folder appears once for each cluster on its machine, and once
 /// without a cluster, for datasets that name none.
 fn in_each_scope(informer: &InformerCache, place: Place) -> Vec<Place> {
+    /// The boot ID that the cluster's agent has reported. Clusters on the same machine have the same one.
     fn boot(cluster: &Cluster) -> Option<&str> {
         cluster.machine()?.split(' ').next()
     }
     if place.kind != StoreKind::Folder {
         return vec![place];
     }
-    let own = informer.clusters.get(&place.server).and_then(boot);
-    let others = informer.clusters.iter().filter(|(_, cluster)| own.is_some() && boot(cluster) == own);
-    let names: BTreeSet<&str> = others.map(|(name, _)| name.as_str()).chain(["", &place.server]).collect();
+    let machine = informer.clusters.get(&place.server).and_then(boot);
+    let on_machine = informer.clusters.iter().filter(|(_, cluster)| machine.is_some() && boot(cluster) == machine);
+    let names: BTreeSet<&str> = on_machine.map(|(name, _)| name.as_str()).chain(["", &place.server]).collect();
     names.into_iter().map(|name| Place { server: name.to_owned(), ..place.clone() }).collect()
 }

@@ -10,6 +10,8 @@ use super::context::PlannerContext;
 use super::informer::{InformerCache, assignments, repository_owner};
 use super::registry;
 
+/// Takes the repository's next step, and writes its status and its work. A deleted repository only has its work
+/// unassigned.
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -31,6 +33,7 @@ pub(super) async fn reconcile(
             now: context.clock.now(),
         };
         let mut next = repository::step(&inputs);
+        // Work with preconditions must be checked for overlaps, so decide again with the places near the repository.
         let created = next.assignment.as_ref().filter(|(_, work)| work.preconditions.is_some());
         if let Some(place) = created.and_then(|(cluster, work)| work.endpoint.place(cluster)) {
             let registry = registry::around(context, informer, vec![place]).await?;

@@ -27,6 +27,8 @@ pub fn check_runtimes<'a>(
     Box::pin(check(objects, info, object, old))
 }
 
+/// The body of [`check_runtimes`]. A write that keeps the spec, or updates an object that is being deleted, is not
+/// checked.
 async fn check(
     objects: &Objects,
     info: &KindInfo,
@@ -36,8 +38,8 @@ async fn check(
     if old.is_some_and(|old| old["spec"] == object["spec"] || old["metadata"]["deletionTimestamp"].is_string()) {
         return Ok(Vec::new());
     }
-    let found = mismatches(objects, info, object).await?;
-    if let Some(fatal) = found.iter().find(|mismatch| mismatch.is_fatal) {
+    let current = mismatches(objects, info, object).await?;
+    if let Some(fatal) = current.iter().find(|mismatch| mismatch.is_fatal) {
         let before = match old {
             Some(old) => mismatches(objects, info, old).await?,
             None => Vec::new(),
@@ -49,44 +51,49 @@ async fn check(
             return Err(AdmissionError::Invalid(errors));
         }
     }
-    Ok(found.into_iter().map(|mismatch| mismatch.message).collect())
+    Ok(current.into_iter().map(|mismatch| mismatch.message).collect())
 }
 
+/// Compares a Dataset with its stored runtimes, or a runtime with its stored Dataset. Objects of other kinds have no
+/// mismatches.
 async fn mismatches(objects: &Objects, info: &KindInfo, object: &Value) -> Result<Vec<Mismatch>, AdmissionError> {
     if is::<Dataset>(info) {
         let dataset = Dataset::from_value(object)?;
-        let all = stored_runtimes(objects, &dataset).await?;
-        return Ok(all.iter().filter_map(|runtime| engines::mismatch(&dataset, runtime, &all)).collect());
+        let runtimes = stored_runtimes(objects, &dataset).await?;
+        return Ok(runtimes.iter().filter_map(|runtime| engines::mismatch(&dataset, runtime, &runtimes)).collect());
     }
     let [namespace, name] = ["namespace", "name"].map(|field| object["metadata"][field].as_str().unwrap_or_default());
     if RUNTIMES.iter().any(|kind| kind.kind == info.kind)
         && let Some(dataset) = objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?
         && dataset.object.metadata.deletion_timestamp.is_none()
     {
-        let all = stored_runtimes(objects, &dataset.object).await?;
-        return Ok(engines::mismatch(&dataset.object, &read(info, name, object), &all).into_iter().collect());
+        let runtimes = stored_runtimes(objects, &dataset.object).await?;
+        return Ok(engines::mismatch(&dataset.object, &runtime_of(info, name, object), &runtimes)
+            .into_iter()
+            .collect());
     }
     Ok(Vec::new())
 }
 
+/// Reads the runtimes, of any kind, that have the dataset's namespace and name.
 async fn stored_runtimes(objects: &Objects, dataset: &Dataset) -> Result<Vec<Runtime>, AdmissionError> {
     // If Fluvial supports all of the dataset's mounts, the check can only warn. A stale read is then good enough, and
     // saves a round trip to the leader.
     let is_readable = dataset.spec.unsupported_mount().is_none();
     let consistency = if is_readable { Consistency::Stale } else { Consistency::Linearizable };
     let name = &dataset.metadata.name;
-    let mut all = Vec::new();
+    let mut runtimes = Vec::new();
     for kind in RUNTIMES {
         if let Some(stored) = objects.store.get(&kind.key(&dataset.metadata.namespace, name), consistency).await?
             && let Ok(object) = serde_json::from_slice::<Value>(&stored.value)
         {
-            all.push(read(kind, name, &object));
+            runtimes.push(runtime_of(kind, name, &object));
         }
     }
-    Ok(all)
+    Ok(runtimes)
 }
 
-fn read(kind: &KindInfo, name: &str, object: &Value) -> Runtime {
+fn runtime_of(kind: &KindInfo, name: &str, object: &Value) -> Runtime {
     let cluster = object["metadata"]["labels"][CLUSTER_LABEL].as_str().map(str::to_owned);
     Runtime { cluster, ..Runtime::new(kind.kind, name, &object["spec"]) }
 }

@@ -39,6 +39,7 @@ pub(super) async fn until_elected(context: &PlannerContext) -> Result<(u64, Info
             tokio::time::sleep(BATCH_INTERVAL).await;
         }
     };
+    // Catch up to the newest revision, so that no write of an earlier leader is missing.
     let linearizable = ListRequest { prefix: "/".to_owned(), limit: Some(1), ..ListRequest::default() };
     let latest = objects.store.list(linearizable).await.map_err(watching)?.revision;
     while watch.revision() < latest {
@@ -52,6 +53,7 @@ pub(super) async fn until_elected(context: &PlannerContext) -> Result<(u64, Info
     Ok((term, informer, watch))
 }
 
+/// Wraps an error of the watch on the whole store.
 pub(super) fn watching(source: StoreError) -> ObjectError {
     ObjectError::Store { key: "/".to_owned(), source }
 }

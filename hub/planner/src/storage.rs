@@ -13,6 +13,7 @@ use super::informer::{InformerCache, StorageUsage};
 /// How many records of orphans one reconciliation deletes. Their deletion enqueues the Storage again.
 const DELETED_AT_ONCE: usize = 100;
 
+/// Deletes a Storage's obsolete orphan records, and updates its status: its usage and, during a drain, the progress.
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &mut InformerCache,
@@ -40,7 +41,7 @@ pub(super) async fn reconcile(
         ..previous.clone()
     };
     if storage.spec.draining {
-        let (is, reason, message) = match homes {
+        let (is_drained, reason, message) = match homes {
             0 => (ConditionStatus::True, "Empty", "it has no copies, and can be deleted".to_owned()),
             _ if informer.drains.stalled_in(storage) >= homes => {
                 (ConditionStatus::False, STALLED, format!("{homes} copies are left, and cannot move until a user acts"))
@@ -49,7 +50,7 @@ pub(super) async fn reconcile(
         };
         let condition = Condition {
             kind: DRAINED.to_owned(),
-            status: is,
+            status: is_drained,
             observed_generation: storage.metadata.generation,
             reason: reason.to_owned(),
             message,

@@ -15,7 +15,8 @@ use super::names::DatasetName;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Located {
     pub(crate) revision: Revision,
-    /// The location's phase, if the location covers the whole dataset rather than only some paths, and pods can mount it.
+    /// The location's phase, if the location covers the whole dataset rather than only some paths, and pods can mount
+    /// it.
     pub(crate) whole_phase: Option<CachePhase>,
     fingerprint: u64,
 }
@@ -30,6 +31,7 @@ pub(crate) struct Locations {
 }
 
 impl Locations {
+    /// Records a location's fingerprint and phase, and whether any of its versions has failed.
     pub(crate) fn put(&mut self, location: &CacheLocation, revision: Revision) {
         let key = format!("{}/{}", location.metadata.namespace, location.metadata.name);
         let fingerprint = self.fingerprint(location.status.as_ref());
@@ -61,9 +63,11 @@ impl Locations {
     /// A dataset's locations, with their names.
     pub(crate) fn of(&self, dataset: &DatasetName) -> impl Iterator<Item = (&str, &Located)> {
         let start = format!("{dataset}.");
-        let skipped = dataset.namespace().len() + 1;
-        let from = self.known.range::<str, _>((Bound::Included(&*start), Bound::Unbounded));
-        from.take_while(move |(key, _)| key.starts_with(&start)).map(move |(key, located)| (&key[skipped..], located))
+        let name_offset = dataset.namespace().len() + 1;
+        let entries = self.known.range::<str, _>((Bound::Included(&*start), Bound::Unbounded));
+        entries
+            .take_while(move |(key, _)| key.starts_with(&start))
+            .map(move |(key, located)| (&key[name_offset..], located))
     }
 
     /// The datasets that have locations; may contain duplicates.
@@ -85,6 +89,7 @@ impl Locations {
         self.fingerprint(one.status.as_ref()) == self.fingerprint(other.status.as_ref())
     }
 
+    /// A hash of the status without its report time, by which a change is detected.
     fn fingerprint(&self, status: Option<&CacheLocationStatus>) -> u64 {
         // The cached fraction is left out, because it follows from the bytes and the phase.
         let reported = status.map(|s| {
@@ -97,6 +102,7 @@ impl Locations {
     }
 }
 
+/// The `NAMESPACE/DATASET` part of a location's key.
 fn dataset(key: &str) -> &str {
     key.split_once('.').map_or(key, |(dataset, _)| dataset)
 }

@@ -56,6 +56,7 @@ pub(crate) struct StorageUsage {
 #[derive(Debug, Default)]
 pub(crate) struct Datasets {
     known: BTreeMap<DatasetName, DatasetEntry>,
+    /// The label groups of each namespace.
     alike: BTreeMap<String, LabelGroups>,
     /// The datasets that must be reconciled at a certain time, ordered by that time.
     due: BTreeSet<(Timestamp, DatasetName)>,
@@ -117,17 +118,15 @@ impl Datasets {
         if !clusters.iter().any(|name| self.clusters.contains(name.as_str())) {
             return Vec::new();
         }
-        let listed = self
-            .known
-            .iter()
-            .filter(|(_, known)| known.cluster.as_ref().is_some_and(|cluster| clusters.contains(&**cluster)));
-        listed.map(|(name, _)| name.clone()).collect()
+        let is_scanned_there =
+            |entry: &DatasetEntry| entry.cluster.as_ref().is_some_and(|cluster| clusters.contains(&**cluster));
+        self.known.iter().filter(|(_, entry)| is_scanned_there(entry)).map(|(name, _)| name.clone()).collect()
     }
 
     /// The datasets that have a copy in a Storage.
     pub(super) fn with_copy_in(&self, storage: &str) -> Vec<DatasetName> {
-        let found = self.known.iter().filter(|(_, known)| known.homes.iter().any(|copy| *copy.storage == *storage));
-        found.map(|(name, _)| name.clone()).collect()
+        let with_copy = self.known.iter().filter(|(_, entry)| entry.homes.iter().any(|copy| *copy.storage == *storage));
+        with_copy.map(|(name, _)| name.clone()).collect()
     }
 
     pub(crate) const fn places(&self) -> &Places {
@@ -137,19 +136,21 @@ impl Datasets {
     /// The namespace's datasets that a Placement selects, consistent with `DatasetChoice::includes`.
     pub(crate) fn chosen(&self, namespace: &str, choice: &DatasetChoice) -> Chosen<'_> {
         let selected = |labels: &Labels| choice.selector.as_ref().is_some_and(|selector| selector.matches(labels));
-        let all = self.alike.get(namespace).into_iter().flatten();
-        let by_labels = all.filter(|(labels, _)| selected(labels)).map(|(_, alike)| alike).collect();
+        let groups = self.alike.get(namespace).into_iter().flatten();
+        let by_labels = groups.filter(|(labels, _)| selected(labels)).map(|(_, members)| members).collect();
         let named: BTreeSet<&String> = choice.names.iter().collect();
         let named = named.into_iter().filter_map(|name| self.known.get_key_value(&*format!("{namespace}/{name}")));
-        let by_name = named.filter(|(_, known)| !selected(&known.labels)).map(|(name, _)| name).collect();
+        // Leave out the named datasets that the selector matches too, so that none is counted twice.
+        let by_name = named.filter(|(_, entry)| !selected(&entry.labels)).map(|(name, _)| name).collect();
         Chosen { by_labels, by_name }
     }
 
+    /// Adds or replaces the summary of a dataset, and updates all indexes. Returns what other objects must react to.
     pub(super) fn put(&mut self, name: DatasetName, dataset: &Dataset) -> DatasetChanges {
         let mut changes = DatasetChanges { labels: true, ..DatasetChanges::default() };
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
         let homes: Box<[KnownCopy]> = homes
-            .map(|copy| KnownCopy { storage: self.storage(&copy.storage), bytes: copy.bytes + copy.kept_bytes })
+            .map(|copy| KnownCopy { storage: self.intern_storage(&copy.storage), bytes: copy.bytes + copy.kept_bytes })
             .collect();
         let expiry = dataset.status.as_ref().and_then(|status| retention::due(&dataset.metadata, status));
         let description = dataset.status.as_ref().and_then(descriptions::due);
@@ -184,17 +185,18 @@ impl Datasets {
                     changes.storages = self.account(&name, &old.homes, &homes);
                 }
                 if changes.labels {
-                    self.part(&name, &old.labels);
+                    self.leave_label_group(&name, &old.labels);
                 }
                 if let Some(due) = old.due {
                     self.due.remove(&(due, name.clone()));
                 }
-                let labels = if changes.labels { self.join(&name, &dataset.metadata.labels) } else { old.labels };
+                let labels =
+                    if changes.labels { self.join_label_group(&name, &dataset.metadata.labels) } else { old.labels };
                 (name, labels)
             }
             None => {
                 changes.storages = self.account(&name, &[], &homes);
-                let labels = self.join(&name, &dataset.metadata.labels);
+                let labels = self.join_label_group(&name, &dataset.metadata.labels);
                 (name, labels)
             }
         };
@@ -206,7 +208,7 @@ impl Datasets {
     /// Removes a dataset and returns the Storages it used.
     pub(super) fn remove(&mut self, name: &DatasetName) -> Vec<Arc<str>> {
         let Some(old) = self.known.remove(name) else { return Vec::new() };
-        self.part(name, &old.labels);
+        self.leave_label_group(name, &old.labels);
         if let Some(due) = old.due {
             self.due.remove(&(due, name.clone()));
         }
@@ -219,21 +221,22 @@ impl Datasets {
         let due = self.due.iter().take_while(|(due, _)| *due <= now).take(max);
         let due: Vec<(Timestamp, DatasetName)> = due.cloned().collect();
         let thousands = i32::try_from(self.known.len() / 1000).unwrap_or(i32::MAX);
-        let usual = REQUEUE_DELAY.saturating_mul(thousands).clamp(REQUEUE_DELAY, OUTAGE_REQUEUE_DELAY);
-        for place in &due {
-            self.due.remove(place);
-            if let Some(known) = self.known.get_mut(&place.1) {
-                let delay = if known.has_source_problem { OUTAGE_REQUEUE_DELAY } else { usual };
-                let again = now.checked_add(delay).unwrap_or(now);
-                self.due.insert((again, place.1.clone()));
-                known.due = Some(again);
+        let usual_delay = REQUEUE_DELAY.saturating_mul(thousands).clamp(REQUEUE_DELAY, OUTAGE_REQUEUE_DELAY);
+        for due_key in &due {
+            self.due.remove(due_key);
+            let (_, name) = due_key;
+            if let Some(entry) = self.known.get_mut(name) {
+                let delay = if entry.has_source_problem { OUTAGE_REQUEUE_DELAY } else { usual_delay };
+                let next_due = now.checked_add(delay).unwrap_or(now);
+                self.due.insert((next_due, name.clone()));
+                entry.due = Some(next_due);
             }
         }
         due.into_iter().map(|(_, name)| name).collect()
     }
 
     /// Interns a Storage name.
-    fn storage(&mut self, name: &str) -> Arc<str> {
+    fn intern_storage(&mut self, name: &str) -> Arc<str> {
         match self.usage.get_key_value(name) {
             Some((known, _)) => known.clone(),
             None => {
@@ -268,7 +271,8 @@ impl Datasets {
         old.iter().chain(new).map(|copy| copy.storage.clone()).collect()
     }
 
-    fn join(&mut self, name: &DatasetName, labels: &Labels) -> Arc<Labels> {
+    /// Adds a dataset to the group of datasets with these labels, and returns the copy of the labels that they share.
+    fn join_label_group(&mut self, name: &DatasetName, labels: &Labels) -> Arc<Labels> {
         let alike = match self.alike.get_mut(name.namespace()) {
             Some(alike) => alike,
             None => self.alike.entry(name.namespace().to_owned()).or_default(),
@@ -278,7 +282,8 @@ impl Datasets {
         labels
     }
 
-    fn part(&mut self, name: &DatasetName, labels: &Labels) {
+    /// Removes a dataset from the group of datasets with these labels, and drops the groups that become empty.
+    fn leave_label_group(&mut self, name: &DatasetName, labels: &Labels) {
         let Some(alike) = self.alike.get_mut(name.namespace()) else { return };
         if let Some(names) = alike.get_mut(labels) {
             names.remove(name);

@@ -40,15 +40,10 @@ impl Drains {
     }
 }
 
+/// What blocks each of the dataset's copies from leaving its Storage. `None` unless the dataset's drain is stalled.
 fn stalled_copies(dataset: &Dataset) -> Option<Vec<Blocked>> {
     let status = dataset.status.as_ref()?;
     let blocked = &status.protection.as_ref().filter(|protection| protection.drain_stalled)?.blocked;
-    Some(
-        status
-            .homes
-            .iter()
-            .filter_map(|copy| blocked.iter().find(|blocked| blocked.storage == copy.storage))
-            .cloned()
-            .collect(),
-    )
+    let stalled = status.homes.iter().filter_map(|copy| blocked.iter().find(|entry| entry.storage == copy.storage));
+    Some(stalled.cloned().collect())
 }

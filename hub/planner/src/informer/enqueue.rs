@@ -35,8 +35,9 @@ impl InformerCache {
         self.work_queue.all_datasets(datasets);
     }
 
+    /// The datasets that DatasetMounts refer to; may contain duplicates.
     fn mounted(&self) -> impl Iterator<Item = DatasetName> {
-        self.mounts.iter().map(|(named, at)| DatasetName::new(&named.0, &at.value.spec.dataset))
+        self.mounts.iter().map(|((namespace, _), mount)| DatasetName::new(namespace, &mount.value.spec.dataset))
     }
 
     /// Enqueues unfinished operations on every tick: a wait may have ended, or a write may have conflicted.
@@ -54,10 +55,12 @@ impl InformerCache {
     pub(crate) fn enqueue_due(&mut self, now: Timestamp) {
         let due = self.datasets.take_due(now, MAX_DUE_PER_SECOND);
         self.work_queue.datasets(due);
-        let again = self.decisions.iter().filter(|(_, decision)| decision.requeue_at.is_some_and(|at| at <= now));
-        self.work_queue.placements.extend(again.map(|(key, _)| key.clone()));
+        let due_again = self.decisions.iter().filter(|(_, decision)| decision.requeue_at.is_some_and(|at| at <= now));
+        self.work_queue.placements.extend(due_again.map(|(key, _)| key.clone()));
     }
 
+    /// Notes that a dataset's caches have changed, so that the next tick checks its Placements. A follower ignores
+    /// this.
     pub(super) fn note_cache_change(&mut self, dataset: DatasetName) {
         if self.leading_since.is_some() {
             self.changed_caches.insert(dataset);
@@ -70,11 +73,12 @@ impl InformerCache {
         let namespaces: BTreeSet<&str> = changed.iter().map(DatasetName::namespace).collect();
         let now = std::time::Instant::now();
         for (key, check) in &mut self.cache_checks {
-            if namespaces.contains(key.0.as_str())
-                && let Some(at) = self.placements.get(key)
+            let (namespace, _) = key;
+            if namespaces.contains(namespace.as_str())
+                && let Some(placement) = self.placements.get(key)
             {
-                let choice = &at.value.spec.datasets;
-                let has_changed = |name: &String| changed.contains(&DatasetName::new(&key.0, name));
+                let choice = &placement.value.spec.datasets;
+                let has_changed = |name: &String| changed.contains(&DatasetName::new(namespace, name));
                 check.is_wanted |= choice.selector.is_some() || choice.names.iter().any(has_changed);
             }
             if check.is_wanted && check.not_before.is_none_or(|time| time <= now) {
@@ -153,6 +157,7 @@ impl InformerCache {
     pub(super) fn enqueue_work_owner(&mut self, id: &str) {
         if let Some(dataset) = work::owner(id) {
             let dataset = DatasetName::from(dataset);
+            // The syncs that follow the dataset read the reports of its watches.
             if id.starts_with("watch/") {
                 let followers =
                     self.operations.unfinished_on::<DataMigrate>(&dataset).filter(|operation| operation.follows());

@@ -12,10 +12,10 @@ impl InformerCache {
     pub(super) fn update_grants(&mut self, key: &str, value: Option<&[u8]>) {
         let grants = Arc::make_mut(&mut self.registry.grants);
         let was_open = grants.is_open();
-        let namespaces = grants.namespaces.len();
+        let namespace_count = grants.namespaces.len();
         // Replanning is not needed while `open` allows everything, nor when a namespace is created or deleted, since it
         // is empty then.
-        if grants.apply(key, value) && !(was_open && grants.is_open()) && grants.namespaces.len() == namespaces {
+        if grants.apply(key, value) && !(was_open && grants.is_open()) && grants.namespaces.len() == namespace_count {
             self.have_grants_changed = true;
         }
     }
@@ -27,6 +27,7 @@ impl InformerCache {
         }
     }
 
+    /// The limits that the AccessGrants set on the places and clusters that `object` may use.
     pub(crate) fn boundary<'a>(&'a self, object: &'a ObjectMeta) -> Boundary<'a> {
         Boundary::of(&self.registry.grants, &self.clusters, object)
     }

@@ -36,14 +36,15 @@ impl InformerCache {
         let mut informer = Self { revision, operations: Operations::new(decoders), ..Self::default() };
 
         let work = AbortOnDropHandle::new(tokio::spawn(list_work(objects.clone())));
-        let listed =
+        let listed_revision =
             list(objects, "/", &WORK_PREFIXES, |page| informer.ingest(objects, &page)).await.map_err(failed)?;
         let work = work.await.unwrap_or_else(|error| Err(StoreError::storage(error))).map_err(failed)?;
         informer.dataset_work = work.of_datasets;
         informer.ingest(objects, &work.of_operations);
 
+        // The pages were read at different revisions. Replay the events up to the newest of them.
         let mut watch = objects.store.watch("/", revision).await.map_err(failed)?;
-        while watch.revision() < listed.max(work.revision) {
+        while watch.revision() < listed_revision.max(work.revision) {
             for event in watch.next().await.map_err(failed)? {
                 informer.apply(objects, &event);
             }
@@ -70,6 +71,7 @@ impl InformerCache {
         Ok(informer)
     }
 
+    /// Caches a page of listed values, without queueing anything.
     fn ingest(&mut self, objects: &Objects, page: &[KeyValue]) {
         page.iter().for_each(|kv| self.put(objects, kv));
         // Discard what was enqueued: a new leader enqueues everything anyway.
@@ -78,6 +80,7 @@ impl InformerCache {
 }
 
 impl ListedWork {
+    /// Indexes an assignment or report of the dataset controller, and sets any other aside for the informer cache.
     fn add(&mut self, kv: KeyValue) {
         let is_of_dataset = |(_, id): &(&str, &str)| work::owner(id).is_some();
         if let Some((cluster, id)) = split_assignment_key(&kv.key).filter(is_of_dataset) {

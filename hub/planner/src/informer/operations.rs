@@ -115,6 +115,7 @@ pub(crate) struct CachedOperation {
 }
 
 impl CachedOperation {
+    /// The operation as its concrete kind, or `None` if it is of another kind.
     pub fn typed<O: Operation>(&self) -> Option<Revisioned<&O>> {
         let object: &dyn Any = &*self.object;
         Some(Revisioned { value: object.downcast_ref()?, revision: self.revision })
@@ -161,6 +162,7 @@ impl Operations {
         })
     }
 
+    /// Adds or replaces an operation. Only an unfinished one is indexed by the datasets that depend on it.
     pub(super) fn insert(&mut self, key: OperationKey, operation: CachedOperation) {
         let uid = operation.object.meta().uid.clone();
         self.take(&key);
@@ -194,6 +196,8 @@ impl Operations {
         Some(removed)
     }
 
+    /// Records an operation that cannot be decoded, with its uid if that can be read, so that it does not count as
+    /// deleted.
     pub(super) fn note_unreadable(&mut self, key: OperationKey, stored: &KeyValue) {
         let object: Value = serde_json::from_slice(&stored.value).unwrap_or_default();
         self.unreadable.insert(key, object["metadata"]["uid"].as_str().unwrap_or_default().to_owned());
@@ -226,8 +230,8 @@ impl Operations {
     }
 
     pub fn of_kind<O: Operation>(&self) -> impl Iterator<Item = &O> {
-        let from = self.by_key.range((O::INFO.kind, NamespacedName::default())..);
-        from.map_while(|(_, cached)| Some(cached.typed()?.value))
+        let entries = self.by_key.range((O::INFO.kind, NamespacedName::default())..);
+        entries.map_while(|(_, cached)| Some(cached.typed()?.value))
     }
 
     /// The unfinished operations of one kind on which a dataset's status depends.
@@ -237,10 +241,14 @@ impl Operations {
     }
 
     /// The runs of a recurring operation, the oldest first.
-    pub fn runs_of<'a>(&'a self, kind: &'static str, of: &'a ObjectMeta) -> impl Iterator<Item = &'a CachedOperation> {
+    pub fn runs_of<'a>(
+        &'a self,
+        kind: &'static str,
+        parent: &'a ObjectMeta,
+    ) -> impl Iterator<Item = &'a CachedOperation> {
         let is_owned =
-            |run: &&CachedOperation| run.object.meta().owner_references.iter().any(|owner| owner.uid == of.uid);
-        self.named_like_runs(kind, &of.namespace, &of.name).filter(is_owned)
+            |run: &&CachedOperation| run.object.meta().owner_references.iter().any(|owner| owner.uid == parent.uid);
+        self.named_like_runs(kind, &parent.namespace, &parent.name).filter(is_owned)
     }
 
     /// The operations whose names begin with `NAME-`, as the runs of the recurring operation `name` do.
@@ -250,11 +258,12 @@ impl Operations {
         namespace: &str,
         name: &str,
     ) -> impl Iterator<Item = &'a CachedOperation> + use<'a> {
-        let first = (namespace.to_owned(), format!("{name}-"));
+        let namespace = namespace.to_owned();
+        let prefix = format!("{name}-");
         self.by_key
-            .range((kind, first.clone())..)
-            .take_while(move |((found, named), _)| {
-                *found == kind && named.0 == first.0 && named.1.starts_with(&first.1)
+            .range((kind, (namespace.clone(), prefix.clone()))..)
+            .take_while(move |((run_kind, (run_namespace, run_name)), _)| {
+                *run_kind == kind && *run_namespace == namespace && run_name.starts_with(&prefix)
             })
             .map(|(_, cached)| cached)
     }

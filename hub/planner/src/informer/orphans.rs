@@ -20,6 +20,8 @@ struct Entry {
 }
 
 impl Entry {
+    /// Whether the orphan takes space in `storage`: no dataset has taken its place, and it was not left in an earlier
+    /// Storage of the same name.
     fn counts_for(&self, storage: &Storage) -> bool {
         !self.is_taken && (self.storage_uid.is_empty() || self.storage_uid == storage.metadata.uid)
     }

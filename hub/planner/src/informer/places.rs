@@ -63,7 +63,11 @@ impl Places {
         }
     }
 
-    fn from(&self, key: &str) -> impl Iterator<Item = (&(Key, DatasetName, Role), &Option<Box<Directory>>)> + use<'_> {
+    /// The entries of the index in order, starting at the first whose key is not less than `key`.
+    fn entries_from(
+        &self,
+        key: &str,
+    ) -> impl Iterator<Item = (&(Key, DatasetName, Role), &Option<Box<Directory>>)> + use<'_> {
         self.0.range((Key::from(key), DatasetName::from(""), Role::Source)..)
     }
 
@@ -73,10 +77,14 @@ impl Places {
         let scope = scope(place);
         let path = format!("{}/", place.path);
         let inside = format!("{scope}{path}");
-        let above = path.match_indices('/').map(|(end, _)| &inside[..=scope.len() + end]);
-        let above =
-            above.flat_map(|key| self.from(key).take_while(move |((at, ..), _)| **at == *key).take(MAX_NEARBY_PLACES));
-        let below = self.from(&inside).take_while(|((at, ..), _)| at.starts_with(&inside)).take(MAX_NEARBY_PLACES);
+        let ancestor_keys = path.match_indices('/').map(|(end, _)| &inside[..=scope.len() + end]);
+        let above = ancestor_keys.flat_map(|key| {
+            self.entries_from(key).take_while(move |((entry_key, ..), _)| **entry_key == *key).take(MAX_NEARBY_PLACES)
+        });
+        let below = self
+            .entries_from(&inside)
+            .take_while(|((entry_key, ..), _)| entry_key.starts_with(&inside))
+            .take(MAX_NEARBY_PLACES);
         above.chain(below).map(|((_, name, _), _)| name).collect()
     }
 
@@ -84,9 +92,10 @@ impl Places {
     pub(crate) fn copies_around(&self, place: &Place) -> BTreeSet<&DatasetName> {
         let scope = scope(place);
         let path = format!("{}/", place.path);
-        let keys = path.match_indices('/').map(|(end, _)| format!("{scope}{}", &path[..=end]));
-        let entries =
-            keys.flat_map(|key| self.from(&key).take_while(move |((at, ..), _)| **at == *key).take(MAX_NEARBY_PLACES));
+        let ancestor_keys = path.match_indices('/').map(|(end, _)| format!("{scope}{}", &path[..=end]));
+        let entries = ancestor_keys.flat_map(|key| {
+            self.entries_from(&key).take_while(move |((entry_key, ..), _)| **entry_key == *key).take(MAX_NEARBY_PLACES)
+        });
         entries.filter(|((.., role), _)| *role == Role::Copy).map(|((_, name, _), _)| name).collect()
     }
 
@@ -95,9 +104,11 @@ impl Places {
     pub(crate) fn directories_beside(&self, place: &Place) -> impl Iterator<Item = Occupant> + use<'_> {
         let scope = scope(place);
         let cluster = if place.kind == StoreKind::Folder { place.server.clone() } else { String::new() };
+        // Buckets have no directories, so their entries need not be visited.
         let limit = if place.kind == StoreKind::Bucket { 0 } else { 2 * MAX_NEARBY_PLACES };
-        let all = self.from(&scope).take_while(move |((at, ..), _)| at.starts_with(&scope)).take(limit);
-        all.filter_map(move |((_, name, role), directory)| {
+        let in_scope =
+            self.entries_from(&scope).take_while(move |((entry_key, ..), _)| entry_key.starts_with(&scope)).take(limit);
+        in_scope.filter_map(move |((_, name, role), directory)| {
             let Directory { uri, found_at } = directory.as_deref()?.clone();
             Some(Occupant {
                 role: *role,

@@ -10,18 +10,21 @@ use jiff::Timestamp;
 use super::{DatasetName, InformerCache, NamespacedName, Revisioned};
 
 impl InformerCache {
-    pub(super) fn put_rule(&mut self, key: NamespacedName, at: Revisioned<CopyRule>) {
-        let new = at.value.spec.datasets.clone();
-        let observed = at.value.observed();
-        let old = self.rules.put(key.clone(), at);
+    /// Caches and queues a CopyRule. If its spec is new or has changed, also queues the datasets that the old or the
+    /// new spec selects.
+    pub(super) fn put_rule(&mut self, key: NamespacedName, rule: Revisioned<CopyRule>) {
+        let new_choice = rule.value.spec.datasets.clone();
+        let observed = rule.value.observed();
+        let old = self.rules.put(key.clone(), rule);
         if old.as_ref().is_none_or(|old| old.observed() != observed) {
-            for choice in old.iter().map(|old| &old.spec.datasets).chain([&new]) {
+            for choice in old.iter().map(|old| &old.spec.datasets).chain([&new_choice]) {
                 self.work_queue.datasets(self.datasets.chosen(&key.0, choice).names());
             }
         }
         self.work_queue.rules.insert(key);
     }
 
+    /// Forgets a CopyRule, and queues the datasets that it selected.
     pub(super) fn remove_rule(&mut self, key: &NamespacedName) {
         if let Some(old) = self.rules.remove(key) {
             self.work_queue.datasets(self.datasets.chosen(&key.0, &old.spec.datasets).names());

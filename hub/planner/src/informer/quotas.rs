@@ -27,6 +27,7 @@ pub(crate) struct CacheShares {
 }
 
 impl CacheShares {
+    /// Replaces a dataset's shares, and updates the total, the datasets that are short of bytes, and `has_freed`.
     pub(crate) fn set(&mut self, dataset: &DatasetName, shares: Shares) {
         let sum = |shares: &Shares| shares.values().map(|share| share.bytes).sum::<u64>();
         let old = self.by_dataset.remove(dataset).as_ref().map_or(0, sum);
@@ -77,6 +78,7 @@ impl Quotas {
         self.known.values().flat_map(BTreeMap::values)
     }
 
+    /// The lowest limit that any Quota of the namespace sets in `field`, or `None` if none sets one.
     pub(crate) fn limit(&self, namespace: &str, field: fn(&QuotaSpec) -> Option<u64>) -> Option<Limit<'_>> {
         Limit::lowest(self.known.get(namespace)?.values().map(|at| &at.value), field)
     }

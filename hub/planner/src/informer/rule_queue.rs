@@ -43,18 +43,19 @@ impl RuleQueue {
     /// Takes a dataset out of all queues, and returns what it held.
     pub(crate) fn release(&mut self, dataset: &DatasetName) -> Held {
         let held = self.datasets.remove(dataset).unwrap_or_default();
-        held.running.iter().for_each(|storage| self.of(storage).running -= 1);
-        held.promised.iter().for_each(|(storage, bytes)| self.of(storage).promised -= bytes);
-        held.waiting
-            .iter()
-            .for_each(|(storage, ticket)| _ = self.of(storage).waiting.remove(&(*ticket, dataset.clone())));
+        held.running.iter().for_each(|storage| self.queue_of(storage).running -= 1);
+        held.promised.iter().for_each(|(storage, bytes)| self.queue_of(storage).promised -= bytes);
+        for (storage, ticket) in &held.waiting {
+            self.queue_of(storage).waiting.remove(&(*ticket, dataset.clone()));
+        }
         held
     }
 
-    fn of(&mut self, storage: &str) -> &mut StorageQueue {
+    fn queue_of(&mut self, storage: &str) -> &mut StorageQueue {
         self.storages.entry(storage.to_owned()).or_default()
     }
 
+    /// The bytes in a Storage that are promised to the operations of rules and drains.
     pub(crate) fn promised(&self, storage: &str) -> u64 {
         self.storages.get(storage).map_or(0, |queue| queue.promised)
     }
@@ -74,9 +75,10 @@ impl RuleQueue {
             self.tickets += 1;
             let earlier = before.waiting.iter().find(|(waited_for, _)| waited_for == storage);
             let ticket = (urgency, earlier.map_or(self.tickets, |(_, (_, number))| *number));
-            let queue = self.of(storage);
+            let queue = self.queue_of(storage);
             let entry = (ticket, dataset.clone());
-            let has_slot = queue.running + queue.waiting.range(..&entry).take(SLOTS).count() < SLOTS;
+            let waiting_ahead = queue.waiting.range(..&entry).take(SLOTS).count();
+            let has_slot = queue.running + waiting_ahead < SLOTS;
             if has_slot {
                 held.running.push(storage.to_owned());
             } else {
@@ -85,8 +87,8 @@ impl RuleQueue {
             }
             granted.push(has_slot);
         }
-        held.running.iter().for_each(|storage| self.of(storage).running += 1);
-        held.promised.iter().for_each(|(storage, bytes)| self.of(storage).promised += bytes);
+        held.running.iter().for_each(|storage| self.queue_of(storage).running += 1);
+        held.promised.iter().for_each(|(storage, bytes)| self.queue_of(storage).promised += bytes);
         if held != Held::default() {
             self.datasets.insert(dataset.clone(), held);
         }

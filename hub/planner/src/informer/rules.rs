@@ -97,6 +97,7 @@ impl Rules {
             .collect()
     }
 
+    /// The tally of the datasets that have been reconciled under the rule's current generation.
     pub(crate) fn tally(&self, rule: &CopyRule) -> Option<&Tally> {
         self.tallies.get(rule.observed().as_str())
     }
@@ -116,6 +117,7 @@ impl Rules {
     pub(super) fn count(&mut self, name: &DatasetName, dataset: Option<&Dataset>) -> bool {
         let old = self.shares.remove(name).unwrap_or_default();
         let protection = dataset.and_then(|dataset| dataset.status.as_ref()?.protection.as_ref());
+        // Take the dataset out of the tallies that counted it, and then count it by its new status.
         for Share { observed, unmet } in &old {
             let Some(tally) = self.tallies.get_mut(observed) else { continue };
             match unmet {
@@ -128,8 +130,8 @@ impl Rules {
         }
         let Some(protection) = protection else { return !old.is_empty() };
         let shares = protection.rules.iter().map(|state| {
-            let known = self.tallies.get_key_value(state.observed.as_str()).map(|(known, _)| known.clone());
-            let observed = known.unwrap_or_else(|| state.observed.as_str().into());
+            let interned = self.tallies.get_key_value(state.observed.as_str()).map(|(interned, _)| interned.clone());
+            let observed = interned.unwrap_or_else(|| state.observed.as_str().into());
             let tally = self.tallies.entry(observed.clone()).or_default();
             let unmet = if state.stalled { Unmet::NeedsUser } else { Unmet::Pending };
             match &state.problem {

@@ -26,6 +26,7 @@ pub(crate) struct CachedRuntime {
 pub(crate) struct Runtimes(BTreeMap<RuntimeKey, CachedRuntime>);
 
 impl Runtimes {
+    /// If a store key belongs to a runtime object, returns the object's dataset and kind.
     pub(super) fn parse_key(key: &str) -> Option<RuntimeKey> {
         if !key.contains("runtimes/") {
             return None;
@@ -33,6 +34,7 @@ impl Runtimes {
         RUNTIMES.iter().enumerate().find_map(|(index, kind)| Some((key.strip_prefix(&kind.prefix())?.into(), index)))
     }
 
+    /// Caches a runtime object, together with the `Runtime` that its spec, cluster label and trust annotation describe.
     pub(super) fn put(&mut self, (dataset, index): RuntimeKey, object: Value, revision: Revision) {
         let kind = RUNTIMES[index];
         let cluster = object["metadata"]["labels"][CLUSTER_LABEL].as_str().map(str::to_owned);

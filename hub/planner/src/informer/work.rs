@@ -65,6 +65,7 @@ pub(crate) struct AssignedCache<'a> {
 }
 
 impl AssignedCache<'_> {
+    /// Whether the cache should hold the version with this root, as its current version or a pinned one.
     pub(crate) fn holds(&self, root: &str) -> bool {
         self.root == Some(root) || self.pinned.iter().any(|pinned| pinned == root)
     }
@@ -83,6 +84,7 @@ pub(crate) struct DatasetWorkIndex {
 }
 
 impl DatasetWorkIndex {
+    /// Records a summary of an assignment: its fingerprint, the features that it needs and, for a cache, its versions.
     pub(super) fn assign(&mut self, cluster: &str, id: &str, work: &Work, revision: Revision) {
         let cache = if let Work::Cache(work) = work { Some(work) } else { None };
         let assigned = Assigned {
@@ -97,6 +99,7 @@ impl DatasetWorkIndex {
         self.piece(cluster, id).assigned = Some(assigned);
     }
 
+    /// Records the latest report on an assignment.
     pub(super) fn report(&mut self, cluster: &str, id: &str, report: StoredReport) {
         let report = Some(Box::new(report));
         match self.pieces.get_mut(&(id.into(), cluster.into())) {
@@ -126,16 +129,17 @@ impl DatasetWorkIndex {
     pub(crate) fn of(&self, dataset: &str) -> impl Iterator<Item = (&str, &str, &WorkEntry)> {
         OWN_WORK.into_iter().flat_map(move |kind| {
             let start: Arc<str> = format!("{kind}/{dataset}/").into();
-            let from = (start.clone(), Arc::from(""));
-            let of_it = self.pieces.range(from..).take_while(move |((id, _), _)| id.starts_with(&*start));
-            of_it.map(|((id, cluster), piece)| (&**cluster, &**id, piece))
+            let first_key = (start.clone(), Arc::from(""));
+            let of_dataset = self.pieces.range(first_key..).take_while(move |((id, _), _)| id.starts_with(&*start));
+            of_dataset.map(|((id, cluster), piece)| (&**cluster, &**id, piece))
         })
     }
 
     /// The caches of a dataset.
     pub(crate) fn caches(&self, dataset: &ObjectMeta) -> impl Iterator<Item = AssignedCache<'_>> {
         let id: Arc<str> = format!("cache/{}/{}/{}", dataset.namespace, dataset.name, dataset.uid).into();
-        let pieces = self.pieces.range((id.clone(), Arc::from(""))..).take_while(move |((of, _), _)| *of == id);
+        let pieces =
+            self.pieces.range((id.clone(), Arc::from(""))..).take_while(move |((entry_id, _), _)| *entry_id == id);
         pieces.filter_map(|((_, cluster), piece)| {
             let assigned = piece.assigned.as_ref()?;
             let report = piece.cache_report();
@@ -153,9 +157,10 @@ impl DatasetWorkIndex {
 
     /// The work ids in a cluster.
     pub(crate) fn in_cluster(&self, cluster: &str) -> impl Iterator<Item = &str> {
-        let from: WorkKey = (cluster.into(), "".into());
-        let existing = self.by_cluster.range(from.clone()..).take_while(move |(of, _)| *of == from.0);
-        existing.map(|(_, id)| &**id)
+        let cluster: Arc<str> = cluster.into();
+        let first_key: WorkKey = (cluster.clone(), "".into());
+        let keys = self.by_cluster.range(first_key..).take_while(move |(key_cluster, _)| *key_cluster == cluster);
+        keys.map(|(_, id)| &**id)
     }
 
     /// The datasets that have work, as `NAMESPACE/NAME`; may contain duplicates.
@@ -163,6 +168,7 @@ impl DatasetWorkIndex {
         self.pieces.keys().filter_map(|(id, _)| owner(id))
     }
 
+    /// The entry for `id` in `cluster`, which is created if it is missing.
     fn piece(&mut self, cluster: &str, id: &str) -> &mut WorkEntry {
         // Intern the strings by reusing those of existing entries.
         let cluster: Arc<str> = cluster.into();
@@ -175,13 +181,15 @@ impl DatasetWorkIndex {
         self.pieces.entry((id, cluster)).or_default()
     }
 
+    /// Applies `change` to an entry, if it exists, and removes the entry once it has neither assignment nor report.
     fn change(&mut self, cluster: &str, id: &str, change: impl FnOnce(&mut WorkEntry)) {
-        let place: WorkKey = (id.into(), cluster.into());
-        let Some(piece) = self.pieces.get_mut(&place) else { return };
+        let key: WorkKey = (id.into(), cluster.into());
+        let Some(piece) = self.pieces.get_mut(&key) else { return };
         change(piece);
         if piece.assigned.is_none() && piece.report.is_none() {
-            self.pieces.remove(&place);
-            self.by_cluster.remove(&(place.1, place.0));
+            self.pieces.remove(&key);
+            let (id, cluster) = key;
+            self.by_cluster.remove(&(cluster, id));
         }
     }
 }

@@ -30,6 +30,7 @@ struct RoundRobinQueue {
 }
 
 impl RoundRobinQueue {
+    /// Takes up to `max` datasets in the order of their names, starting after the last one taken and wrapping around.
     fn take(&mut self, max: usize) -> Vec<DatasetName> {
         let mut taken = Vec::new();
         while taken.len() < max {
@@ -54,6 +55,8 @@ struct FairQueue {
 }
 
 impl FairQueue {
+    /// Queues a dataset. A namespace that had none waiting gets the last turn. Returns false if the dataset was already
+    /// queued.
     fn insert(&mut self, name: DatasetName) -> bool {
         let queue = self.queues.entry(name.namespace().to_owned()).or_default();
         if queue.waiting.is_empty() {
@@ -66,6 +69,7 @@ impl FairQueue {
         self.turns.is_empty()
     }
 
+    /// Takes up to `max` datasets, one from each namespace in turn.
     fn take(&mut self, max: usize) -> Vec<DatasetName> {
         let mut taken = Vec::new();
         while taken.len() < max
@@ -117,8 +121,11 @@ pub(crate) struct WorkQueue {
     pub(super) operations: BTreeSet<OperationKey>,
     /// The uids of deleted operations, which may still have work assigned.
     pub(super) orphans: BTreeSet<String>,
+    /// The datasets with high priority.
     first: FairQueue,
+    /// The backlog.
     later: RoundRobinQueue,
+    /// The part of the backlog that will probably need no write.
     last: RoundRobinQueue,
     /// The datasets from the backlog that the planner has just written, and whose watch events are therefore not
     /// urgent.

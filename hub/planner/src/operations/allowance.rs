@@ -9,6 +9,7 @@ use fluvial_model::protocol::report::{Report, RestoreReport};
 
 use crate::informer::InformerCache;
 
+/// The copy that a migration or a restore performs; `None` for any other work.
 fn copy_of(work: &Work) -> Option<&MigrateWork> {
     match work.underlying() {
         Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) => Some(copy),
@@ -16,6 +17,7 @@ fn copy_of(work: &Work) -> Option<&MigrateWork> {
     }
 }
 
+/// The bytes that a copy has reserved under its namespace's quota. A dry run reserves none.
 fn reserved(work: &Work) -> Option<u64> {
     Some(copy_of(work).filter(|copy| !copy.is_dry_run())?.allowance.as_ref()?.reserved)
 }
@@ -36,11 +38,12 @@ fn reserved_by_others(informer: &InformerCache, own: &MigrateWork) -> u64 {
         .assignments
         .values()
         .filter_map(|at| Some((copy_of(&at.value)?.operation.as_str(), reserved(&at.value)?)));
+    // An operation may appear both as planned and as assigned. Count it once, with its larger reservation.
     let mut by_operation = BTreeMap::new();
     for (uid, bytes) in planned.chain(assigned).filter(|(uid, _)| *uid != own.operation) {
         if informer.operations.key_of(uid).is_some_and(|(_, (namespace, _))| *namespace == own.dataset.namespace) {
-            let most = by_operation.entry(uid).or_insert(0);
-            *most = bytes.max(*most);
+            let largest = by_operation.entry(uid).or_insert(0);
+            *largest = bytes.max(*largest);
         }
     }
     by_operation.into_values().fold(0, u64::saturating_add)
@@ -52,7 +55,7 @@ pub(super) fn update(
     informer: &InformerCache,
     work: &mut MigrateWork,
     storage: &str,
-    known: Option<&DatasetStatus>,
+    dataset_status: Option<&DatasetStatus>,
     status: &mut OperationStatus,
 ) {
     let limit = informer.quotas.limit(&work.dataset.namespace, |spec| spec.storage_bytes);
@@ -68,7 +71,7 @@ pub(super) fn update(
     }
     let is_same_pass = |other: &Work| copy_of(other).is_some_and(|copy| copy.pass_number() == work.pass_number());
     let running = informer.work_of(&work.operation).find(|assigned| is_same_pass(assigned.work));
-    let listed = match running.as_ref().and_then(|assigned| assigned.report) {
+    let listed_bytes = match running.as_ref().and_then(|assigned| assigned.report) {
         Some(Report::Migrate(copy) | Report::Restore(RestoreReport { copy, .. }))
             if copy.pass == work.pass_number() =>
         {
@@ -77,25 +80,29 @@ pub(super) fn update(
         _ => None,
     };
     let is_due = match &work.allowance {
-        Some(allowance) => allowance.refusal.is_none() && listed > Some(allowance.bytes),
+        Some(allowance) => allowance.refusal.is_none() && listed_bytes > Some(allowance.bytes),
         None => running.is_none(),
     };
     if !is_due {
         return;
     }
     let uri = work.target.uri.to_string();
-    let mut homes = known.into_iter().flat_map(|known| &known.homes);
+    let mut homes = dataset_status.into_iter().flat_map(|dataset_status| &dataset_status.homes);
     let dataset_copy = homes.find(|dataset_copy| dataset_copy.uri == uri && dataset_copy.storage == storage);
     let request = Request {
         before: dataset_copy.map_or(0, |dataset_copy| dataset_copy.bytes),
-        after: listed.or(known.map(|known| known.total_bytes)).unwrap_or(0),
-        is_listed: listed.is_some(),
+        after: listed_bytes.or(dataset_status.map(|dataset_status| dataset_status.total_bytes)).unwrap_or(0),
+        is_listed: listed_bytes.is_some(),
         keeps_versions: work.keep().is_some(),
     };
     let stored = informer.datasets.stored_by(&work.dataset.namespace);
     let reserved = reserved_by_others(informer, work);
     work.allowance = limit.map(|limit| Box::new(copies::allow(&Usage { limit, stored, reserved }, request)));
-    if work.allowance.as_ref().is_some_and(|allowance| allowance.refusal.is_none() && listed > Some(allowance.bytes)) {
+    if work
+        .allowance
+        .as_ref()
+        .is_some_and(|allowance| allowance.refusal.is_none() && listed_bytes > Some(allowance.bytes))
+    {
         "waiting for other copies, which have reserved the rest of the quota's storageBytes"
             .clone_into(&mut status.message);
     }

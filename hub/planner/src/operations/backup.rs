@@ -19,11 +19,12 @@ impl Handler for DataBackup {
             placement.metadata.namespace == self.metadata.namespace
                 && placement.spec.datasets.names.contains(&self.spec.dataset)
         };
-        let placements: Vec<_> = informer.placements.values().map(|at| &at.value).filter(names_dataset).collect();
+        let placements: Vec<_> =
+            informer.placements.values().map(|cached| &cached.value).filter(names_dataset).collect();
         let mut next = backup::step(&backup::Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
-            repository: informer.repositories.get(&self.spec.repository).map(|at| &at.value),
+            repository: informer.repositories.get(&self.spec.repository).map(|cached| &cached.value),
             storages: &informer.storages,
             clusters: &informer.clusters,
             grants: &informer.registry.grants,

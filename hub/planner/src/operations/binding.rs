@@ -23,6 +23,8 @@ pub(super) enum Outcome<O> {
     Ended(Box<Plan<O>>),
 }
 
+/// Compares the dataset uids in the status of an operation with the datasets that exist now. Binds the operation to
+/// datasets that have appeared, or ends it if one that it needs was deleted.
 pub(super) async fn check<O: Handler>(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -34,16 +36,18 @@ pub(super) async fn check<O: Handler>(
     if (operation.phase().is_final() && !recurs) || operation.is_cancelled() || meta.deletion_timestamp.is_some() {
         return Ok(Outcome::Unchanged);
     }
-    let known = operation.operation_status().map(|status| status.dataset_uids.clone()).unwrap_or_default();
-    let ends = recurs || operation.ends_with_dataset(informer.work_of(&meta.uid).next().is_some());
-    if !ends && !known.is_empty() && !operation.dataset_of().1.is_empty() {
+    let bound_uids = operation.operation_status().map(|status| status.dataset_uids.clone()).unwrap_or_default();
+    let ends_if_deleted = recurs || operation.ends_with_dataset(informer.work_of(&meta.uid).next().is_some());
+    let (_, dataset_name) = operation.dataset_of();
+    // The operation is already bound to its one dataset, and would outlive it, so there is nothing to look up.
+    if !ends_if_deleted && !bound_uids.is_empty() && !dataset_name.is_empty() {
         return Ok(Outcome::Unchanged);
     }
     let object = child::to_value(operation)?;
     let Binding { uids, lost } =
-        admission::bind(&context.objects, &O::INFO, &object, &known, Consistency::Stale).await?;
-    let lost = if ends { lost } else { None };
-    if lost.is_none() && uids == known {
+        admission::bind(&context.objects, &O::INFO, &object, &bound_uids, Consistency::Stale).await?;
+    let lost = if ends_if_deleted { lost } else { None };
+    if lost.is_none() && uids == bound_uids {
         return Ok(Outcome::Unchanged);
     }
     let mut next = operation.clone();

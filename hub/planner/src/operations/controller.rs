@@ -65,8 +65,8 @@ pub(super) async fn reconcile<O: Handler>(
         informer.operations.starting.remove(&current.value.meta().uid);
     }
     match outcome {
-        // The operation's first work is too large to store. No agent has started on it, so the operation can fail at
-        // once.
+        // The operation's first work is too large to store. No agent has started on it, so the operation can fail
+        // immediately.
         Err(ObjectError::Store { source: source @ StoreError::TooLarge { .. }, .. })
             if is_first_work && !current.value.phase().is_final() =>
         {
@@ -109,6 +109,8 @@ async fn charge<O: Handler>(context: &PlannerContext, mut plan: Plan<O>) -> Resu
     }
 }
 
+/// Writes a plan in one transaction: the operation or its deletion, its work, its Events and its writes to other
+/// objects. Nothing is written if the operation has changed since `current`.
 async fn commit<O: Handler>(
     context: &PlannerContext,
     informer: &InformerCache,

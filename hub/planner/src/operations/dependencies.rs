@@ -14,6 +14,7 @@ pub(super) fn dependency_state(
     let after = operation.run_after()?;
     let meta = operation.meta();
     let find = |kind: OperationKind, name: &str| {
+        // A predecessor that cannot be decoded still exists, so treat it as pending.
         if informer.operations.is_unreadable(kind.as_str(), &meta.namespace, name) {
             return Some(Predecessor { phase: OperationPhase::Pending, message: String::new(), run_after: None });
         }

@@ -19,8 +19,9 @@ pub(crate) async fn expire(context: &PlannerContext, informer: &InformerCache) -
     let now = context.clock.for_deletions();
     let mut awaited = BTreeSet::new();
     for ((_, (namespace, _)), cached) in informer.operations.iter() {
-        awaited
-            .extend(cached.object.awaits().map(|after| (after.kind.as_str(), (namespace.clone(), after.name.clone()))));
+        if let Some(predecessor) = cached.object.awaits() {
+            awaited.insert((predecessor.kind.as_str(), (namespace.clone(), predecessor.name.clone())));
+        }
     }
     // The latest success and the latest failure of each series stay, since health reports are based on them.
     let mut latest = HashMap::new();
@@ -32,8 +33,9 @@ pub(crate) async fn expire(context: &PlannerContext, informer: &InformerCache) -
     }
     for (key, cached) in informer.operations.iter() {
         let operation = &cached.object;
+        let (kind, _) = key;
         let is_superseded =
-            |finished| series(key.0, &**operation).is_some_and(|series| latest[&series] > Some(finished));
+            |finished| series(kind, &**operation).is_some_and(|series| latest[&series] > Some(finished));
         if let Some(finished) = operation.status().and_then(|status| status.finished_time)
             && let Some(ttl) =
                 operation.ttl_seconds().or_else(|| is_superseded(finished).then_some(DEFAULT_TTL_SECONDS))

@@ -65,7 +65,7 @@ async fn unify_secrets(
         return Ok(None);
     }
     let mut storages = inputs.storages.clone();
-    let mut first_with = BTreeMap::new();
+    let mut first_reference_by_value = BTreeMap::new();
     for target in &inputs.operation.spec.to.storages {
         let Some(storage) = storages.get_mut(&target.name) else { continue };
         for option in &mut storage.spec.encrypt_options {
@@ -76,7 +76,7 @@ async fn unify_secrets(
                     context.objects.get::<Secret>(namespace, &reference.name, Consistency::Stale).await?
                 && let Some(value) = secret.object.data.remove(&reference.key)
             {
-                *reference = first_with.entry(value).or_insert_with(|| reference.clone()).clone();
+                *reference = first_reference_by_value.entry(value).or_insert_with(|| reference.clone()).clone();
             }
         }
     }

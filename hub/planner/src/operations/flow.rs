@@ -36,14 +36,15 @@ impl Handler for DataFlow {
         };
         let mut operations = BTreeMap::new();
         for (step, spec) in self.status.iter().flat_map(|status| &status.steps).zip(&self.spec.steps) {
+            // A step that cannot be decoded must not be taken for deleted, so leave the flow unchanged.
             if informer.operations.is_unreadable(spec.kind.kind().info.kind, &self.metadata.namespace, &step.operation)
             {
                 return Ok(Plan::new(self.clone()));
             }
             // An operation of the same name that the flow does not own is not one of its steps.
-            if let Some(found) = find(spec.kind, &step.operation)
-                && found.object.meta().owner_references.iter().any(|owner| owner.uid == self.metadata.uid)
-                && let Some(status) = found.object.status_value()
+            if let Some(cached) = find(spec.kind, &step.operation)
+                && cached.object.meta().owner_references.iter().any(|owner| owner.uid == self.metadata.uid)
+                && let Some(status) = cached.object.status_value()
             {
                 operations.insert((spec.kind, step.operation.clone()), status);
             }
@@ -52,7 +53,8 @@ impl Handler for DataFlow {
         let mut next = flow::step(&Inputs { flow: self, operations: &operations, now });
         let mut change = Change::default();
         if let Some(begin) = &next.begin
-            && let Err(refused) = make(context, &mut change, self, begin, &next.status.operation.dataset_uids).await?
+            && let Err(refused) =
+                create_step(context, &mut change, self, begin, &next.status.operation.dataset_uids).await?
         {
             flow::refuse(&mut next.status, begin, &refused.why, refused.is_final, now);
         }
@@ -74,7 +76,7 @@ impl Handler for DataFlow {
 }
 
 /// Adds the creation of a step's operation to `change`, or returns why it was rejected.
-async fn make(
+async fn create_step(
     context: &PlannerContext,
     change: &mut Change,
     flow: &DataFlow,

@@ -22,8 +22,8 @@ pub(super) fn pause_reason<O: Handler>(informer: &InformerCache, operation: &O) 
     // Ignore loads: a load that loses one cluster continues in its other clusters.
     let mut work =
         informer.work_of(&operation.meta().uid).filter(|assigned| !matches!(assigned.work.underlying(), Work::Load(_)));
-    let named = object.and_then(|object| boundary.scope.lacks(&grants::needs(O::INFO.kind, &object)));
-    named.or_else(|| work.find_map(|assigned| boundary.refusal(assigned.cluster, assigned.work)))
+    let missing_grant = object.and_then(|object| boundary.scope.lacks(&grants::needs(O::INFO.kind, &object)));
+    missing_grant.or_else(|| work.find_map(|assigned| boundary.refusal(assigned.cluster, assigned.work)))
 }
 
 /// Amends the plan for `current`. An operation without assigned work waits instead of starting work that the grants

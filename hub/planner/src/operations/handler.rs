@@ -88,7 +88,7 @@ pub(super) async fn dataset_of(
     operation: &impl Recurring,
 ) -> Result<Option<Stored<Dataset>>, ObjectError> {
     let (namespace, name) = operation.dataset_of();
-    let bound = operation.operation_status().and_then(|status| status.dataset_uids.get(name));
-    let found = context.objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
-    Ok(found.filter(|found| bound.is_none_or(|uid| binding::is_same(uid, &found.object))))
+    let bound_uid = operation.operation_status().and_then(|status| status.dataset_uids.get(name));
+    let dataset = context.objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
+    Ok(dataset.filter(|dataset| bound_uid.is_none_or(|uid| binding::is_same(uid, &dataset.object))))
 }

@@ -17,8 +17,8 @@ use crate::informer::{InformerCache, Slots, assignments};
 impl Handler for DataLoad {
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
-        let known = dataset.as_ref().and_then(|stored| stored.object.status.as_ref());
-        let version = known.and_then(|known| load::pinned_version(self, known).ok()?);
+        let dataset_status = dataset.as_ref().and_then(|stored| stored.object.status.as_ref());
+        let version = dataset_status.and_then(|dataset_status| load::pinned_version(self, dataset_status).ok()?);
         let is_version_gone = dataset
             .as_ref()
             .zip(version.and_then(|version| version.root.parse().ok()))
@@ -46,7 +46,8 @@ impl Handler for DataLoad {
             assigned.insert(load.cluster.to_owned(), load.work.clone());
             reports.extend(load.report.map(|report| (load.cluster.to_owned(), report)));
         }
-        let pending_scan = known.and_then(|known| rescan::pending_scan(known, &informer.clusters));
+        let pending_scan =
+            dataset_status.and_then(|dataset_status| rescan::pending_scan(dataset_status, &informer.clusters));
         let unreachable = informer.clusters.iter().filter(|(_, cluster)| cluster.state() == ClusterState::Unreachable);
         let next = load::step(&Inputs {
             operation: self,

@@ -63,8 +63,8 @@ impl Handler for DataMigrate {
         // A verification needs no allowance: a full quota must not keep a copy from being repaired.
         let storage = if self.spec.mode == MigrateMode::Verify { None } else { self.target() };
         if let Some(((_, work), storage)) = next.assignment.as_mut().zip(storage) {
-            let known = inputs.dataset.and_then(|dataset| dataset.status.as_ref());
-            allowance::update(informer, work, storage, known, &mut next.status.operation);
+            let dataset_status = inputs.dataset.and_then(|dataset| dataset.status.as_ref());
+            allowance::update(informer, work, storage, dataset_status, &mut next.status.operation);
         }
         if let Some((cluster, work)) = &mut next.assignment {
             informer.boundary(&self.metadata).confine_pass(self, inputs.dataset, cluster, work);
@@ -123,9 +123,9 @@ impl Handler for DataMigrate {
         if self.metadata.labels.contains_key(TARGET_OF) {
             let owners =
                 self.metadata.owner_references.iter().filter_map(|owner| informer.operations.key_of(&owner.uid));
-            let mut wholes = owners.filter_map(|(_, name)| informer.operations.get::<Self>(name));
-            if let Some(whole) = wholes.find(|whole| whole.value.is_pause_requested()) {
-                return Some(format!("it resumes with {}", whole.value.metadata.name));
+            let mut parents = owners.filter_map(|(_, name)| informer.operations.get::<Self>(name));
+            if let Some(parent) = parents.find(|parent| parent.value.is_pause_requested()) {
+                return Some(format!("it resumes with {}", parent.value.metadata.name));
             }
         }
         if !matches!(self.phase(), OperationPhase::Executing | OperationPhase::Paused) {
@@ -143,12 +143,12 @@ async fn step(
     inputs: &Inputs<'_>,
 ) -> Result<migration::Plan, ObjectError> {
     let next = migration::step(inputs);
-    let running = inputs.assigned.map(|(_, work)| work.pass_number());
-    let begun = next
+    let running_pass = inputs.assigned.map(|(_, work)| work.pass_number());
+    let new_pass = next
         .assignment
         .as_ref()
-        .filter(|(_, work)| work.preconditions.is_some() && Some(work.pass_number()) != running);
-    let Some(place) = begun.and_then(|(cluster, work)| work.target.place(cluster)) else { return Ok(next) };
+        .filter(|(_, work)| work.preconditions.is_some() && Some(work.pass_number()) != running_pass);
+    let Some(place) = new_pass.and_then(|(cluster, work)| work.target.place(cluster)) else { return Ok(next) };
     let registry = registry::around(context, informer, vec![place]).await?;
     Ok(migration::step(&Inputs { registry: &registry, ..*inputs }))
 }

@@ -27,8 +27,8 @@ pub(super) fn hold<O: Handler>(informer: &InformerCache, current: &O, mut plan: 
         }
         return plan;
     }
-    let own = plan.work.iter().find_map(|(cluster, work)| too_old(informer, cluster, &features::needed(work)));
-    match own {
+    let own_obstacle = plan.work.iter().find_map(|(cluster, work)| too_old(informer, cluster, &features::needed(work)));
+    match own_obstacle {
         Some(why)
             if current.phase() == OperationPhase::Pending && informer.work_of(&current.meta().uid).next().is_none() =>
         {
@@ -37,8 +37,8 @@ pub(super) fn hold<O: Handler>(informer: &InformerCache, current: &O, mut plan: 
             status.observed_generation = current.meta().generation;
             status.wait(why);
         }
-        own => {
-            if let Some(why) = own.or_else(|| withheld_prerequisite(informer, &plan)) {
+        own_obstacle => {
+            if let Some(why) = own_obstacle.or_else(|| withheld_prerequisite(informer, &plan)) {
                 plan.operation.operation_status_mut().message = why;
             }
         }
@@ -46,6 +46,7 @@ pub(super) fn hold<O: Handler>(informer: &InformerCache, current: &O, mut plan: 
     plan
 }
 
+/// Why the cluster's agent is too old for the `needed` features. `None` if it has them, or the cluster is unknown.
 fn too_old(informer: &InformerCache, cluster: &str, needed: &[String]) -> Option<String> {
     features::cluster_too_old(informer.clusters.get(cluster)?, needed)
 }

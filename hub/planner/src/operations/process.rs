@@ -71,8 +71,9 @@ impl Handler for DataProcess {
                 caches: &caches,
             })
         });
-        let own = mounts.iter().map(|at| &at.value).filter(|mount| mount.metadata.namespace == self.metadata.namespace);
-        let tokens = if is_running { BTreeMap::new() } else { write_tokens(informer, own) };
+        let own_mounts =
+            mounts.iter().map(|entry| &entry.value).filter(|mount| mount.metadata.namespace == self.metadata.namespace);
+        let tokens = if is_running { BTreeMap::new() } else { write_tokens(informer, own_mounts) };
         let mut next = process::step(&Inputs {
             operation: self,
             datasets: &datasets,
@@ -83,7 +84,7 @@ impl Handler for DataProcess {
             ranked: &ranked.unwrap_or_default(),
             caches: &cached.collect(),
             write_tokens: &tokens,
-            mounts: &mounts.iter().map(|at| &at.value).collect::<Vec<_>>(),
+            mounts: &mounts.iter().map(|entry| &entry.value).collect::<Vec<_>>(),
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report,
             dependency_state: dependencies::dependency_state(informer, OperationKind::DataProcess, self).as_ref(),
@@ -94,22 +95,26 @@ impl Handler for DataProcess {
             && let Some((cluster, work)) = &mut next.assignment
         {
             let storages = informer.storages.values().map(|storage| (&storage.spec.cluster, &storage.spec.uri));
-            let repositories = informer.repositories.values().map(|at| (&at.value.spec.cluster, &at.value.spec.uri));
+            let repositories =
+                informer.repositories.values().map(|entry| (&entry.value.spec.cluster, &entry.value.spec.uri));
             informer.boundary(&self.metadata).confine_job(cluster, storages.chain(repositories), work);
         }
         let mut plan =
             Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Process);
         // Create the mounts that the step wants, and delete those that it no longer wants.
-        let is = |mount: &DatasetMount, wanted: &JobMount| {
+        let is_same_mount = |mount: &DatasetMount, wanted: &JobMount| {
             mount.metadata.namespace == wanted.namespace && mount.spec == wanted.spec
         };
-        for wanted in next.mounts.iter().filter(|wanted| !mounts.iter().any(|at| is(&at.value, wanted))) {
+        for wanted in
+            next.mounts.iter().filter(|wanted| !mounts.iter().any(|entry| is_same_mount(&entry.value, wanted)))
+        {
             if let Some(mount) = mount_of(context, self, wanted, &datasets) {
                 plan.change.put(context, &mount, None)?;
             }
         }
-        for at in mounts.iter().filter(|at| !next.mounts.iter().any(|wanted| is(&at.value, wanted))) {
-            plan.change.delete(at.value.key(), at.revision);
+        for entry in mounts.iter().filter(|entry| !next.mounts.iter().any(|wanted| is_same_mount(&entry.value, wanted)))
+        {
+            plan.change.delete(entry.value.key(), entry.revision);
         }
         // A process never changes a dataset that another namespace has shared with it.
         for dataset in next.datasets.iter().filter(|dataset| dataset.metadata.namespace == self.metadata.namespace) {
@@ -152,15 +157,18 @@ async fn datasets(context: &PlannerContext, process: &DataProcess) -> Result<Nam
 /// The mounts of a process, in its own namespace and in those of its shared datasets.
 fn mounts_of<'a>(informer: &'a InformerCache, process: &DataProcess) -> Vec<&'a Revisioned<DatasetMount>> {
     let claims = process.all_claims();
-    let others = claims.iter().filter_map(|claim| Some(claim.shared()?.0));
+    let others = claims.iter().filter_map(|claim| claim.shared().map(|(namespace, _)| namespace));
     let namespaces: BTreeSet<&str> = others.chain([process.metadata.namespace.as_str()]).collect();
+    // The name of the first mount is a prefix of the names of all others.
     let prefix = mount_name(process, 0);
-    let mut found = Vec::new();
+    let mut mounts = Vec::new();
     for namespace in namespaces {
-        let from = informer.mounts.range((namespace.to_owned(), prefix.clone())..);
-        found.extend(from.take_while(|(key, _)| key.0 == namespace && key.1.starts_with(&prefix)).map(|(_, at)| at));
+        let entries = informer.mounts.range((namespace.to_owned(), prefix.clone())..);
+        let of_process = entries
+            .take_while(|((mount_namespace, name), _)| mount_namespace == namespace && name.starts_with(&prefix));
+        mounts.extend(of_process.map(|(_, mount)| mount));
     }
-    found
+    mounts
 }
 
 /// Whether one of the process's mounts in other namespaces is missing or being deleted.

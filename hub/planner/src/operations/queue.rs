@@ -25,12 +25,13 @@ pub(super) fn wait_reason(
         informer.operations.queue_reasons = Some(reasons(informer, None, now));
     }
     let uid = &operation.meta().uid;
-    let known = informer.operations.queue_reasons.as_ref().and_then(|reasons| reasons.get(uid)).cloned();
+    let shared_reason = informer.operations.queue_reasons.as_ref().and_then(|reasons| reasons.get(uid)).cloned();
     // The shared result is trusted only if it says to wait. Other operations may have taken slots since it was
     // computed, so the queue is evaluated again before this operation may start.
-    known.or_else(|| reasons(informer, Some(waiting(informer, operation, slots)), now).remove(uid))
+    shared_reason.or_else(|| reasons(informer, Some(waiting(informer, operation, slots)), now).remove(uid))
 }
 
+/// How many operations may run at a time in a cluster or over a Link; `None` if there is no limit.
 fn limit(informer: &InformerCache, pool: SlotPool<'_>) -> Option<u32> {
     match pool {
         SlotPool::Cluster(name) => informer.clusters.get(name)?.spec.max_operations,
@@ -64,6 +65,7 @@ fn reasons<'a>(
     queue_reasons(taken, queue, |pool| limit(informer, pool))
 }
 
+/// Describes an operation as an entry of the queue, which waits for `slots`.
 fn waiting<'a>(informer: &'a InformerCache, operation: &'a dyn AnyOperation, slots: &'a Slots) -> QueuedOperation<'a> {
     let meta = operation.meta();
     QueuedOperation {
@@ -74,6 +76,7 @@ fn waiting<'a>(informer: &'a InformerCache, operation: &'a dyn AnyOperation, slo
     }
 }
 
+/// The pools in which `slots` are taken: one for each cluster, and one for each Link on the route.
 fn pools<'a>(informer: &'a InformerCache, slots: &'a Slots) -> Vec<SlotPool<'a>> {
     let clusters = slots.clusters.iter().map(|name| SlotPool::Cluster(name));
     let links: BTreeSet<&str> =

@@ -71,8 +71,8 @@ impl Handler for DataRestore {
             && let Some(names) = &mut work.namespaces
         {
             for name in &*names {
-                let found = incarnation(&context.objects, name).await?;
-                work.incarnations.extend(found.map(|found| (name.clone(), found)));
+                let current = incarnation(&context.objects, name).await?;
+                work.incarnations.extend(current.map(|current| (name.clone(), current)));
             }
             names.retain(|name| work.incarnations.contains_key(name));
         }

@@ -31,27 +31,28 @@ const OWN: &str = "fluvial.io/";
 pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
     informer: &InformerCache,
-    at: &Revisioned<O>,
+    current: &Revisioned<O>,
     repetition: &Repetition,
 ) -> Result<(), ObjectError> {
-    let mut operation = at.value.clone();
+    let mut operation = current.value.clone();
     let mut change = Change::default();
     let meta = operation.meta().clone();
     if meta.deletion_timestamp.is_some() {
         // The runs are garbage-collected as dependents and do their own cleanup.
         operation.meta_mut().finalizers.retain(|finalizer| !finalizer.starts_with(OWN));
         match operation.meta().finalizers.is_empty() {
-            true => change.delete(operation.key(), at.revision),
+            true => change.delete(operation.key(), current.revision),
             false if operation.meta().finalizers != meta.finalizers => {
-                change.put(context, &operation, Some(at.revision))?;
+                change.put(context, &operation, Some(current.revision))?;
             }
             false => {}
         }
         change.commit(context).await?;
         return Ok(());
     }
-    let own: Vec<_> = informer.operations.runs_of(O::INFO.kind, &meta).filter_map(|run| run.typed::<O>()).collect();
-    let runs = own.iter().map(|at| Run { name: &at.value.meta().name, status: at.value.operation_status() });
+    let stored_runs: Vec<_> =
+        informer.operations.runs_of(O::INFO.kind, &meta).filter_map(|run| run.typed::<O>()).collect();
+    let runs = stored_runs.iter().map(|run| Run { name: &run.value.meta().name, status: run.value.operation_status() });
     let runs: Vec<Run<'_>> = runs.collect();
     let fresh = Default::default();
     let events = events(context, informer, &operation, repetition).await?;
@@ -68,11 +69,11 @@ pub(super) async fn reconcile<O: Handler>(
         now: context.clock.now(),
     });
     // The step only names the runs to delete, cancel and begin. All of that is committed together with the status.
-    let named = |name: &String| own.iter().find(|at| at.value.meta().name == *name);
-    for run in next.forget.iter().filter_map(named) {
+    let find_run = |name: &String| stored_runs.iter().find(|run| run.value.meta().name == *name);
+    for run in next.forget.iter().filter_map(find_run) {
         change.delete(run.value.key(), run.revision);
     }
-    for run in next.cancel.iter().filter_map(named) {
+    for run in next.cancel.iter().filter_map(find_run) {
         change.cancel(context, run.value, run.revision)?;
     }
     if let Some(name) = &next.begin
@@ -86,7 +87,7 @@ pub(super) async fn reconcile<O: Handler>(
     }
     if before != Some(&next.status) {
         *operation.operation_status_mut() = next.status;
-        change.put(context, &operation, Some(at.revision))?;
+        change.put(context, &operation, Some(current.revision))?;
     }
     change.commit(context).await?;
     Ok(())
@@ -99,11 +100,12 @@ pub(super) async fn cancel_runs<O: Handler>(
     gone: &NamespacedName,
 ) -> Result<(), ObjectError> {
     let mut change = Change::default();
-    let named = informer.operations.named_like_runs(O::INFO.kind, &gone.0, &gone.1);
-    for at in named.filter_map(|run| run.typed::<O>()).collect::<Vec<_>>() {
-        let is_owned = at.value.meta().owner_references.iter().any(|owner| owner.name == gone.1);
-        if is_owned && !at.value.phase().is_final() {
-            change.cancel(context, at.value, at.revision)?;
+    let (namespace, name) = gone;
+    let candidates = informer.operations.named_like_runs(O::INFO.kind, namespace, name);
+    for run in candidates.filter_map(|cached| cached.typed::<O>()).collect::<Vec<_>>() {
+        let is_owned = run.value.meta().owner_references.iter().any(|owner| owner.name == *name);
+        if is_owned && !run.value.phase().is_final() {
+            change.cancel(context, run.value, run.revision)?;
         }
     }
     change.commit(context).await?;
@@ -114,11 +116,11 @@ pub(super) async fn cancel_runs<O: Handler>(
 async fn add_run<O: Recurring>(
     context: &PlannerContext,
     change: &mut Change,
-    of: &O,
+    recurring: &O,
     name: &str,
 ) -> Result<Result<(), String>, ObjectError> {
-    let mut run = of.new_run();
-    let owner = of.meta();
+    let mut run = recurring.new_run();
+    let owner = recurring.meta();
     if context.objects.get::<O>(&owner.namespace, name, Consistency::Stale).await?.is_some() {
         return Ok(Err(format!("{} {name} already exists", O::INFO.kind)));
     }
@@ -130,8 +132,8 @@ async fn add_run<O: Recurring>(
     meta.labels.insert(RUN_OF.to_owned(), owner.name.clone());
     meta.annotations.extend(owner.annotations.get(UMASK).map(|value| (UMASK.to_owned(), value.clone())));
     meta.annotations.extend(owner.annotations.get(CONTINUES).map(|value| (CONTINUES.to_owned(), value.clone())));
-    meta.owner_references = vec![OwnerReference { controller: Some(true), ..of.as_owner() }];
-    let parent = &of.operation_status().map(|status| status.dataset_uids.clone()).unwrap_or_default();
+    meta.owner_references = vec![OwnerReference { controller: Some(true), ..recurring.as_owner() }];
+    let parent = &recurring.operation_status().map(|status| status.dataset_uids.clone()).unwrap_or_default();
     let created =
         child::create(context, change, &Kind::of::<O>(), child::to_value(&run)?, Origin::Run { parent }).await?;
     Ok(created.map_err(|refused| refused.why))
@@ -149,6 +151,7 @@ async fn events<O: Recurring>(
     for (number, rule) in repetition.trigger.events.iter().enumerate() {
         let seen = seen.and_then(|seen| seen.get(number)).map(String::as_str).unwrap_or_default();
         events.push(match rule.event {
+            // Keep the last state, so that the trigger does not fire for a dataset that is no longer shared.
             EventKind::CacheBelow | EventKind::SourceChanged if is_unshared(&context.objects, operation).await? => {
                 seen.to_owned()
             }
@@ -188,16 +191,16 @@ async fn event_count(objects: &Objects, namespace: &str, rule: &EventRule) -> Re
         return Ok(String::new());
     };
     let events = hook.object.status.map(|status| status.events).unwrap_or_default();
-    let is_meant = |kind: &str| rule.kind.as_deref().is_none_or(|meant| meant == kind);
-    let count: u64 = events.iter().filter(|(kind, _)| is_meant(kind)).map(|(_, count)| count).sum();
+    let matches_rule = |kind: &str| rule.kind.as_deref().is_none_or(|wanted| wanted == kind);
+    let count: u64 = events.iter().filter(|(kind, _)| matches_rule(kind)).map(|(_, count)| count).sum();
     Ok(if count == 0 { String::new() } else { format!("{} {count}", hook.object.metadata.uid) })
 }
 
 /// The latest transition of a matching cluster into `state`, or `seen` if that is later.
 fn last_transition(informer: &InformerCache, rule: &EventRule, state: ClusterState, seen: &str) -> String {
-    let is_meant = |name: &str| rule.cluster.as_deref().is_none_or(|meant| meant == name);
-    let turned = informer.clusters.iter().filter(|(name, cluster)| is_meant(name) && cluster.state() == state);
-    let times = turned.filter_map(|(name, cluster)| {
+    let matches_rule = |name: &str| rule.cluster.as_deref().is_none_or(|wanted| wanted == name);
+    let in_state = informer.clusters.iter().filter(|(name, cluster)| matches_rule(name) && cluster.state() == state);
+    let times = in_state.filter_map(|(name, cluster)| {
         let since = cluster.status.as_ref()?.state_since?;
         // Zero-padded so that the strings sort by time.
         Some(format!("{:020} {name}", since.as_millisecond()))
@@ -208,13 +211,13 @@ fn last_transition(informer: &InformerCache, rule: &EventRule, state: ClusterSta
 /// Returns the text `below` if a matching cache holds less than the rule's percentage of the dataset, and otherwise an
 /// empty string.
 fn below(informer: &InformerCache, rule: &EventRule, (namespace, name): (&str, &str)) -> String {
-    let is_meant = |cluster: &str| rule.cluster.as_deref().is_none_or(|meant| meant == cluster);
-    let level = u128::from(rule.percent.unwrap_or_default());
+    let matches_rule = |cluster: &str| rule.cluster.as_deref().is_none_or(|wanted| wanted == cluster);
+    let percent = u128::from(rule.percent.unwrap_or_default());
     let dataset = format!("{namespace}/{name}");
     let pieces = informer.dataset_work.of(&dataset);
-    let mut reports = pieces.filter(|(cluster, _, piece)| is_meant(cluster) && piece.assigned.is_some());
+    let mut reports = pieces.filter(|(cluster, _, piece)| matches_rule(cluster) && piece.assigned.is_some());
     let is_below = reports.any(|(_, _, piece)| match piece.report.as_ref().map(|stored| &stored.report) {
-        Some(Report::Cache(held)) => u128::from(held.cached_bytes) * 100 < u128::from(held.total_bytes) * level,
+        Some(Report::Cache(cache)) => u128::from(cache.cached_bytes) * 100 < u128::from(cache.total_bytes) * percent,
         _ => false,
     });
     if is_below { "below".to_owned() } else { String::new() }
@@ -223,11 +226,11 @@ fn below(informer: &InformerCache, rule: &EventRule, (namespace, name): (&str, &
 /// The state of an `OperationEnded` trigger: the uid of the rule's operation, and when that operation or one of its
 /// runs last ended in the expected phase. The time in `seen` is kept if it is later.
 fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule, seen: &str, now: Timestamp) -> Option<String> {
-    let meant = rule.operation.as_ref()?;
-    let operation = &*informer.operations.find(meant.kind.as_str(), namespace, &meant.name)?.object;
+    let watched = rule.operation.as_ref()?;
+    let operation = &*informer.operations.find(watched.kind.as_str(), namespace, &watched.name)?.object;
     // Include the runs, because a recurring operation's own status shows only its newest run.
     let all =
-        informer.operations.runs_of(meant.kind.as_str(), operation.meta()).map(|run| &*run.object).chain([operation]);
+        informer.operations.runs_of(watched.kind.as_str(), operation.meta()).map(|run| &*run.object).chain([operation]);
     let expected = all.filter(|operation| operation.phase() == rule.phase.unwrap_or(OperationPhase::Complete));
     // Ignore times in the future. They come from a wrong clock, and would hide every run that ends before them.
     let is_plausible = |time: &Timestamp| time.duration_since(now) <= schedule::MAX_CLOCK_SKEW;

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::handler::Handler;
 
+/// Emits the spans of an operation that has just ended. Does nothing if tracing is off.
 pub(super) fn ended<O: Handler>(operation: &O, now: Timestamp) {
     let meta = operation.meta();
     let (Some(trace), Some(status)) = (Trace::of(&meta.uid), operation.operation_status()) else { return };
