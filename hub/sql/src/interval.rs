@@ -75,6 +75,7 @@ impl Interval {
         }
     }
 
+    /// Parses `HH:MM` or `HH:MM:SS`, with an optional sign and fraction of a second.
     fn clock(text: &str) -> Option<Self> {
         let mut parts = text.strip_prefix('-').unwrap_or(text).splitn(3, ':');
         let hours: u32 = parts.next()?.parse().ok()?;
@@ -119,6 +120,7 @@ impl Interval {
 impl fmt::Display for Interval {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
+        // As in PostgreSQL, a positive part has a plus sign only after a negative part.
         let mut plus = "";
         for (count, name) in [(self.months / 12, "year"), (self.months % 12, "mon"), (self.days, "day")] {
             if count != 0 {

@@ -41,6 +41,7 @@ pub struct TableWriter {
     buffered_bytes: usize,
 }
 
+/// The Parquet field for a column. Every field is nullable, and times are microseconds in UTC.
 fn field(column: &Column) -> Result<Arc<Type>> {
     let (physical, logical) = match column.kind {
         ColumnType::Text => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
@@ -116,6 +117,7 @@ impl TableWriter {
         Ok(Part { bytes: self.file.into_inner()?, rows: self.rows })
     }
 
+    /// Writes the buffered rows to the file as one row group, and empties the buffers.
     fn write_row_group(&mut self) -> Result<()> {
         let mut group = self.file.next_row_group()?;
         for (column, buffer) in self.table.columns.iter().zip(self.buffers.iter_mut().map(std::mem::take)) {

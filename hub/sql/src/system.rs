@@ -46,6 +46,8 @@ pub(crate) fn run(query: &Query, context: &Context, settings: &[(&str, String)])
     })?
 }
 
+/// Creates the system tables in memory, filled with the session's user and settings, the types, and the catalog's
+/// schema.
 fn open(context: &Context, settings: &[(&str, String)]) -> rusqlite::Result<Connection> {
     let database = Connection::open_in_memory()?;
     database.execute_batch(include_str!("system.sql"))?;
@@ -72,6 +74,8 @@ fn open(context: &Context, settings: &[(&str, String)]) -> rusqlite::Result<Conn
     Ok(database)
 }
 
+/// Makes the connection safe for a user's query: it can only read, has tight limits, and stops at the deadline or when
+/// cancelled.
 fn restrict(database: &mut Connection, query: &Query) -> rusqlite::Result<()> {
     database.execute_batch("PRAGMA temp_store = FILE; PRAGMA query_only = ON")?;
     for (limit, value) in LIMITS {

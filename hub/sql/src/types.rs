@@ -93,6 +93,7 @@ impl Type {
         }
     }
 
+    /// The inverse of `code`: zero or a negative number is a `numeric` with that many decimal places.
     pub fn of_code(code: i64) -> Self {
         match code {
             ..=0 => Self::Numeric(code.unsigned_abs().try_into().ok()),
@@ -110,6 +111,7 @@ impl Type {
         }
     }
 
+    /// The type of an array with elements of this type.
     pub fn array(self) -> Self {
         Self::Array(if self == Self::Unknown { &Self::Unknown } else { &self.info().kind })
     }
@@ -127,14 +129,17 @@ impl Type {
         self.is_integer() || matches!(self, Self::Numeric(_) | Self::Real)
     }
 
+    /// Whether this is a point in time: a date, or a timestamp with or without a zone.
     pub fn is_time(self) -> bool {
         matches!(self, Self::Time | Self::Timestamp | Self::Date)
     }
 
+    /// Whether this is a point in time or an interval.
     pub fn is_temporal(self) -> bool {
         self.is_time() || self == Self::Interval
     }
 
+    /// The number of decimal places: 0 for an integer, and `None` if it is not known.
     pub fn places(self) -> Option<u8> {
         if let Self::Numeric(places) = self { places } else { self.is_integer().then_some(0) }
     }

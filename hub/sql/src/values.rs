@@ -38,6 +38,8 @@ pub(crate) fn of_local(local: DateTime, kind: Type, zone: &TimeZone) -> Option<V
     }))
 }
 
+/// Parses a date or time as clients write it, into a value of the type `kind`. A time without an offset is local to
+/// `zone`.
 fn written_time(text: &str, kind: Type, zone: &TimeZone) -> Option<Value> {
     let mut text = text.replace(" UTC", "Z").replace('Z', "+00").replace(" +", "+").replace(" -", "-");
     // JDBC appends a time zone offset to a date.
@@ -52,7 +54,7 @@ fn written_time(text: &str, kind: Type, zone: &TimeZone) -> Option<Value> {
 
 /// The type of a result column: `expected` if all values fit it, else the narrowest that they do fit.
 pub(crate) fn column_type<'a>(expected: Option<Type>, values: impl Iterator<Item = &'a Value> + Clone) -> Type {
-    let own = |value: &Value| match value {
+    let natural_type = |value: &Value| match value {
         Value::Null => None,
         Value::Integer(_) => Some(Type::Integer),
         Value::Real(_) => Some(Type::Real),
@@ -64,10 +66,10 @@ pub(crate) fn column_type<'a>(expected: Option<Type>, values: impl Iterator<Item
         (Type::Integer, Value::Real(number)) => kind == Type::Numeric(Some(0)) && whole(*number).is_some(),
         (Type::Interval | Type::Json | Type::Array(_), Value::Text(_)) => true,
         (kind, Value::Text(text)) if kind.is_time() => time(text).is_some(),
-        (kind, _) => own(value).is_none_or(|own| own == kind),
+        (kind, _) => natural_type(value).is_none_or(|actual| actual == kind),
     };
     let expected = expected.filter(|kind| values.clone().all(|value| fits(*kind, value)));
-    expected.or_else(|| values.filter_map(own).reduce(Type::widen)).unwrap_or(Type::Text)
+    expected.or_else(|| values.filter_map(natural_type).reduce(Type::widen)).unwrap_or(Type::Text)
 }
 
 /// A value as PostgreSQL prints it; `None` for NULL, and if it is not of the type.
@@ -141,6 +143,8 @@ pub(crate) fn encode<'a>(value: &'a Value, kind: Type, binary: bool, zone: &Time
         }
         (Type::Array(element), Value::Text(text)) => {
             let items = elements(text)?;
+            // The header has the number of dimensions, a flag for NULLs, the element type, the length and the lower
+            // bound.
             let header = [1, items.contains(&Value::Null).into(), element.oid(), items.len() as u32, 1];
             let mut bytes = header.map(u32::to_be_bytes).concat();
             for item in &items {
@@ -175,6 +179,7 @@ pub(crate) fn decode(bytes: &[u8], oid: u32, binary: bool, zone: &TimeZone) -> O
     }
 }
 
+/// Parses a value of the type `kind` from PostgreSQL's text format; `None` if the text is not valid for it.
 pub(crate) fn from_text(text: &str, kind: Type, zone: &TimeZone) -> Option<Value> {
     let trimmed = text.trim();
     let real = || trimmed.parse().ok().filter(|number: &f64| !number.is_nan()).map(Value::Real);
@@ -195,10 +200,12 @@ pub(crate) fn from_text(text: &str, kind: Type, zone: &TimeZone) -> Option<Value
     }
 }
 
+/// Decodes a value of the type `info` from PostgreSQL's binary format; `None` if the bytes are not valid for it.
 fn from_binary(mut bytes: &[u8], info: &TypeInfo) -> Option<Value> {
     let since_epoch = |microseconds: i64| Timestamp::from_microsecond(microseconds.checked_add(EPOCH)?).ok();
     Some(match (info.kind, bytes.len()) {
         _ if info.name == "numeric" => numeric(bytes)?.into(),
+        // Binary `jsonb` is a version byte, followed by the text.
         _ if info.name == "jsonb" => from_text(str::from_utf8(bytes.get(1..)?).ok()?, Type::Json, &TimeZone::UTC)?,
         (Type::Date, 4) => since_epoch(i64::from(bytes.get_i32()).checked_mul(DAY)?)?.strftime("%F").to_string().into(),
         (Type::Timestamp, 8) => since_epoch(bytes.get_i64())?.strftime("%F %T%.f").to_string().into(),
@@ -248,6 +255,8 @@ pub(crate) fn json_text(json: &Json) -> String {
     }
 }
 
+/// The elements of an array, which is JSON text. Nested values and booleans become JSON text. `None` if it is not an
+/// array.
 pub(crate) fn elements(array: &str) -> Option<Vec<Value>> {
     let Json::Array(items) = array.parse().ok()? else { return None };
     let value = |item| match item {
@@ -259,6 +268,7 @@ pub(crate) fn elements(array: &str) -> Option<Vec<Value>> {
     Some(items.into_iter().map(value).collect())
 }
 
+/// Encodes values as an array, which is JSON text. `None` if one of them is a blob.
 pub(crate) fn json_array(items: Vec<Value>) -> Option<String> {
     let item = |value| match value {
         Value::Null => Some(json!(null)),
@@ -300,6 +310,7 @@ fn text_array(text: &str, kind: Type, zone: &TimeZone) -> Option<String> {
     json_array(items)
 }
 
+/// Converts an array of at most one dimension from PostgreSQL's binary format to JSON.
 fn binary_array(mut bytes: &[u8], info: &TypeInfo) -> Option<String> {
     // After the number of dimensions come flags, the element type, and each dimension's length and lower bound.
     let mut bytes = match bytes.try_get_i32().ok()? {
@@ -311,6 +322,7 @@ fn binary_array(mut bytes: &[u8], info: &TypeInfo) -> Option<String> {
     while !bytes.is_empty() {
         items.push(match usize::try_from(bytes.try_get_i32().ok()?) {
             Ok(length) => from_binary(bytes.split_off(..length)?, info)?,
+            // A negative length means NULL.
             Err(_) => Value::Null,
         });
     }

@@ -9,7 +9,7 @@ use sqlparser::ast::{
 use super::from::{is_set_function, plain_arguments};
 use super::select::clause;
 use super::signatures::{ADVICE, NATIVE, SIGNATURES, SQLITE_ONLY};
-use super::syntax::{base_and_exclusion, folded, listed, split_name};
+use super::syntax::{base_and_exclusion, folded, listed, unqualified};
 use super::translator::{
     Columns, Origin, Relation, SERVER_VERSION, Translator, Typed, joined, mismatch, quote_name, refuse,
 };
@@ -30,6 +30,7 @@ struct Modifiers {
 }
 
 impl Modifiers {
+    /// The text of a call of `name` with `arguments` and these clauses.
     fn apply(&self, name: &str, arguments: &str) -> String {
         format!("{name}({}{arguments}{}){}", self.distinct, self.order, self.suffix)
     }
@@ -55,6 +56,7 @@ fn as_json(values: &[Typed]) -> String {
     each.collect::<Vec<_>>().join(", ")
 }
 
+/// The result type of one of SQLite's functions, if it is always the same.
 fn native_type(name: &str) -> Option<Type> {
     NATIVE.iter().find(|(_, names)| listed(name, names)).map(|(kind, _)| *kind)
 }
@@ -62,7 +64,7 @@ fn native_type(name: &str) -> Option<Type> {
 impl Translator<'_> {
     /// Translates a function call, with its `DISTINCT`, `ORDER BY`, `FILTER` and `OVER` clauses.
     pub(super) fn function(&mut self, call: &Function) -> Result<Typed> {
-        let name = split_name(&call.name).1;
+        let name = unqualified(&call.name);
         if let Some(value) = self.system_function(&name, &call.args)? {
             return Ok(value);
         }
@@ -134,30 +136,37 @@ impl Translator<'_> {
         }
     }
 
-    pub(super) fn arguments(&mut self, name: &str, all: &[&Expr]) -> Result<Vec<Typed>> {
+    /// Translates the arguments of the function `name`.
+    ///
+    /// Under SQLite's rules a double-quoted word may be a string. For the first argument this holds only in `date` and
+    /// the functions that PostgreSQL lacks.
+    pub(super) fn arguments(&mut self, name: &str, arguments: &[&Expr]) -> Result<Vec<Typed>> {
         let begins_with_text = listed(name, SQLITE_ONLY) || name == "date";
-        let argument = |(at, expr): (usize, &&Expr)| {
-            if at > 0 || begins_with_text { self.operand(expr) } else { self.expression(expr) }
+        let argument = |(index, expr): (usize, &&Expr)| {
+            if index > 0 || begins_with_text { self.operand(expr) } else { self.expression(expr) }
         };
-        all.iter().enumerate().map(argument).collect()
+        arguments.iter().enumerate().map(argument).collect()
     }
 
+    /// Translates a window definition, with its parentheses: the base window, `PARTITION BY`, `ORDER BY` and the frame.
     pub(super) fn window(&mut self, window: &WindowSpec) -> Result<String> {
         let (base, exclusion) = base_and_exclusion(window);
         let base = if base.is_empty() { String::new() } else { quote_name(base) };
         let keys: Vec<String> = self.expressions(&window.partition_by)?.iter().map(Typed::collated).collect();
         let mut order = self.order(&window.order_by, &Columns::default())?;
         let mut frame = String::new();
-        if let Some(written) = &window.window_frame {
+        if let Some(window_frame) = &window.window_frame {
             let mut bounds = Vec::new();
-            for bound in [&written.start_bound, written.end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow)] {
+            for bound in
+                [&window_frame.start_bound, window_frame.end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow)]
+            {
                 let (WindowFrameBound::Preceding(Some(offset)) | WindowFrameBound::Following(Some(offset))) = bound
                 else {
                     bounds.push(bound.to_string());
                     continue;
                 };
                 let offset = self.expression(offset)?;
-                if written.units == WindowFrameUnits::Range {
+                if window_frame.units == WindowFrameUnits::Range {
                     let key = window.order_by.first().map(|term| self.expression(&term.expr)).transpose()?;
                     if key.is_some_and(|key| key.kind.is_temporal()) {
                         return refuse(
@@ -169,7 +178,7 @@ impl Translator<'_> {
                 let side = if matches!(bound, WindowFrameBound::Preceding(_)) { "PRECEDING" } else { "FOLLOWING" };
                 bounds.push(format!("{} {side}", offset.sql));
             }
-            frame = format!(" {} BETWEEN {}{exclusion}", written.units, bounds.join(" AND "));
+            frame = format!(" {} BETWEEN {}{exclusion}", window_frame.units, bounds.join(" AND "));
         }
         order += &frame;
         Ok(format!("({base}{}{order})", clause("PARTITION BY", &keys)))
@@ -177,39 +186,45 @@ impl Translator<'_> {
 
     /// Translates a percentile aggregate with several fractions. The result is an array with one percentile per
     /// fraction, or NULL for a group without values.
-    fn percentiles(&mut self, name: &str, of: &Typed, fractions: &[Expr], how: &Modifiers) -> Result<Typed> {
-        let count = how.apply("count", &of.sql);
+    fn percentiles(&mut self, name: &str, value: &Typed, fractions: &[Expr], modifiers: &Modifiers) -> Result<Typed> {
+        let count = modifiers.apply("count", &value.sql);
+        // The call is repeated for each fraction, so check the size of the text before it is built.
         self.count(count.len() * fractions.len())?;
-        let mut each = Vec::new();
+        let mut percentiles = Vec::new();
         for fraction in self.expressions(fractions)? {
-            each.extend(self.aggregate(name, &[of.clone(), fraction], how)?);
+            percentiles.extend(self.aggregate(name, &[value.clone(), fraction], modifiers)?);
         }
-        let kind = self.unify(&mut each)?.array();
-        Ok(Typed::new(format!("CASE WHEN {count} > 0 THEN json_array({}) END", joined(&each)), kind))
+        let kind = self.unify(&mut percentiles)?.array();
+        Ok(Typed::new(format!("CASE WHEN {count} > 0 THEN json_array({}) END", joined(&percentiles)), kind))
     }
 
     /// Translates the aggregates that SQLite lacks. Returns `None` for other functions.
-    fn aggregate(&mut self, name: &str, arguments: &[Typed], how: &Modifiers) -> Result<Option<Typed>> {
+    fn aggregate(&mut self, name: &str, arguments: &[Typed], modifiers: &Modifiers) -> Result<Option<Typed>> {
         let Some((first @ Typed { sql: x, kind, .. }, rest)) = arguments.split_first() else { return Ok(None) };
         let (sql, kind) = match (name, rest) {
-            ("sum" | "avg", []) if *kind == Type::Interval && how.distinct.is_empty() => {
+            ("sum" | "avg", []) if *kind == Type::Interval && modifiers.distinct.is_empty() => {
                 // The parts of an interval do not convert into each other exactly, so each is summed separately.
-                let parts = ["months", "days", "microseconds"].map(|part| how.apply("sum", &format!("fv_{part}({x})")));
+                let parts =
+                    ["months", "days", "microseconds"].map(|part| modifiers.apply("sum", &format!("fv_{part}({x})")));
                 let sum = format!("fv_interval({})", parts.join(", "));
                 (
-                    if name == "sum" { sum } else { format!("fv_interval_divide({sum}, {})", how.apply("count", x)) },
+                    if name == "sum" {
+                        sum
+                    } else {
+                        format!("fv_interval_divide({sum}, {})", modifiers.apply("count", x))
+                    },
                     *kind,
                 )
             }
             // Booleans are 0 and 1 in SQLite, so the minimum is their conjunction and the maximum their disjunction.
-            ("bool_and" | "every", []) => (how.apply("min", x), Type::Boolean),
-            ("bool_or", []) => (how.apply("max", x), Type::Boolean),
-            ("array_agg", []) | ("string_agg", [_]) if name == "array_agg" || !how.distinct.is_empty() => {
+            ("bool_and" | "every", []) => (modifiers.apply("min", x), Type::Boolean),
+            ("bool_or", []) => (modifiers.apply("max", x), Type::Boolean),
+            ("array_agg", []) | ("string_agg", [_]) if name == "array_agg" || !modifiers.distinct.is_empty() => {
                 // PostgreSQL finds distinct values by sorting, so sort them here too to give the same order.
-                let sorts = !how.distinct.is_empty() && how.order.is_empty();
+                let sorts = !modifiers.distinct.is_empty() && modifiers.order.is_empty();
                 let order = if sorts { format!(" ORDER BY {} NULLS LAST", first.collated()) } else { String::new() };
                 // Without any rows, PostgreSQL returns NULL where SQLite returns an empty array.
-                let array = format!("nullif({}, '[]')", how.apply("json_group_array", &format!("{x}{order}")));
+                let array = format!("nullif({}, '[]')", modifiers.apply("json_group_array", &format!("{x}{order}")));
                 match rest {
                     [separator] => (
                         format!(
@@ -224,14 +239,14 @@ impl Translator<'_> {
                 }
             }
             ("json_agg" | "jsonb_agg", []) => (
-                self.json(format!("nullif({}, '[]')", how.apply("json_group_array", &as_json(arguments))))?,
+                self.json(format!("nullif({}, '[]')", modifiers.apply("json_group_array", &as_json(arguments))))?,
                 Type::Json,
             ),
             ("json_object_agg" | "jsonb_object_agg", [_]) => (
-                self.json(format!("nullif({}, '{{}}')", how.apply("json_group_object", &as_json(arguments))))?,
+                self.json(format!("nullif({}, '{{}}')", modifiers.apply("json_group_object", &as_json(arguments))))?,
                 Type::Json,
             ),
-            ("mode", []) => (how.apply("fv_mode", &format!("{x}, 0")), *kind),
+            ("mode", []) => (modifiers.apply("fv_mode", &format!("{x}, 0")), *kind),
             ("percentile_cont" | "percentile_disc", [fraction]) => {
                 if fraction.kind.element().is_some() {
                     return refuse(&"this array of percentiles", "array[0.5, 0.9]");
@@ -242,12 +257,12 @@ impl Translator<'_> {
                     _ => return Err(mismatch(name, &arguments[..1])),
                 };
                 let fraction = self.convert(fraction.clone(), Type::Real)?.sql;
-                (how.apply(&format!("fv_{name}"), &format!("{x}, {fraction}")), result)
+                (modifiers.apply(&format!("fv_{name}"), &format!("{x}, {fraction}")), result)
             }
             ("stddev" | "stddev_samp" | "stddev_pop" | "variance" | "var_samp" | "var_pop", []) => {
                 let x = self.convert(first.clone(), Type::Numeric(None))?.sql;
                 // The second argument is subtracted from the count: 1 for a sample, and 0 for a population.
-                let variance = how.apply("fv_variance", &format!("{x}, {}", u8::from(!name.ends_with("pop"))));
+                let variance = modifiers.apply("fv_variance", &format!("{x}, {}", u8::from(!name.ends_with("pop"))));
                 (
                     if name.starts_with("var") { variance } else { format!("sqrt({variance})") },
                     kind.common(Type::Numeric(None)),
@@ -262,8 +277,8 @@ impl Translator<'_> {
     /// Translates a call of a scalar function whose arguments are already translated.
     pub(super) fn call(&mut self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
         let is_native = native_type(name).is_some() || listed(name, OF_NUMBERS);
-        let is_pattern =
-            name == "substr" && matches!(&arguments[..], [_, it] if !self.accepts(Type::Real, it) && it.is_untyped());
+        let is_pattern = name == "substr"
+            && matches!(&arguments[..], [_, second] if !self.accepts(Type::Real, second) && second.is_untyped());
         let has_places = name == "trunc" && arguments.len() == 2;
         // Under SQLite's rules its own function is used, except for two forms that only PostgreSQL has: `substring`
         // with a pattern, and `trunc` with decimal places.
@@ -319,7 +334,7 @@ impl Translator<'_> {
     }
 
     /// Passes a call on to SQLite's function of the same name. SQLite reports the error if there is no such function.
-    fn native(&mut self, name: &str, mut arguments: Vec<Typed>, how: &Modifiers) -> Result<Typed> {
+    fn native(&mut self, name: &str, mut arguments: Vec<Typed>, modifiers: &Modifiers) -> Result<Typed> {
         if let Some((_, instead)) = ADVICE.iter().find(|(names, _)| listed(name, names)) {
             return refuse(&format!("{name}()"), instead);
         }
@@ -375,9 +390,10 @@ impl Translator<'_> {
             }
             _ => native_type(name).unwrap_or(Type::Unknown),
         };
-        Ok(Typed::new(how.apply(&quote_name(name), &joined(&arguments)), kind))
+        Ok(Typed::new(modifiers.apply(&quote_name(name), &joined(&arguments)), kind))
     }
 
+    /// Wraps SQL that yields JSON text in a cast to `jsonb`.
     fn json(&mut self, text: String) -> Result<String> {
         Ok(self.convert(Typed::new(text, Type::Text), Type::Json)?.sql)
     }
@@ -392,6 +408,7 @@ impl Translator<'_> {
         }
     }
 
+    /// Whether `argument` can be passed for a parameter of this type. A literal can if its text parses as that type.
     fn accepts(&self, parameter: Type, argument: &Typed) -> bool {
         match (&argument.origin, argument.kind, parameter) {
             (Origin::Literal(_), _, Type::Array(_)) => false,
@@ -408,6 +425,7 @@ impl Translator<'_> {
         }
     }
 
+    /// The first signature of `name` that accepts the arguments: its parameter types, result type and SQLite template.
     fn signature(&self, name: &str, arguments: &[Typed]) -> Option<(&'static [Type], Type, &'static str)> {
         SIGNATURES.iter().find_map(|&(names, parameters, result, template)| {
             let mut pairs = parameters.iter().zip(arguments);
@@ -427,23 +445,27 @@ impl Translator<'_> {
         let (parameters, result, template) =
             self.signature(name, &arguments).ok_or_else(|| mismatch(name, &arguments))?;
         let has = |kind| arguments.iter().any(|argument| argument.kind == kind);
-        let is_local = !has(Type::Time) && (has(Type::Timestamp) || (has(Type::Date) && listed(name, "+ - date_part")));
-        let is_local = is_local && (name, arguments.len()) != ("date_trunc", 3);
+        // If no time among the arguments has a zone, compute in UTC and return a time without a zone. The third
+        // argument of `date_trunc` names a zone itself.
+        let is_zoneless =
+            !has(Type::Time) && (has(Type::Timestamp) || (has(Type::Date) && listed(name, "+ - date_part")));
+        let is_zoneless = is_zoneless && (name, arguments.len()) != ("date_trunc", 3);
         for (argument, &parameter) in arguments.iter_mut().zip(parameters) {
             if argument.is_untyped() || parameter == Type::Time {
-                let kind = if parameter == Type::Time && is_local { Type::Timestamp } else { parameter };
+                let kind = if parameter == Type::Time && is_zoneless { Type::Timestamp } else { parameter };
                 *argument = self.convert(argument.clone(), kind)?;
             }
         }
         let sql = expand(template, &mut |mark| {
+            // `#0` to `#3` are the arguments, `#t` is the first argument's type, and `#z` is the time zone.
             Ok(match mark.parse::<usize>() {
                 Ok(at) => arguments[at].sql.clone(),
                 Err(_) if mark == "t" => arguments[0].kind.code().to_string(),
-                Err(_) if is_local => sql_literal("UTC"),
+                Err(_) if is_zoneless => sql_literal("UTC"),
                 Err(_) => self.zone(),
             })
         })?;
-        if !is_local || result != Type::Time {
+        if !is_zoneless || result != Type::Time {
             return Ok(Typed::new(sql, result));
         }
         let [from, to] =
@@ -451,6 +473,7 @@ impl Translator<'_> {
         Ok(Typed::new(format!("fv_cast({sql}, {from}, {to}, 'UTC')"), Type::Timestamp))
     }
 
+    /// Translates `AT TIME ZONE`, which turns a time without a zone into an instant, and an instant into a local time.
     fn at_zone(&mut self, zone: &Typed, time: Typed) -> Result<Typed> {
         // Refuse abbreviations and offsets, which PostgreSQL reads in surprising ways: CET has no summer time, and +02
         // is west of Greenwich.
@@ -468,25 +491,31 @@ impl Translator<'_> {
     /// Translates `greatest` and `least`. They skip NULL arguments, which SQLite's `max` and `min` do not.
     fn extreme(&mut self, function: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
         let kind = self.unify(&mut arguments)?;
-        let all = joined(&arguments);
+        let argument_list = joined(&arguments);
         self.align(&mut arguments)?;
-        self.count(all.len() * arguments.len())?;
-        let each: Vec<String> = arguments
+        self.count(argument_list.len() * arguments.len())?;
+        // Replace each NULL argument with the first one that is not NULL, which cannot change the result.
+        let non_null: Vec<String> = arguments
             .iter()
-            .map(|argument| Typed::new(format!("coalesce({}, {all})", argument.sql), kind).collated())
+            .map(|argument| Typed::new(format!("coalesce({}, {argument_list})", argument.sql), kind).collated())
             .collect();
-        Ok(Typed::new(if each.len() == 1 { all } else { format!("{function}({})", each.join(", ")) }, kind))
+        Ok(Typed::new(
+            if non_null.len() == 1 { argument_list } else { format!("{function}({})", non_null.join(", ")) },
+            kind,
+        ))
     }
 
+    /// Translates `round`, `trunc`, `floor` or `ceil` of `number`, to a whole number or to `places` decimal places.
     fn rounded(&mut self, name: &str, number: &Typed, places: Option<&Typed>) -> Result<Typed> {
+        // `ceiling` is another name for `ceil`.
         let name = name.trim_end_matches("ing");
         let x = &number.sql;
         Ok(match (places, number.kind) {
             (Some(places), _) => {
                 let places = self.convert(places.clone(), Type::Small)?.sql;
-                let known =
+                let constant_places =
                     places.trim_matches(['(', ')']).parse::<i8>().ok().map(|places| places.max(0).unsigned_abs());
-                Typed::new(format!("fv_{name}({x}, {places})"), Type::Numeric(known))
+                Typed::new(format!("fv_{name}({x}, {places})"), Type::Numeric(constant_places))
             }
             (None, Type::Numeric(_) | Type::Unknown) => {
                 Typed::new(format!("fv_{name}({x}, 0)"), Type::Numeric(Some(0)))
@@ -497,10 +526,12 @@ impl Translator<'_> {
         })
     }
 
+    /// Translates `format` with a literal format string. Of PostgreSQL's specifiers only `%s` is supported; one that
+    /// PostgreSQL lacks, such as `%d`, marks the statement as written for SQLite.
     fn format(&mut self, format: &str, arguments: &[Typed]) -> Result<Typed> {
         // Names in the system tables never need quoting, so `%I` can be treated as `%s` there.
         let format = if self.is_introspection() { format.replace("%I", "%s") } else { format.into() };
-        let mut all = vec![Typed::literal(&format)];
+        let mut translated = vec![Typed::literal(&format)];
         for rest in format.replace("%%", "").split('%').skip(1) {
             match rest.trim_start_matches(|c: char| c.is_ascii_digit() || c == '-').chars().next() {
                 Some('s') => {}
@@ -509,11 +540,12 @@ impl Translator<'_> {
             }
         }
         for argument in arguments {
-            all.push(self.printed(argument.clone())?);
+            translated.push(self.printed(argument.clone())?);
         }
-        Ok(Typed::new(format!("format({})", joined(&all)), Type::Text))
+        Ok(Typed::new(format!("format({})", joined(&translated)), Type::Text))
     }
 
+    /// Translates `make_interval` as a sum with one term for each argument: its value times an interval of one unit.
     fn make_interval(&mut self, arguments: &[FunctionArg]) -> Result<Typed> {
         let mut sum = self.constant("0", Type::Interval)?;
         for (argument, unit) in arguments.iter().zip(["years", "months", "weeks", "days", "hours", "mins", "secs"]) {

@@ -51,6 +51,8 @@ pub(crate) enum SessionCommand {
 }
 
 impl Command {
+    /// Classifies a statement by its words. Writes and unsupported commands are errors, and anything unrecognised is
+    /// taken for a query.
     pub fn of(source: &Source<'_>) -> Result<Self> {
         let words = source.words();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -58,7 +60,7 @@ impl Command {
             return Ok(Self::Session(command));
         }
         Ok(match words[..] {
-            ["show", ref name @ ..] => Self::Show(one(&setting(name))),
+            ["show", ref name @ ..] => Self::Show(unless_all(&setting(name))),
             ["declare", cursor, ..] => {
                 let options = words.split(|word| *word == "for").next().unwrap_or_default();
                 if options.contains(&"binary") {
@@ -87,6 +89,7 @@ impl Command {
         })
     }
 
+    /// The text of the query that this command runs, if it has one.
     pub fn select(&self) -> Option<&str> {
         match self {
             Self::Select(select) | Self::Copy(select) | Self::Declare { select, .. } => Some(select),
@@ -96,6 +99,7 @@ impl Command {
 }
 
 impl SessionCommand {
+    /// Parses a command that only changes the session. Returns `None` for any other statement.
     fn of(words: &[&str]) -> Result<Option<Self>> {
         Ok(Some(match *words {
             ["begin", ..] | ["start", "transaction", ..] => {
@@ -115,20 +119,22 @@ impl SessionCommand {
             ["unlisten", _] => Self::Accepted("UNLISTEN"),
             ["set", "local", ref rest @ ..] => set(rest, true)?,
             ["set", "session", ref rest @ ..] | ["set", ref rest @ ..] => set(rest, false)?,
-            ["reset", ref name @ ..] => Self::Reset(one(&setting(name))),
+            ["reset", ref name @ ..] => Self::Reset(unless_all(&setting(name))),
             ["discard", "all"] => Self::Discard,
-            ["deallocate", name] | ["deallocate", "prepare", name] => Self::Deallocate(one(name)),
-            ["close", name] => Self::Close(one(name)),
+            ["deallocate", name] | ["deallocate", "prepare", name] => Self::Deallocate(unless_all(name)),
+            ["close", name] => Self::Close(unless_all(name)),
             _ => return Ok(None),
         }))
     }
 }
 
 /// The given name, or `None` for `ALL`.
-fn one(name: &str) -> Option<String> {
+fn unless_all(name: &str) -> Option<String> {
     (name != "all").then(|| name.to_owned())
 }
 
+/// Fails if the statement has one of the space-separated words in `refused`, which ask for unsupported isolation
+/// levels.
 fn check_isolation(words: &[&str], refused: &str) -> Result<()> {
     if words.iter().any(|word| listed(word, refused)) {
         return Err(SqlError::unsupported(NO_SNAPSHOTS));
@@ -147,6 +153,7 @@ fn setting(words: &[&str]) -> String {
     }
 }
 
+/// Parses the words after `SET`, `SET SESSION` or `SET LOCAL`. Changing the user is refused.
 fn set(words: &[&str], is_local: bool) -> Result<SessionCommand> {
     let (name, value) = match words {
         ["role" | "authorization", ..] => {

@@ -38,6 +38,8 @@ impl Generator {
         Self { rules: rules.collect(), random: StdRng::seed_from_u64(seed) }
     }
 
+    /// Generates random text from the grammar rule `name`, expanding each `$RULE$` in it. At depth 0, the rule with the
+    /// lower-case name is used if there is one, to end the recursion.
     fn expand(&mut self, name: &str, depth: u8) -> String {
         let rule = |name: &str| self.rules.iter().find(|(known, _)| *known == name);
         let leaf_rule = if depth == 0 { rule(&name.to_lowercase()) } else { None };

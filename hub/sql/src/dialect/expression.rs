@@ -5,7 +5,7 @@ use sqlparser::ast::{
     SetExpr, Subscript, TrimWhereField, Value,
 };
 
-use super::syntax::{folded, listed, split_name, syntax_error};
+use super::syntax::{folded, listed, syntax_error, unqualified};
 use super::translator::{Origin, Relation, Scope, Translator, Typed, joined, quote_name, refuse};
 use crate::error::{Result, SqlError, state};
 use crate::types::Type;
@@ -34,6 +34,7 @@ pub(super) fn last_name(expr: &Expr) -> Option<&Ident> {
     }
 }
 
+/// Whether a column name ends in `version`, ignoring case.
 pub(super) fn is_version(name: &Ident) -> bool {
     name.value.to_ascii_lowercase().ends_with("version")
 }
@@ -57,7 +58,8 @@ fn trim_function(side: Option<&TrimWhereField>) -> &'static str {
 /// The name that PostgreSQL gives a result column.
 pub(super) fn column_name(expr: &Expr) -> String {
     let of_type = |written| {
-        let name = type_name(written).0.replace("[]", "");
+        let (name, _) = type_name(written);
+        let name = name.replace("[]", "");
         match Type::named(&name) {
             Some(kind) if !listed(&name, "jsonb varchar") => kind.info().name.into(),
             _ => name,
@@ -84,7 +86,7 @@ fn own_name(expr: &Expr) -> Option<String> {
             AccessExpr::Dot(field) => own_name(field)?,
             AccessExpr::Subscript(_) => own_name(root)?,
         },
-        Expr::Function(call) => split_name(&call.name).1,
+        Expr::Function(call) => unqualified(&call.name),
         Expr::Extract { .. } => "extract".into(),
         Expr::Ceil { .. } => "ceil".into(),
         Expr::Floor { .. } => "floor".into(),
@@ -131,6 +133,7 @@ fn resolve(scope: &Scope, table: Option<&str>, name: &str, written: &Typed) -> O
 }
 
 impl Translator<'_> {
+    /// Translates any expression, within the limits on nesting and size.
     pub(super) fn expression(&mut self, expr: &Expr) -> Result<Typed> {
         if !self.scope.grouped.is_empty()
             && let Some(value) = self.in_set(expr)?
@@ -176,11 +179,15 @@ impl Translator<'_> {
         }
     }
 
+    /// Translates an expression that is used as a condition. Under PostgreSQL's rules, a literal or parameter becomes a
+    /// boolean.
     pub(super) fn truth(&mut self, expr: &Expr) -> Result<String> {
         let value = self.expression(expr)?;
-        Ok(if value.is_untyped() && self.is_postgres() { self.convert(value, Type::Boolean)? } else { value }.sql)
+        let value = if value.is_untyped() && self.is_postgres() { self.convert(value, Type::Boolean)? } else { value };
+        Ok(value.sql)
     }
 
+    /// Looks up a column in the current scope, and then in the enclosing ones from the inside out.
     pub(super) fn find(&self, table: Option<&Ident>, name: &Ident) -> Option<Typed> {
         let written = unresolved(table, name);
         let name = folded(name);
@@ -188,19 +195,22 @@ impl Translator<'_> {
         scopes.find_map(|scope| resolve(scope, table.map(|table| table.value.as_str()), &name, &written))
     }
 
+    /// Translates a reference to a column, such as `name` or `table.name`. An unknown name is left for SQLite to
+    /// resolve.
     fn column(&mut self, parts: &[Ident]) -> Result<Typed> {
-        let Some((name, before)) = parts.split_last() else { return Err(syntax_error("a name is missing")) };
+        let Some((name, qualifiers)) = parts.split_last() else { return Err(syntax_error("a name is missing")) };
         self.scope.versions += usize::from(is_version(name));
-        if before.is_empty() && name.quote_style.is_none() && listed(&name.value, "current_schema current_role") {
+        if qualifiers.is_empty() && name.quote_style.is_none() && listed(&name.value, "current_schema current_role") {
             return self.call(&folded(name), Vec::new());
         }
-        let found = self.find(before.last(), name);
+        let found = self.find(qualifiers.last(), name);
         // An unknown name may be the default name that PostgreSQL gives a result column, as in `ORDER BY count`.
         self.found.postgres_spelling |=
             found.is_none() && listed(&name.value, "count sum avg min max round date rank row_number");
-        Ok(found.unwrap_or_else(|| unresolved(before.last(), name)))
+        Ok(found.unwrap_or_else(|| unresolved(qualifiers.last(), name)))
     }
 
+    /// Translates a literal or a parameter such as `$1`, and infers its type.
     fn value(&mut self, value: &Value) -> Result<Typed> {
         Ok(match value {
             Value::Null => Typed { sql: "NULL".into(), kind: Type::Unknown, origin: Origin::Null },
@@ -209,6 +219,7 @@ impl Translator<'_> {
                 let digits = digits.replace('_', "").to_ascii_lowercase();
                 let (mantissa, exponent) = digits.split_once('e').unwrap_or((&digits, "0"));
                 let places = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i64);
+                // The exponent shifts the decimal places: `1.25e1` has one.
                 let places = exponent
                     .parse::<i16>()
                     .ok()
@@ -262,7 +273,7 @@ impl Translator<'_> {
             }
             Expr::Collate { expr, collation } => {
                 let value = self.expression(expr)?;
-                let name = split_name(collation).1;
+                let name = unqualified(collation);
                 // These collations of PostgreSQL compare bytes, as SQLite does by default.
                 if listed(&name, "c posix default ucs_basic") {
                     return Ok(value);
@@ -319,6 +330,8 @@ impl Translator<'_> {
         self.call(name, arguments)
     }
 
+    /// Translates a cast. Under SQLite's rules, a type that both databases have uses SQLite's `CAST`; otherwise the
+    /// value is converted as in PostgreSQL.
     fn cast(&mut self, value: Typed, target: &DataType) -> Result<Typed> {
         let (name, numbers) = type_name(target);
         if name.starts_with("reg") {
@@ -331,9 +344,10 @@ impl Translator<'_> {
             );
             SqlError::new(state::UNDEFINED_OBJECT, message)
         })?;
-        let is_shared = !name.ends_with("[]") && !kind.is_temporal() && !matches!(kind, Type::Boolean | Type::Json);
-        self.found.postgres_spelling |= !is_shared;
-        if is_shared && !self.is_postgres() && !(value.kind.is_temporal() && kind.is_number()) {
+        let is_in_both_databases =
+            !name.ends_with("[]") && !kind.is_temporal() && !matches!(kind, Type::Boolean | Type::Json);
+        self.found.postgres_spelling |= !is_in_both_databases;
+        if is_in_both_databases && !self.is_postgres() && !(value.kind.is_temporal() && kind.is_number()) {
             let (affinity, kind) = match kind {
                 Type::Bytes => ("blob", kind),
                 Type::Numeric(_) => ("numeric", Type::Unknown),
@@ -353,11 +367,13 @@ impl Translator<'_> {
             (Type::Text, [length]) => {
                 Ok(Typed::new(format!("substr({}, 1, {length})", self.convert(value, kind)?.sql), kind))
             }
+            // A precision below microseconds would need rounding, which is not supported.
             (_, [..6]) if kind.is_temporal() => refuse(target, "date_trunc('second', x)"),
             _ => self.convert(value, kind),
         }
     }
 
+    /// Translates an interval literal, such as `interval '7 days'` or `interval '7' day`.
     fn interval(&mut self, interval: &Interval) -> Result<Typed> {
         self.found.postgres_spelling = true;
         match (self.expression(&interval.value)?.origin, &interval.leading_field, &interval.last_field) {
@@ -369,6 +385,7 @@ impl Translator<'_> {
         }
     }
 
+    /// Translates `CASE`, with or without an operand, and converts its results to one common type.
     fn case(&mut self, operand: Option<&Expr>, branches: &[CaseWhen], otherwise: Option<&Expr>) -> Result<Typed> {
         let results = branches.iter().map(|branch| &branch.result).chain(otherwise);
         let mut results = results.map(|result| self.operand(result)).collect::<Result<Vec<_>>>()?;
@@ -379,13 +396,16 @@ impl Translator<'_> {
             None => (String::new(), conditions.map(|condition| self.truth(condition)).collect::<Result<_>>()?),
         };
         let mut sql = format!("CASE {operand}");
-        for (at, result) in results.iter().enumerate() {
-            sql += &conditions.get(at).map_or_else(|| " ELSE ".into(), |condition| format!(" WHEN {condition} THEN "));
+        for (index, result) in results.iter().enumerate() {
+            // The result after the last condition is that of `ELSE`.
+            sql +=
+                &conditions.get(index).map_or_else(|| " ELSE ".into(), |condition| format!(" WHEN {condition} THEN "));
             sql += &result.sql;
         }
         Ok(Typed::new(sql + " END", kind))
     }
 
+    /// Translates a subquery that stands for a single value.
     fn scalar(&mut self, query: &Query) -> Result<Typed> {
         let Relation { sql, columns } = self.query(query, None)?;
         let [(_, only)] = &columns.known[..] else { return Ok(Typed::new(format!("({sql})"), Type::Unknown)) };
@@ -393,15 +413,15 @@ impl Translator<'_> {
         // unless there can be only one row.
         let is_one_row =
             sql.ends_with(" LIMIT 1") || matches!(&*query.body, SetExpr::Select(select) if select.from.is_empty());
-        Ok(Typed::new(
-            match self.is_postgres() && !is_one_row {
-                true => format!("(WITH _rows(_value) AS ({sql}) SELECT fv_only(_value, 0) FROM _rows)"),
-                false => format!("({sql})"),
-            },
-            only.kind,
-        ))
+        let sql = if self.is_postgres() && !is_one_row {
+            format!("(WITH _rows(_value) AS ({sql}) SELECT fv_only(_value, 0) FROM _rows)")
+        } else {
+            format!("({sql})")
+        };
+        Ok(Typed::new(sql, only.kind))
     }
 
+    /// Translates a subscript of an array or of JSON, such as `x[1]`, or a slice of an array, such as `x[2:3]`.
     fn subscript(&mut self, root: &Expr, chain: &[AccessExpr]) -> Result<Typed> {
         let (array, subscript) = match (root, chain) {
             (_, [AccessExpr::Subscript(subscript)]) => (self.expression(root)?, subscript),
@@ -432,6 +452,7 @@ impl Translator<'_> {
     }
 }
 
+/// A reference to a column of unknown type, quoted and left for SQLite to resolve.
 fn unresolved(table: Option<&Ident>, name: &Ident) -> Typed {
     let parts: Vec<String> = table.into_iter().chain([name]).map(|part| quote_name(&part.value)).collect();
     Typed::new(parts.join("."), Type::Unknown)

@@ -5,7 +5,7 @@ use sqlparser::ast::{
     Query, TableAlias, TableFactor, TableWithJoins,
 };
 
-use super::syntax::{folded, listed, split_name};
+use super::syntax::{folded, listed, split_name, unqualified};
 use super::translator::{Columns, Origin, Relation, Translator, Typed, joined, mismatch, quote_name, refuse};
 use crate::error::{Result, SqlError};
 use crate::types::Type;
@@ -17,9 +17,10 @@ const SET_FUNCTIONS: &str = "generate_series regexp_split_to_table unnest json_a
     jsonb_array_elements_text json_object_keys jsonb_object_keys";
 
 pub(super) fn is_set_function(call: &Function) -> bool {
-    listed(&split_name(&call.name).1, SET_FUNCTIONS)
+    listed(&unqualified(&call.name), SET_FUNCTIONS)
 }
 
+/// The expressions of an argument list. Named arguments and wildcards are refused.
 pub(super) fn plain_arguments(arguments: &[FunctionArg]) -> Result<Vec<&Expr>> {
     let plain = arguments.iter().map(|argument| match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
@@ -42,6 +43,7 @@ pub(super) fn renamed(mut columns: Columns, alias: &TableAlias) -> (String, Colu
 }
 
 impl Translator<'_> {
+    /// Translates the comma-separated items of `FROM`, and brings their columns into scope.
     pub(super) fn tables(&mut self, from: &[TableWithJoins]) -> Result<Vec<String>> {
         let tables = from.iter().enumerate().map(|(at, tables)| {
             // In SQLite a comma binds as tightly as JOIN, which changes the meaning of a right or full join after a
@@ -58,12 +60,14 @@ impl Translator<'_> {
             self.joins(tables)
         });
         let tables = tables.collect();
+        // Indexed keys are tracked only for a single table.
         if self.scope.tables.len() > 1 {
             self.scope.keys.clear();
         }
         tables
     }
 
+    /// Translates one item of `FROM`: a table and the chain of joins that follows it.
     fn joins(&mut self, tables: &TableWithJoins) -> Result<String> {
         let start = self.scope.all.known.len();
         let mut sql = self.factor(&tables.relation)?;
@@ -78,7 +82,7 @@ impl Translator<'_> {
             };
             let middle = self.scope.all.known.len();
             let table = self.factor(&join.relation)?;
-            let (text, shared) = match constraint {
+            let (text, merged_names) = match constraint {
                 // A set-returning function becomes `json_each`, whose columns have other names, so it cannot be joined
                 // by column name.
                 JoinConstraint::Natural | JoinConstraint::Using(_)
@@ -89,7 +93,7 @@ impl Translator<'_> {
                 JoinConstraint::None => (format!(" {side} JOIN {table}"), Vec::new()),
                 JoinConstraint::On(on) => (format!(" {side} JOIN {table} ON {}", self.condition(on)?), Vec::new()),
                 JoinConstraint::Using(names) => {
-                    let names: Vec<String> = names.iter().map(|name| split_name(name).1).collect();
+                    let names: Vec<String> = names.iter().map(unqualified).collect();
                     let quoted: Vec<String> = names.iter().map(|name| quote_name(name)).collect();
                     (format!(" {side} JOIN {table} USING ({})", quoted.join(", ")), names)
                 }
@@ -100,7 +104,7 @@ impl Translator<'_> {
                 JoinConstraint::UsingAlias(..) => return refuse(join, "USING without AS"),
             };
             sql += &text;
-            self.merge(&shared, side, start, middle)?;
+            self.merge(&merged_names, side, start, middle)?;
         }
         Ok(sql)
     }
@@ -114,8 +118,8 @@ impl Translator<'_> {
             let find =
                 |columns: &[(String, Typed)]| columns.iter().position(|(known, _)| known.eq_ignore_ascii_case(name));
             let Some((left, right)) = find(&all[..middle]).zip(find(&all[middle..])) else { continue };
-            let right = all.remove(middle + right).1;
-            let merged = &mut all[left].1;
+            let (_, right) = all.remove(middle + right);
+            let (_, merged) = &mut all[left];
             if is_postgres
                 && merged.kind != right.kind
                 && [merged.kind, right.kind].iter().any(|kind| matches!(kind, Type::Time | Type::Timestamp))
@@ -127,6 +131,7 @@ impl Translator<'_> {
                 "FULL" => merged.sql = quote_name(name),
                 _ => {}
             }
+            // PostgreSQL lists the merged columns first.
             if is_postgres && left >= start {
                 all[start..=left].rotate_right(1);
             }
@@ -134,6 +139,8 @@ impl Translator<'_> {
         Ok(())
     }
 
+    /// Translates one operand of a join (a table, function, subquery or nested join), and brings its columns into
+    /// scope.
     fn factor(&mut self, factor: &TableFactor) -> Result<String> {
         if self.scope.tables.len() >= MAX_TABLES {
             return Err(SqlError::limit(format!("too many tables in a join: more than {MAX_TABLES}")));
@@ -141,24 +148,27 @@ impl Translator<'_> {
         match factor {
             TableFactor::Table { name, alias, args: None, sample: None, .. } => {
                 let Relation { sql, columns } = self.table(name);
-                let name = split_name(name).1;
+                let name = unqualified(name);
                 let first = self.scope.all.known.len();
                 let sql = self.provide(sql, columns, alias.as_ref(), &name)?;
                 let table = self.context.tables.iter().find(|table| table.name == name && table.stored);
                 let is_shadowed = self.commons.iter().any(|common| common.name == name);
                 let table = if is_shadowed { None } else { table };
                 let index = table.and_then(|table| table.indexes.first().copied()).unwrap_or_default();
-                let keys = self.scope.all.known[first..].iter().filter(|(_, value)| {
-                    matches!(value.origin, Origin::Column(name @ ("namespace" | "name" | "sequence")) if index.contains(&name) || name == "sequence")
+                // Remember the indexed columns that are never NULL, so that `ORDER BY` can use the index for them.
+                let keys = self.scope.all.known[first..].iter().filter(|(_, value)| match value.origin {
+                    Origin::Column("sequence") => true,
+                    Origin::Column(column @ ("namespace" | "name")) => index.contains(&column),
+                    _ => false,
                 });
                 self.scope.keys = keys.map(|(_, value)| value.sql.clone()).collect();
                 Ok(sql)
             }
             TableFactor::Table { name, alias, args: Some(list), with_ordinality, .. } => {
-                self.rows_of(&split_name(name).1, &plain_arguments(&list.args)?, alias.as_ref(), *with_ordinality)
+                self.rows_of(&unqualified(name), &plain_arguments(&list.args)?, alias.as_ref(), *with_ordinality)
             }
             TableFactor::Function { name, args, alias, with_ordinality, .. } => {
-                self.rows_of(&split_name(name).1, &plain_arguments(args)?, alias.as_ref(), *with_ordinality)
+                self.rows_of(&unqualified(name), &plain_arguments(args)?, alias.as_ref(), *with_ordinality)
             }
             TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, .. } => {
                 self.rows_of("unnest", &array_exprs.iter().collect::<Vec<_>>(), alias.as_ref(), *with_ordinality)
@@ -168,9 +178,9 @@ impl Translator<'_> {
             }
             TableFactor::Derived { subquery, alias, sample: None, .. } => {
                 // A subquery in `FROM` cannot refer to the other tables of that `FROM`.
-                let beside = std::mem::take(&mut self.scope);
+                let saved_scope = std::mem::take(&mut self.scope);
                 let Relation { sql, columns } = self.query(subquery, None)?;
-                self.scope = beside;
+                self.scope = saved_scope;
                 self.provide(format!("({sql})"), columns, alias.as_ref(), &format!("_{}", self.scope.tables.len()))
             }
             TableFactor::NestedJoin { table_with_joins, alias: None } => {
@@ -180,6 +190,8 @@ impl Translator<'_> {
         }
     }
 
+    /// Resolves a table name to a `WITH` query or a catalog table. The columns of any other table are left for SQLite
+    /// to resolve.
     pub(super) fn table(&mut self, name: &ObjectName) -> Relation {
         let (schema, name) = split_name(name);
         if let Some(common) = self.commons.iter().rfind(|common| schema.is_empty() && common.name == name) {
@@ -230,9 +242,11 @@ impl Translator<'_> {
         self.declare(&sql, columns, alias.map_or(name, |alias| &alias.name.value))
     }
 
+    /// Adds `columns` to the scope, qualified with the table alias `name`. Returns `sql` followed by that alias.
     fn declare(&mut self, sql: &str, mut columns: Columns, name: &str) -> Result<String> {
         let quoted = quote_name(name);
         for (_, value) in &mut columns.known {
+            // A quoted name needs no parentheses, but an expression that begins with one does.
             value.sql = if value.sql.ends_with('`') {
                 format!("{quoted}.{}", value.sql)
             } else {
@@ -254,7 +268,7 @@ impl Translator<'_> {
             Some(alias) if !columns.is_open => alias,
             _ => return refuse(&"this LATERAL subquery", "each column, and an alias"),
         };
-        let mut columns = renamed(columns, alias).1;
+        let (_, mut columns) = renamed(columns, alias);
         for (at, (_, value)) in columns.known.iter_mut().enumerate() {
             *value = Typed::new(format!("`value` ->> {at}"), value.kind);
         }
@@ -323,7 +337,7 @@ impl Translator<'_> {
     pub(super) fn joined_function(&mut self, call: &Function, from: &mut Vec<String>) -> Result<Typed> {
         let is_first = !self.scope.tables.iter().any(|(name, _)| listed(name, SET_FUNCTIONS));
         if let (FunctionArguments::List(list), true) = (&call.args, is_first) {
-            from.push(self.rows_of(&split_name(&call.name).1, &plain_arguments(&list.args)?, None, false)?);
+            from.push(self.rows_of(&unqualified(&call.name), &plain_arguments(&list.args)?, None, false)?);
             if let Some((_, value)) = self.scope.all.known.pop() {
                 return Ok(value);
             }

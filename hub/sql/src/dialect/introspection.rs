@@ -7,7 +7,7 @@ use sqlparser::ast::{
 use super::calls::expand;
 use super::expression::column_name;
 use super::from::plain_arguments;
-use super::syntax::{folded, listed, split_name};
+use super::syntax::{folded, listed, split_name, unqualified};
 use super::translator::{Translator, Typed, quote_name};
 use crate::error::Result;
 use crate::types::Type;
@@ -43,6 +43,7 @@ const FUNCTIONS: &[(&str, &str)] = &[
     ("parse_ident", "('[\"' || replace(replace(#0, '\"', ''), '.', '\",\"') || '\"]')"),
 ];
 
+/// The SQLite replacement of the system function `name`, if there is one.
 fn template(name: &str) -> Option<&'static str> {
     FUNCTIONS.iter().find(|(names, _)| listed(name, names)).map(|(_, template)| *template)
 }
@@ -50,6 +51,7 @@ fn template(name: &str) -> Option<&'static str> {
 impl Translator<'_> {
     /// Translates a call of a system function. Only the arguments that its replacement uses are translated.
     pub(super) fn system_function(&mut self, name: &str, arguments: &FunctionArguments) -> Result<Option<Typed>> {
+        // The array functions have real translations too, so they are replaced only in queries of the system tables.
         let applies = if name.starts_with("array") { self.is_introspection() } else { !self.found.catalog_table };
         if !applies {
             return Ok(None);
@@ -84,7 +86,7 @@ impl Translator<'_> {
                     SelectItem::ExprWithAlias { expr, alias } => (expr, folded(alias)),
                     _ => return "NULL".into(),
                 };
-                let counts = matches!(expr, Expr::Function(call) if split_name(&call.name).1 == "count");
+                let counts = matches!(expr, Expr::Function(call) if unqualified(&call.name) == "count");
                 format!("{} AS {}", if counts { "count(*)" } else { "NULL" }, quote_name(&name))
             };
             let columns: Vec<String> = select.projection.iter().map(column).collect();
@@ -97,7 +99,7 @@ impl Translator<'_> {
         }
         // Grafana and JDBC each send a query that loops over the search path, which has only the schema `public`.
         let series @ TableFactor::Table { name, .. } = &select.from.first()?.relation else { return None };
-        let series = (split_name(name).1 == "generate_series").then(|| series.to_string())?;
+        let series = (unqualified(name) == "generate_series").then(|| series.to_string())?;
         if series.contains("'search_path'") {
             return Some("SELECT 'public'".into());
         }

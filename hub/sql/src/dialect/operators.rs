@@ -3,7 +3,7 @@
 use sqlparser::ast::{BinaryOperator, Expr, Function, FunctionArguments, InTarget, Query, UnaryOperator};
 
 use super::from::plain_arguments;
-use super::syntax::{listed, split_name};
+use super::syntax::{listed, unqualified};
 use super::translator::{Origin, Relation, Translator, Typed, joined, mismatch, refuse};
 use crate::error::Result;
 use crate::functions::collations::begins_with_date;
@@ -33,7 +33,7 @@ fn may_be_time(value: &Typed) -> bool {
 /// Extracts the argument of `LIKE ALL (…)`, which the parser reads as a call of a function named `all`.
 fn argument_of_all(pattern: &Expr) -> Option<&Expr> {
     let Expr::Function(Function { name, args: FunctionArguments::List(list), .. }) = pattern else { return None };
-    plain_arguments(&list.args).ok().filter(|all| all.len() == 1 && split_name(name).1 == "all")?.pop()
+    plain_arguments(&list.args).ok().filter(|all| all.len() == 1 && unqualified(name) == "all")?.pop()
 }
 
 /// Gives the column `usage.day` the type of a date, although it is declared as text.
@@ -113,6 +113,7 @@ impl Translator<'_> {
         Ok(format!("{} IS {test}", self.expression(operand)?.sql))
     }
 
+    /// Translates `left OPERATOR right`, with both sides converted to comparable types.
     fn comparison(&mut self, left: &Expr, operator: &str, right: &Expr) -> Result<String> {
         let (left, right) = self.compared(left, &[right])?;
         Ok(format!("{left} {operator} {}", right.concat()))
@@ -129,10 +130,13 @@ impl Translator<'_> {
         Ok((texts.next().unwrap_or_default(), texts.collect()))
     }
 
+    /// Translates the values of a row such as `(a, b)`. Any other expression is a row of one value.
     fn row(&mut self, expr: &Expr) -> Result<Vec<Typed>> {
         self.expressions(if let Expr::Tuple(items) = expr { items } else { std::slice::from_ref(expr) })
     }
 
+    /// Translates `left` and the subquery that it is compared with, as in `IN (SELECT …)`. Returns the SQL of both,
+    /// converted to comparable types.
     fn compared_with_rows(&mut self, left: &Expr, query: &Query) -> Result<(String, String)> {
         let left = self.row(left)?;
         let Relation { sql, columns } = self.query(query, None)?;
@@ -149,12 +153,14 @@ impl Translator<'_> {
         Ok((format!("({})", joined(&rows[0])), sql))
     }
 
+    /// Converts the values in each column of `rows` to comparable types. Rows of different lengths are left unchanged,
+    /// for SQLite to refuse.
     fn align_rows(&mut self, mut rows: Vec<Vec<Typed>>) -> Result<Vec<Vec<Typed>>> {
         if rows.iter().all(|row| row.len() == rows[0].len()) {
-            for at in 0..rows[0].len() {
-                let mut column: Vec<Typed> = rows.iter().map(|row| row[at].clone()).collect();
+            for index in 0..rows[0].len() {
+                let mut column: Vec<Typed> = rows.iter().map(|row| row[index].clone()).collect();
                 self.align(&mut column)?;
-                rows.iter_mut().zip(column).for_each(|(row, value)| row[at] = value);
+                rows.iter_mut().zip(column).for_each(|(row, value)| row[index] = value);
             }
         }
         Ok(rows)
@@ -214,7 +220,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// `ANY` or `ALL`, of an array or a subquery.
+    /// Translates a comparison with `ANY` or `ALL` of an array or a subquery.
     fn quantified(&mut self, left: &Expr, operator: &str, right: &Expr, is_all: bool) -> Result<String> {
         self.found.postgres_spelling = true;
         let (value, rows) = if let Expr::Subquery(query) = right {
@@ -235,33 +241,42 @@ impl Translator<'_> {
             _ => self.overloaded(operator, vec![Typed::new(value, Type::Text), Typed::new("_value", Type::Text)])?.sql,
         };
         let tests = format!("(WITH _items(_value) AS ({rows}) SELECT {test} FROM _items)");
+        // `ALL` holds if no test is false, and `ANY` if one is true. `IN` also gives NULL where PostgreSQL does.
         Ok(if is_all { format!("0 NOT IN {tests}") } else { format!("1 IN {tests}") })
     }
 
+    /// Translates `LIKE` or `ILIKE`. On an indexed column, an exact test is preceded by a looser native `LIKE`, for
+    /// which SQLite can use the index.
     fn like(&mut self, text: &Expr, pattern: &Expr, escape: Option<&Expr>, ignores_case: bool) -> Result<String> {
         let text = self.expression(text)?;
         let pattern = self.operand(pattern)?;
         let has_escapes = escape.is_none()
-            && matches!(&pattern.origin, Origin::Literal(it) if it.contains("\\_") || it.contains("\\%"));
+            && matches!(&pattern.origin, Origin::Literal(raw) if raw.contains("\\_") || raw.contains("\\%"));
         self.found.postgres_spelling |= ignores_case || has_escapes;
         let is_indexed = matches!(text.origin, Origin::Column("name" | "path"));
-        let mark = escape.map_or(Ok(Typed::literal("\\")), |escape| self.operand(escape))?.sql;
+        let escape_sql = escape.map_or(Ok(Typed::literal("\\")), |escape| self.operand(escape))?.sql;
         let text = text.sql;
         let pattern = pattern.sql;
         let exact = if self.is_postgres() || ignores_case {
-            format!("fv_like({text}, {pattern}, {mark}, {ignores_case})")
+            format!("fv_like({text}, {pattern}, {escape_sql}, {ignores_case})")
         } else if escape.is_some() || has_escapes {
-            format!("{text} LIKE {pattern} ESCAPE {mark}")
+            format!("{text} LIKE {pattern} ESCAPE {escape_sql}")
         } else {
             return Ok(format!("{text} LIKE {pattern}"));
         };
-        Ok(if is_indexed { format!("{text} LIKE fv_loose_pattern({pattern}, {mark}) AND {exact}") } else { exact })
+        Ok(if is_indexed {
+            format!("{text} LIKE fv_loose_pattern({pattern}, {escape_sql}) AND {exact}")
+        } else {
+            exact
+        })
     }
 
+    /// Translates `NOT`, a sign, or another prefix operator.
     pub(super) fn unary(&mut self, operator: &UnaryOperator, operand: &Expr) -> Result<Typed> {
         if *operator == UnaryOperator::Not {
             return Ok(boolean(&format!("NOT {}", self.truth(operand)?)));
         }
+        // PostgreSQL reads `-2 ^ 2` as `(-2) ^ 2`, and the parser as `-(2 ^ 2)`.
         if matches!(operand, Expr::BinaryOp { op: BinaryOperator::PGExp, .. }) {
             return refuse(&format!("{operator}{operand}"), "it with parentheses");
         }
@@ -276,6 +291,7 @@ impl Translator<'_> {
         }
     }
 
+    /// Translates an infix operator: `AND`, `OR`, a comparison, or a computation.
     pub(super) fn binary(&mut self, left: &Expr, operator: &BinaryOperator, right: &Expr) -> Result<Typed> {
         let operator = match operator {
             BinaryOperator::PGCustomBinaryOperator(parts) => parts.last().cloned().unwrap_or_default(),
@@ -294,6 +310,8 @@ impl Translator<'_> {
         }
     }
 
+    /// Applies an infix operator that computes a value, such as `+`, `||` or `->`, to operands that are already
+    /// translated.
     pub(super) fn operation(&mut self, left: Typed, operator: &str, right: Typed) -> Result<Typed> {
         let infix =
             |left: Typed, right: Typed, kind| Ok(Typed::new(format!("({} {operator} {})", left.sql, right.sql), kind));
@@ -313,6 +331,8 @@ impl Translator<'_> {
         }
     }
 
+    /// Casts a value to text under PostgreSQL's rules. SQLite converts implicitly, so its rules leave the value
+    /// unchanged.
     pub(super) fn as_text(&mut self, value: Typed) -> Result<Typed> {
         if self.is_postgres() { self.convert(value, Type::Text) } else { Ok(value) }
     }
@@ -331,6 +351,8 @@ impl Translator<'_> {
         }
     }
 
+    /// Translates `+`, `-`, `*`, `/` or `%`, and derives the result's type. Under PostgreSQL's rules, a division by
+    /// zero fails instead of returning NULL.
     fn arithmetic(&mut self, left: Typed, operator: &str, right: Typed) -> Result<Typed> {
         if [left.kind, right.kind].iter().any(|kind| !kind.is_number() && !matches!(kind, Type::Text | Type::Unknown)) {
             return self.overloaded(operator, vec![left, right]);
@@ -355,9 +377,7 @@ impl Translator<'_> {
             _ => format!("({x} {operator} {y})"),
         };
         // Round to the known number of decimal places, so that 0.1 + 0.2 is exactly 0.3.
-        Ok(Typed::new(
-            if let Type::Numeric(Some(places @ 1..)) = kind { format!("fv_round({sql}, {places})") } else { sql },
-            kind,
-        ))
+        let sql = if let Type::Numeric(Some(places @ 1..)) = kind { format!("fv_round({sql}, {places})") } else { sql };
+        Ok(Typed::new(sql, kind))
     }
 }

@@ -15,17 +15,17 @@ const BEFORE_PARENTHESIS: &str = "select where on and or not in count";
 pub(super) fn only_compares(sql: &str) -> bool {
     let Ok(tokens) = Tokenizer::new(&SQLiteDialect {}, sql).tokenize() else { return false };
     let mut selects = 0;
-    let mut may_open = false;
+    let mut allows_parenthesis = false;
     for token in tokens {
-        may_open = match token {
-            Token::Whitespace(_) => may_open,
+        allows_parenthesis = match token {
+            Token::Whitespace(_) => allows_parenthesis,
             Token::Word(word) if word.quote_style.is_some() => false,
             Token::Word(word) if listed(&word.value, NOT_PLAIN) => return false,
             Token::Word(word) => {
                 selects += usize::from(listed(&word.value, "select"));
                 listed(&word.value, BEFORE_PARENTHESIS)
             }
-            Token::LParen if !may_open => return false,
+            Token::LParen if !allows_parenthesis => return false,
             Token::LParen
             | Token::Comma
             | Token::Eq

@@ -4,7 +4,7 @@ use sqlparser::ast::{Expr, FunctionArguments, OrderByExpr, Select, SelectItem};
 
 use super::from::plain_arguments;
 use super::select::{clause, numbered, output_position, under_their_names};
-use super::syntax::{listed, split_name};
+use super::syntax::{listed, unqualified};
 use super::translator::{Columns, GroupingKey, Translator, Typed, refuse};
 use crate::error::Result;
 use crate::types::Type;
@@ -79,6 +79,8 @@ impl Translator<'_> {
         ))
     }
 
+    /// Translates a grouping key, which may name a result column by alias or number. An input column of the same name
+    /// takes precedence.
     fn key(&mut self, key: &Expr, columns: &Columns) -> Result<String> {
         let is_input = matches!(key, Expr::Identifier(name) if self.scope.all.get(&name.value).is_some());
         match output_position(key, columns) {
@@ -96,13 +98,13 @@ impl Translator<'_> {
         let value = match (is_present(&plain.sql), expr) {
             (Some(true), _) => Some(plain),
             (Some(false), _) => Some(Typed::new("NULL", plain.kind)),
-            (_, Expr::Function(call)) if call.over.is_none() && listed(&split_name(&call.name).1, AGGREGATES) => {
+            (_, Expr::Function(call)) if call.over.is_none() && listed(&unqualified(&call.name), AGGREGATES) => {
                 Some(plain)
             }
             _ if plain.sql.contains("SELECT ") || plain.sql.contains(" OVER ") => {
                 return refuse(&"a subquery or a window beside ROLLUP", "it in an outer SELECT");
             }
-            (_, Expr::Function(call)) if split_name(&call.name).1 == "grouping" => {
+            (_, Expr::Function(call)) if unqualified(&call.name) == "grouping" => {
                 let (FunctionArguments::List(list), mut bits) = (&call.args, 0_u32) else {
                     return refuse(call, "grouping(key)");
                 };
@@ -110,6 +112,7 @@ impl Translator<'_> {
                     let Some(is_present) = is_present(&self.expression(argument)?.sql) else {
                         return refuse(call, "grouping(key)");
                     };
+                    // Each argument adds a bit, which is 1 if the current set lacks that key.
                     bits = bits << 1 | u32::from(!is_present);
                 }
                 Some(Typed::new(bits.to_string(), Type::Small))

@@ -8,7 +8,7 @@ use sqlparser::ast::{
 
 use super::expression::{column_name, is_version, last_name};
 use super::from::{is_set_function, renamed};
-use super::syntax::{folded, split_name};
+use super::syntax::{folded, unqualified};
 use super::translator::{Columns, Common, Origin, Relation, Translator, Typed, joined, mismatch, quote_name, refuse};
 use crate::error::{Result, SqlError};
 use crate::types::Type;
@@ -16,6 +16,7 @@ use crate::types::Type;
 /// The maximum number of columns, which is the limit of the catalog's connections.
 const MAX_COLUMNS: usize = 256;
 
+/// A space, `keyword` and the comma-separated items; empty if there are no items.
 pub(super) fn clause(keyword: &str, items: &[String]) -> String {
     if items.is_empty() { String::new() } else { format!(" {keyword} {}", items.join(", ")) }
 }
@@ -83,6 +84,7 @@ impl Translator<'_> {
         Ok(Relation { sql: with + &body + &limit, columns })
     }
 
+    /// Translates a `WITH` clause, and brings its queries into scope.
     fn with(&mut self, with: &With) -> Result<String> {
         let mut parts = Vec::new();
         for common in &with.cte_tables {
@@ -94,13 +96,15 @@ impl Translator<'_> {
             let own_name = if hides { None } else { Some(&common.alias) };
             let Relation { sql, columns } = self.query(&common.query, own_name)?;
             let (names, columns) = renamed(columns, &common.alias);
-            let how = common.materialized.as_ref().map(ToString::to_string).unwrap_or_default();
-            parts.push(format!("{sql_name}{names} AS {how}({sql})"));
+            let materialization = common.materialized.as_ref().map(ToString::to_string).unwrap_or_default();
+            parts.push(format!("{sql_name}{names} AS {materialization}({sql})"));
             self.commons.push(Common { name, sql_name, columns });
         }
         Ok(format!("WITH {} ", parts.join(", ")))
     }
 
+    /// Translates `LIMIT`, `OFFSET` and `FETCH FIRST` into SQLite's `LIMIT` clause; empty if the query has none of
+    /// them.
     fn limit(&mut self, query: &Query) -> Result<String> {
         let (mut limit, offset) = match &query.limit_clause {
             None => (None, None),
@@ -125,6 +129,7 @@ impl Translator<'_> {
             Some(value) if value.origin != Origin::Null => Ok::<_, SqlError>(self.convert(value, Type::Integer)?.sql),
             _ => Ok(default.to_owned()),
         };
+        // `FETCH FIRST` without a count means one row. In SQLite, a limit of -1 means no limit.
         let limit = number(limit, if query.fetch.is_some() { "1" } else { "-1" })?;
         Ok(if offset.is_some() {
             format!(" LIMIT {limit} OFFSET {}", number(offset, "0")?)
@@ -133,6 +138,8 @@ impl Translator<'_> {
         })
     }
 
+    /// Translates a `SELECT`, `VALUES`, set operation or nested query in a scope of its own, followed by `order`. `own`
+    /// is the name by which a recursive query may refer to itself.
     fn body(&mut self, body: &SetExpr, order: &[OrderByExpr], own: Option<&TableAlias>) -> Result<Relation> {
         self.enter()?;
         self.outer.push(std::mem::take(&mut self.scope));
@@ -163,6 +170,8 @@ impl Translator<'_> {
         Ok(Relation { sql, columns })
     }
 
+    /// Translates `UNION`, `INTERSECT` or `EXCEPT`, and merges the column types of both sides. In a recursive query,
+    /// the right side can refer to the left side by the name `own`.
     fn compound(
         &mut self,
         left: &SetExpr,
@@ -193,13 +202,14 @@ impl Translator<'_> {
         Ok(Relation { sql: format!("{first} {operator} {second}"), columns })
     }
 
+    /// Translates `VALUES`. Its columns are named `column1`, `column2` and so on, and each gets one common type.
     fn values(&mut self, values: &Values) -> Result<Relation> {
         let mut rows = values.rows.iter().map(|row| self.expressions(&row.content)).collect::<Result<Vec<_>>>()?;
         let mut columns = Columns::default();
-        for at in 0..rows.iter().map(Vec::len).min().unwrap_or(0) {
-            let mut column: Vec<Typed> = rows.iter().map(|row| row[at].clone()).collect();
-            columns.known.push((format!("column{}", at + 1), Typed::new("", self.unify(&mut column)?)));
-            rows.iter_mut().zip(column).for_each(|(row, value)| row[at] = value);
+        for index in 0..rows.iter().map(Vec::len).min().unwrap_or(0) {
+            let mut column: Vec<Typed> = rows.iter().map(|row| row[index].clone()).collect();
+            columns.known.push((format!("column{}", index + 1), Typed::new("", self.unify(&mut column)?)));
+            rows.iter_mut().zip(column).for_each(|(row, value)| row[index] = value);
         }
         let sql = clause("VALUES", &rows.iter().map(|row| format!("({})", joined(row))).collect::<Vec<_>>());
         Ok(Relation { sql, columns })
@@ -258,6 +268,7 @@ impl Translator<'_> {
         Ok(Relation { sql, columns })
     }
 
+    /// Translates the `HAVING` clause, with its keyword; empty if there is none.
     pub(super) fn having(&mut self, select: &Select) -> Result<String> {
         let Some(condition) = &select.having else { return Ok(String::new()) };
         self.scope.versions = 0;
@@ -274,15 +285,17 @@ impl Translator<'_> {
         Ok(sql)
     }
 
+    /// Translates the select list, and expands each `*` whose columns are known. A set-returning function in the list
+    /// is appended to `from`.
     fn list(&mut self, select: &Select, groups: &[Expr], from: &mut Vec<String>) -> Result<Relation> {
         let mut list = Vec::new();
         let mut columns = Columns::default();
-        let written = self.source.items(select);
-        for (at, item) in select.projection.iter().enumerate() {
-            let (star, more) = match item {
+        let item_texts = self.source.items(select);
+        for (index, item) in select.projection.iter().enumerate() {
+            let (star, item_columns) = match item {
                 SelectItem::Wildcard(_) => ("*".into(), self.scope.all.clone()),
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
-                    let name = split_name(name).1;
+                    let name = unqualified(name);
                     let table = self.scope.tables.iter().find(|(known, _)| *known == name);
                     (format!("{}.*", quote_name(&name)), table.map(|(_, columns)| columns.clone()).unwrap_or_default())
                 }
@@ -290,10 +303,10 @@ impl Translator<'_> {
                     let name = match item {
                         SelectItem::ExprWithAlias { alias, .. } if self.is_postgres() => folded(alias),
                         SelectItem::ExprWithAlias { alias, .. } => alias.value.clone(),
-                        _ => self.name_of(expr, written.get(at).copied().unwrap_or_default()),
+                        _ => self.name_of(expr, item_texts.get(index).copied().unwrap_or_default()),
                     };
                     let value = match expr {
-                        Expr::Function(call) if is_set_function(call) && is_like_join(select, groups, at, &name) => {
+                        Expr::Function(call) if is_set_function(call) && is_like_join(select, groups, index, &name) => {
                             self.joined_function(call, from)?
                         }
                         _ => self.expression(expr)?,
@@ -302,13 +315,15 @@ impl Translator<'_> {
                 }
                 _ => return refuse(item, "each column"),
             };
-            if more.is_open || more.known.is_empty() {
+            if item_columns.is_open || item_columns.known.is_empty() {
                 list.push(star);
             } else {
-                list.extend(more.known.iter().map(|(name, value)| format!("{} AS {}", value.sql, quote_name(name))));
+                list.extend(
+                    item_columns.known.iter().map(|(name, value)| format!("{} AS {}", value.sql, quote_name(name))),
+                );
             }
-            self.count(more.known.iter().map(|(name, value)| name.len() + value.sql.len()).sum())?;
-            columns.append(more);
+            self.count(item_columns.known.iter().map(|(name, value)| name.len() + value.sql.len()).sum())?;
+            columns.append(item_columns);
             if columns.known.len() > MAX_COLUMNS {
                 return Err(SqlError::limit(format!("too many columns: more than {MAX_COLUMNS}")));
             }
@@ -316,13 +331,14 @@ impl Translator<'_> {
         Ok(Relation { sql: list.join(", "), columns })
     }
 
+    /// The name of a result column that has no alias. Unless it is a column reference, PostgreSQL derives a name from
+    /// `expr`, whereas SQLite uses its `written` text.
     fn name_of(&self, expr: &Expr, written: &str) -> String {
         match last_name(expr) {
-            Some(name) => self
-                .scope
-                .all
-                .position(&folded(name))
-                .map_or_else(|| folded(name), |at| self.scope.all.known[at].0.clone()),
+            Some(name) => {
+                let declared = self.scope.all.position(&folded(name)).map(|index| &self.scope.all.known[index]);
+                declared.map_or_else(|| folded(name), |(declared_name, _)| declared_name.clone())
+            }
             None if self.is_postgres() || written.contains("::") => column_name(expr),
             None => written.into(),
         }
@@ -337,11 +353,12 @@ impl Translator<'_> {
         let mut values: Vec<Typed> = columns.known.iter().map(|(_, value)| value.clone()).collect();
         let mut terms = Vec::new();
         for term in keys.iter().chain(order.iter().map(|term| &term.expr)) {
-            let at = output_position(term, columns).unwrap_or(values.len());
-            if at == values.len() {
+            // A term that is not a result column becomes a hidden column of the inner query.
+            let index = output_position(term, columns).unwrap_or(values.len());
+            if index == values.len() {
                 values.push(self.expression(term)?);
             }
-            terms.push(values[at].known_as(format!("_{at}")).collated());
+            terms.push(values[index].known_as(format!("_{index}")).collated());
         }
         let (keys, sorted) = terms.split_at(keys.len());
         let sorted: Vec<_> = sorted.iter().zip(order).map(|(sql, term)| self.directed(sql, term, false)).collect();

@@ -100,6 +100,7 @@ pub(super) fn syntax_error(problem: impl std::fmt::Display) -> SqlError {
     SqlError::new(state::SYNTAX_ERROR, format!("syntax error: {problem}"))
 }
 
+/// The database that a comment such as `/* sqlite */` names, if the token is such a comment.
 fn named_database(token: &Token) -> Option<&'static str> {
     let Token::Whitespace(Whitespace::MultiLineComment(comment)) = token else { return None };
     [("postgresql", "postgresql postgres"), ("sqlite", "sqlite")]
@@ -111,6 +112,7 @@ fn named_database(token: &Token) -> Option<&'static str> {
 /// window.
 fn attach_exclusion(tokens: &mut Vec<TokenWithSpan>, exclusion: &str) -> Option<()> {
     let mut depth = 0;
+    // Find the first token inside the innermost parenthesis that is still open, which is that of the window.
     let first = 1 + tokens.iter().rposition(|token| {
         depth += i32::from(token.token == Token::RParen) - i32::from(token.token == Token::LParen);
         depth < 0
@@ -138,6 +140,7 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Source<'_>>> {
     let mut here = Location::new(1, 1);
     for token in Tokenizer::new(&Grammar::default(), text).tokenize_with_location().map_err(syntax_error)? {
         let start = text.len() - rest.as_str().len();
+        // The tokenizer reports lines and columns, so walk through the text to find the byte range.
         while here < token.span.end
             && let Some(next) = rest.next()
         {
@@ -203,6 +206,7 @@ impl<'a> Source<'a> {
                     tokens.push(TokenWithSpan::new(Token::make_keyword("IS"), token.span));
                     token.token = Token::make_keyword("NULL");
                 }
+                // PostgreSQL allows an empty select list in `EXISTS (SELECT FROM …)`, so supply one.
                 Token::Word(word)
                     if word.keyword == Keyword::FROM
                         && listed(before, "select")
@@ -254,15 +258,15 @@ impl<'a> Source<'a> {
         let mut items = Vec::new();
         let mut depth = 0;
         let rest = start..=self.len();
-        for at in rest {
-            let token = self.token(at);
-            let ends = || {
+        for index in rest {
+            let token = self.token(index);
+            let ends_item = || {
                 listed(token, ", ) from where group having order limit union except intersect")
-                    && !listed(self.token(at - 1), "distinct within as")
+                    && !listed(self.token(index - 1), "distinct within as")
             };
-            if at == self.len() || (depth == 0 && ends()) {
-                items.push(self.text(start..at));
-                start = at + 1;
+            if index == self.len() || (depth == 0 && ends_item()) {
+                items.push(self.text(start..index));
+                start = index + 1;
                 if token != "," {
                     break;
                 }
@@ -292,4 +296,10 @@ pub(super) fn split_name(name: &ObjectName) -> (String, String) {
     let mut parts = name.0.iter().rev().filter_map(|part| Some(part.as_ident()?.value.to_ascii_lowercase()));
     let last = parts.next().unwrap_or_default();
     (parts.next().unwrap_or_default(), last)
+}
+
+/// The last part of a qualified name, in lower case.
+pub(super) fn unqualified(name: &ObjectName) -> String {
+    let (_schema, last) = split_name(name);
+    last
 }

@@ -27,6 +27,7 @@ pub struct Translation {
 }
 
 impl Translation {
+    /// The type of the result column with this index and name, if the translator has inferred one.
     pub(crate) fn column_type(&self, at: usize, name: &str) -> Option<Type> {
         // Fall back to a search by name: after a `*` over columns that the translator does not know, the positions are
         // unreliable.
@@ -65,6 +66,7 @@ impl Translation {
         // with it.
         let unchanged = || Ok(Self { sql: sql.into(), ..Self::default() });
         let [source] = &statements(sql)?[..] else { return unchanged() };
+        // Skip a leading `EXPLAIN` or `EXPLAIN QUERY PLAN`.
         let start = (0..3).take_while(|at| listed(source.token(*at), ["explain", "query", "plan"][*at])).count();
         if !listed(source.token(start), "select with values table (") {
             return unchanged();
@@ -82,6 +84,8 @@ impl Translation {
         result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
+    /// Translates the query that begins at token `start`. If the first pass finds spelling that calls for the other
+    /// database's rules, the query is translated again with those.
     fn of_query(source: &Source<'_>, start: usize, context: &Context, parameters: &[Type]) -> Result<Self> {
         let is_sqlite =
             (1..source.len()).any(|at| source.token(at) == "(" && listed(source.token(at - 1), SQLITE_ONLY));
@@ -91,15 +95,15 @@ impl Translation {
             named => named,
         };
         let query = source.query(start, chosen == Some(Rules::Sqlite))?;
-        let first = chosen.unwrap_or(context.rules);
-        let mut translator = Translator::new(source, context, first, parameters.to_vec());
+        let first_rules = chosen.unwrap_or(context.rules);
+        let mut translator = Translator::new(source, context, first_rules, parameters.to_vec());
         let mut result = translator.query(&query, None);
         let chosen = match chosen {
             None if translator.found.sqlite_spelling => Some(Rules::Sqlite),
             None if translator.found.postgres_spelling => Some(Rules::Postgres),
             chosen => chosen,
         };
-        if let Some(rules) = chosen.filter(|rules| *rules != first) {
+        if let Some(rules) = chosen.filter(|rules| *rules != first_rules) {
             translator = Translator::new(source, context, rules, parameters.to_vec());
             result = translator.query(&query, None);
         }

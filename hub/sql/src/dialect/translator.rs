@@ -78,6 +78,7 @@ impl Typed {
         Self { sql: sql_literal(text), kind: Type::Text, origin: Origin::Literal(text.into()) }
     }
 
+    /// Whether this is a string literal, NULL or a parameter, whose type depends on where it is used.
     pub fn is_untyped(&self) -> bool {
         matches!(self.origin, Origin::Literal(_) | Origin::Null | Origin::Parameter(_))
     }
@@ -107,6 +108,7 @@ pub(super) struct Columns {
 }
 
 impl Columns {
+    /// The index of the column `name`. An exact match is preferred to one that differs in case.
     pub fn position(&self, name: &str) -> Option<usize> {
         let exact = self.known.iter().position(|(known, _)| known == name);
         exact.or_else(|| self.known.iter().position(|(known, _)| known.eq_ignore_ascii_case(name)))
@@ -194,14 +196,17 @@ pub(super) fn quote_name(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
+/// The SQL of the items, separated by commas.
 pub(super) fn joined(items: &[Typed]) -> String {
     items.iter().map(|item| item.sql.as_str()).collect::<Vec<_>>().join(", ")
 }
 
+/// Fails with an error that says that `what` is not supported, and what to write instead.
 pub(super) fn refuse<T>(what: &dyn std::fmt::Display, instead: &str) -> Result<T> {
     Err(SqlError::unsupported(format!("{:.80} is not supported: write {instead}", what.to_string())))
 }
 
+/// The error for a function or operator `what` that does not accept the types of `operands`.
 pub(super) fn mismatch(what: &str, operands: &[Typed]) -> SqlError {
     let kinds: Vec<String> = operands.iter().map(|operand| operand.kind.to_string()).collect();
     let instead = match operands.iter().any(|operand| operand.kind.is_temporal()) {
@@ -221,6 +226,7 @@ impl<'a> Translator<'a> {
         self.rules == Rules::Postgres
     }
 
+    /// Whether the statement, as far as it is translated, uses system tables and no catalog table.
     pub fn is_introspection(&self) -> bool {
         self.found.system_table && !self.found.catalog_table
     }
@@ -237,11 +243,13 @@ impl<'a> Translator<'a> {
         self.count(sql.len())
     }
 
+    /// Adds `bytes` to the text generated so far. Fails if this part, or all parts together, are too large.
     pub fn count(&mut self, bytes: usize) -> Result<()> {
         self.written += bytes;
         if bytes > MAX_TRANSLATED_BYTES as usize || self.written > MAX_WRITTEN_BYTES { Err(too_deep()) } else { Ok(()) }
     }
 
+    /// The session's time zone as an SQL literal.
     pub fn zone(&self) -> String {
         sql_literal(self.context.zone.iana_name().unwrap_or("UTC"))
     }
@@ -261,6 +269,7 @@ impl<'a> Translator<'a> {
         let sql = match cast(text.into(), from, kind, zone)? {
             Value::Null => "NULL".into(),
             Value::Integer(number) => format!("({number})"),
+            // SQLite has no literal for infinity, but reads 9e999 as that.
             Value::Real(number) => format!("({number:?})").replace("inf", "9e999"),
             Value::Text(text) => sql_literal(&text),
             Value::Blob(bytes) => format!("x'{}'", hex::encode(bytes)),
@@ -268,6 +277,8 @@ impl<'a> Translator<'a> {
         Ok(Typed::new(sql, kind))
     }
 
+    /// Converts a value to the type `to`. A literal is parsed now, a parameter takes that type, and anything else is
+    /// cast at run time if necessary.
     pub fn convert(&mut self, value: Typed, to: Type) -> Result<Typed> {
         let from = value.kind;
         match &value.origin {

@@ -22,7 +22,7 @@ type Finish = fn(&[Value], f64) -> Result<Value>;
 const AGGREGATES: &[(&str, Finish)] = &[
     ("fv_percentile_cont", interpolate),
     ("fv_percentile_disc", |values, fraction| {
-        Ok(values[((checked(fraction)? * values.len() as f64).ceil() as usize).saturating_sub(1)].clone())
+        Ok(values[((checked_fraction(fraction)? * values.len() as f64).ceil() as usize).saturating_sub(1)].clone())
     }),
     ("fv_mode", |values, _| {
         Ok(values.chunk_by(Value::eq).rev().max_by_key(|run| run.len()).map_or(Value::Null, |run| run[0].clone()))
@@ -56,13 +56,14 @@ fn real(value: &Value) -> Option<f64> {
     }
 }
 
-fn checked(fraction: f64) -> Result<f64> {
+fn checked_fraction(fraction: f64) -> Result<f64> {
     let valid = (0.0..=1.0).contains(&fraction).then_some(fraction);
     valid.ok_or_else(|| SqlError::data(format!("{fraction} is no percentile: write a number from 0 to 1")))
 }
 
+/// Computes `percentile_cont` of sorted numbers or intervals, by linear interpolation between the two nearest values.
 fn interpolate(values: &[Value], fraction: f64) -> Result<Value> {
-    let position = checked(fraction)? * (values.len() - 1) as f64;
+    let position = checked_fraction(fraction)? * (values.len() - 1) as f64;
     let between = |low: &Value, high: &Value| -> Option<Value> {
         if let (Value::Text(low), Value::Text(high)) = (low, high) {
             let low = Interval::parse(low)?;
@@ -85,6 +86,7 @@ struct Group {
     held: Arc<AtomicUsize>,
 }
 
+/// The memory that a value takes, in bytes.
 fn size(value: &Value) -> usize {
     size_of::<Value>()
         + match value {

@@ -22,10 +22,12 @@ pub(super) type Function = (&'static str, i32, fn(&Call<'_>) -> Result<Value>);
 
 pub(super) struct Call<'a>(pub &'a Context<'a>);
 
+/// The flags of a function that is deterministic and has no side effects.
 pub(super) fn pure() -> FunctionFlags {
     FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC | FunctionFlags::SQLITE_INNOCUOUS
 }
 
+/// The error for a `text` that cannot be read as the type `kind`, with an example of a valid value.
 pub(super) fn invalid(text: &str, kind: Type) -> SqlError {
     let example = match kind {
         Type::Interval => "'1 day 2 hours'",
@@ -42,6 +44,7 @@ pub(super) fn invalid(text: &str, kind: Type) -> SqlError {
     )
 }
 
+/// Turns `None`, the result of an overflow, into an error.
 pub(super) fn in_range<T>(result: Option<T>) -> Result<T> {
     result.ok_or_else(|| SqlError::data("a value is out of range: write a condition that leaves it out"))
 }
@@ -55,6 +58,7 @@ pub(super) fn check_size(bytes: usize) -> Result<()> {
 }
 
 impl Call<'_> {
+    /// The argument at this index. Text that is not valid UTF-8 is converted lossily.
     pub fn value(&self, at: usize) -> Value {
         self.0.get(at).unwrap_or_else(|_| self.text(at).into_owned().into())
     }
@@ -68,6 +72,7 @@ impl Call<'_> {
         }
     }
 
+    /// Parses the text of an argument with `parse`. The error names `kind` as the expected type.
     pub fn parsed<T>(&self, at: usize, kind: Type, parse: fn(&str) -> Option<T>) -> Result<T> {
         let text = self.text(at);
         parse(&text).ok_or_else(|| invalid(&text, kind))

@@ -14,6 +14,8 @@ pub(super) const FUNCTIONS: &[Function] = &[("fv_cast", 4, |call| {
     cast(call.value(0), Type::of_code(call.integer(1)?), Type::of_code(call.integer(2)?), &call.zone(3)?)
 })];
 
+/// Converts a value from one type to another as PostgreSQL does. `zone` is the time zone for reading and printing local
+/// times.
 pub(crate) fn cast(value: Value, from: Type, to: Type, zone: &TimeZone) -> Result<Value> {
     Ok(match (value, from, to) {
         (Value::Null, ..) => Value::Null,
@@ -21,6 +23,7 @@ pub(crate) fn cast(value: Value, from: Type, to: Type, zone: &TimeZone) -> Resul
         (value, _, Type::Text) => in_range(values::to_text(&value, from, zone))?.into(),
         (Value::Integer(number), _, Type::Boolean) => (number != 0).into(),
         (Value::Integer(number), _, Type::Real) => (number as f64).into(),
+        // PostgreSQL rounds halves of a float to even, and those of a `numeric` away from zero.
         (Value::Real(number), Type::Real, Type::Small | Type::Integer) => {
             in_range(whole(number.round_ties_even()))?.into()
         }
@@ -37,6 +40,7 @@ pub(crate) fn cast(value: Value, from: Type, to: Type, zone: &TimeZone) -> Resul
             values::json_array(items.collect::<Result<_>>()?).into()
         }
         (Value::Text(text), _, Type::Bytes) if !text.starts_with("\\x") => text.into_bytes().into(),
+        // Every other conversion goes through the text of the value.
         (value, ..) => {
             let text = values::to_text(&value, Type::Unknown, zone).unwrap_or_default();
             match values::from_text(&text, to, zone) {

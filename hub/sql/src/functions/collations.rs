@@ -22,6 +22,7 @@ pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     })
 }
 
+/// Compares two texts, as instants where they are times.
 fn compare(left: &str, right: &str) -> Ordering {
     /// If the text is a time in the format of the catalog's columns, returns it without the final `Z`, which would sort
     /// after a decimal point.

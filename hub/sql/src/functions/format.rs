@@ -17,6 +17,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("fv_number_to_char", 2, number_to_char),
     ("fv_parse_time", 3, parse_time),
     ("fv_size_pretty", 1, |call| {
+        // As in PostgreSQL, a unit is used for values below 10,240 of it. Counting halves allows rounding at the end.
         let mut halves = (call.real(0)? * 2.0).abs();
         let mut unit = 0;
         if halves < 20_480.0 {
@@ -97,6 +98,7 @@ fn fill(mut rest: &str, field: &dyn Fn(&str, &str) -> Option<String>) -> Result<
     Ok(out)
 }
 
+/// Implements `to_char(time, format)`, in the time zone of the third argument.
 fn time_to_char(call: &Call<'_>) -> Result<Value> {
     let time = ZonedDateTime::new(call.time(0)?, call.zone(2)?);
     let field = |name: &str, code: &str| match name {
@@ -109,6 +111,7 @@ fn time_to_char(call: &Call<'_>) -> Result<Value> {
     fill(&call.text(1), &field).map(Value::Text)
 }
 
+/// Implements `to_char(interval, format)` for the patterns `DD`, `HH24`, `MI`, `SS` and `MS`.
 fn interval_to_char(call: &Call<'_>) -> Result<Value> {
     let Interval { days, microseconds: time, .. } = call.interval(0)?;
     let signed = |number: i64| Some(format!("{}{:02}", if number < 0 { "-" } else { "" }, number.abs()));
@@ -123,6 +126,7 @@ fn interval_to_char(call: &Call<'_>) -> Result<Value> {
     fill(&call.text(1), &field).map(Value::Text)
 }
 
+/// Implements `to_timestamp(text, format)`, in the time zone of the third argument.
 fn parse_time(call: &Call<'_>) -> Result<Value> {
     let text = call.text(0);
     let format = call.text(1);
@@ -135,6 +139,8 @@ fn parse_time(call: &Call<'_>) -> Result<Value> {
     in_range(of_local(local, Type::Time, &call.zone(2)?))
 }
 
+/// Implements `to_char(number, format)` for formats of digits (`9`, `0`), group separators and a decimal point, such as
+/// `FM999,990.00`.
 fn number_to_char(call: &Call<'_>) -> Result<Value> {
     let written = call.text(1);
     let format = written.to_ascii_uppercase().replace('G', ",").replace('D', ".");
@@ -152,12 +158,14 @@ fn number_to_char(call: &Call<'_>) -> Result<Value> {
     };
     let (integer, mut fraction) = text.split_once('.').unwrap_or((&text, ""));
     if !is_padded {
-        fraction = &fraction
-            [..fraction.trim_end_matches('0').len().max(after.trim_end_matches('9').len()).min(fraction.len())];
+        // `FM` drops trailing zeros, except at the positions where the format has a `0`.
+        let significant = fraction.trim_end_matches('0').len();
+        let required = after.trim_end_matches('9').len();
+        fraction = &fraction[..significant.max(required).min(fraction.len())];
     }
     let integer = if integer == "0" && !fraction.is_empty() { "" } else { integer };
-    let least = before.trim_start_matches(['9', ',']).replace(',', "").len();
-    let mut digits = format!("{integer:0>least$}");
+    let min_digits = before.trim_start_matches(['9', ',']).replace(',', "").len();
+    let mut digits = format!("{integer:0>min_digits$}");
     let mut out = String::new();
     for place in before.chars().rev() {
         if !digits.is_empty() {
@@ -165,10 +173,12 @@ fn number_to_char(call: &Call<'_>) -> Result<Value> {
         }
     }
     if !digits.is_empty() {
+        // The number has more digits than the format, which PostgreSQL shows as hash signs.
         out = format.replace(['9', '0'], "#");
     } else if !after.is_empty() {
         out.extend([".", fraction]);
     }
+    // Padding leaves one extra column for the sign.
     let width = if is_padded { format.len() + 1 } else { 0 };
     Ok(format!("{:>width$}{suffix}", if number < 0.0 { format!("-{out}") } else { out }).into())
 }

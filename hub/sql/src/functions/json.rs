@@ -66,10 +66,12 @@ fn json(call: &Call<'_>, at: usize) -> Result<Json> {
     call.parsed(at, Type::Json, |text| text.parse().ok())
 }
 
+/// A JSON value as `->>` returns it: a string without its quotes, and `None` for null.
 fn unquoted(json: &Json) -> Option<String> {
     (!json.is_null()).then(|| json.as_str().map_or_else(|| json_text(json), str::to_owned))
 }
 
+/// The member of a JSON object by key, or the element of an array by index. A negative index counts from the end.
 fn member(call: &Call<'_>) -> Result<Option<Json>> {
     Ok(match (json(call, 0)?, call.value(1)) {
         (Json::Object(mut members), Value::Text(key)) => members.remove(&key),
@@ -79,6 +81,8 @@ fn member(call: &Call<'_>) -> Result<Option<Json>> {
     })
 }
 
+/// Implements PostgreSQL's `whole @> part`. An array contains a bare scalar only at the top level, where `is_top` is
+/// set.
 fn contains(whole: &Json, part: &Json, is_top: bool) -> bool {
     match (whole, part) {
         (Json::Object(whole), Json::Object(part)) => {

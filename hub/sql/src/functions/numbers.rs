@@ -36,6 +36,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
+/// Applies `integers` if both arguments are integers, and otherwise `reals`. Fails if the divisor is zero.
 fn divide(call: &Call<'_>, integers: fn(i64, i64) -> Option<i64>, reals: fn(f64, f64) -> f64) -> Result<Value> {
     Ok(match (call.value(0), call.value(1), call.divisor(1)?) {
         (Value::Integer(x), Value::Integer(y), _) => in_range(integers(x, y))?.into(),
@@ -43,6 +44,7 @@ fn divide(call: &Call<'_>, integers: fn(i64, i64) -> Option<i64>, reals: fn(f64,
     })
 }
 
+/// Rounds the first argument with `mode` to the number of decimal places in the second.
 fn to_places(call: &Call<'_>, mode: fn(f64) -> f64) -> Result<Value> {
     Ok(match (call.value(0), call.integer(1)?) {
         (value @ Value::Integer(_), 0..) => value,
@@ -54,11 +56,13 @@ fn to_places(call: &Call<'_>, mode: fn(f64) -> f64) -> Result<Value> {
 pub(super) fn round(number: f64, places: i32, mode: fn(f64) -> f64) -> f64 {
     let power = 10_f64.powi(places.abs());
     let scaled = if places < 0 { number / power } else { number * power };
+    // Printing 15 significant digits removes the binary error. From 1e16 on, a double has no fraction to round.
     let rounded = match scaled.abs() {
         ..1e13 => mode(format!("{scaled:.14e}").parse().unwrap_or(scaled)),
         1e13..1e16 => mode(scaled),
         _ => return number,
     };
+    // Adding zero turns a negative zero into a positive one.
     0.0 + if places < 0 { rounded * power } else { rounded / power }
 }
 

@@ -31,6 +31,8 @@ thread_local! {
     static ORIGINALS: RefCell<Option<Connection>> = const { RefCell::new(None) };
 }
 
+/// Replaces SQLite's quadratic functions on `connection` with versions that refuse very large arguments, and check
+/// `is_late` before a slow call.
 pub(super) fn register(connection: &Connection, is_late: &(impl Fn() -> bool + Clone + Send + 'static)) -> Result<()> {
     for &(name, arguments, sql) in FUNCTIONS {
         let is_late = is_late.clone();
@@ -51,6 +53,7 @@ pub(super) fn register(connection: &Connection, is_late: &(impl Fn() -> bool + C
     Ok(())
 }
 
+/// Runs `sql` with the call's arguments on this thread's private connection, where SQLite's functions are not replaced.
 fn call_original(sql: &str, call: &Context<'_>) -> Result<Value> {
     ORIGINALS.with_borrow_mut(|originals| {
         let connection = match originals {

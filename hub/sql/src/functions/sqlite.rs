@@ -62,6 +62,7 @@ pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     connection.create_scalar_function("regexp", 2, pure(), regexp)
 }
 
+/// An argument as a number, parsed if it is text. `None` if it is not numeric.
 fn number(call: &Context<'_>, index: usize) -> Option<f64> {
     match call.get_raw(index) {
         ValueRef::Text(text) => str::from_utf8(text).ok()?.trim().parse().ok(),

@@ -95,14 +95,17 @@ fn upper(character: char) -> char {
     recased(character, character.to_uppercase())
 }
 
+/// The number of characters in the first argument.
 fn length(call: &Call<'_>) -> i64 {
     call.text(0).chars().count() as i64
 }
 
+/// The characters of the first argument from `start` up to `end`, counted from 0. Bounds outside the text are clamped.
 fn slice(call: &Call<'_>, start: i64, end: i64) -> Value {
     call.text(0).chars().take(end.max(0) as usize).skip(start.max(0) as usize).collect::<String>().into()
 }
 
+/// Splits as PostgreSQL does: an empty text has no parts, and an empty separator does not split.
 fn split<'a>(text: &'a str, separator: &str) -> Vec<&'a str> {
     match (text, separator) {
         ("", _) => Vec::new(),
@@ -111,11 +114,13 @@ fn split<'a>(text: &'a str, separator: &str) -> Vec<&'a str> {
     }
 }
 
+/// Builds an array of texts as JSON, unless it would be too large. `None` becomes NULL.
 fn array<'a>(items: impl Iterator<Item = Option<&'a str>> + Clone) -> Result<Value> {
     check_size(items.clone().map(|item| item.map_or(0, str::len) + "\"\",".len()).sum())?;
     Ok(json_array(items.map(|item| item.map(str::to_owned).into()).collect()).into())
 }
 
+/// One element of a `LIKE` pattern: `%`, `_`, or a literal character.
 #[derive(Clone, Copy)]
 enum Piece {
     Any,
@@ -145,26 +150,27 @@ fn pattern(call: &Call<'_>, at: usize) -> Result<Vec<Piece>> {
     Ok(pieces)
 }
 
+/// Whether the whole `text` matches a `LIKE` pattern, with `is_same` comparing two characters.
 fn like(text: &str, pattern: &[Piece], is_same: impl Fn(char, char) -> bool) -> bool {
     // After a mismatch, backtrack and let the most recent `%` consume one more character.
     let mut rest = text.chars();
-    let mut at = 0;
-    let mut latest = None;
+    let mut position = 0;
+    let mut last_wildcard = None;
     loop {
-        let piece = pattern.get(at);
-        at += 1;
+        let piece = pattern.get(position);
+        position += 1;
         if let Some(Piece::Any) = piece {
-            latest = Some((rest.clone(), at));
+            last_wildcard = Some((rest.clone(), position));
             continue;
         }
-        match (piece, rest.next(), &mut latest) {
+        match (piece, rest.next(), &mut last_wildcard) {
             (piece, None, _) => return piece.is_none(),
             (Some(Piece::One), ..) => {}
             (Some(Piece::Character(wanted)), Some(found), _) if is_same(*wanted, found) => {}
             (.., Some((start, after))) => {
                 start.next();
                 rest = start.clone();
-                at = *after;
+                position = *after;
             }
             (.., None) => return false,
         }
@@ -178,8 +184,8 @@ fn regex(call: &Call<'_>) -> Result<Arc<Regex>> {
         return Err(SqlError::data(format!("the flags '{flags:.20}' are not supported: write g, i or both")));
     }
     let source = format!("(?s{}){}", if flags.contains('i') { "i" } else { "" }, call.text(1));
-    if let Some(known) = call.0.get_aux::<Regex>(1).ok().flatten().filter(|known| known.as_str() == source) {
-        return Ok(known);
+    if let Some(cached) = call.0.get_aux::<Regex>(1).ok().flatten().filter(|cached| cached.as_str() == source) {
+        return Ok(cached);
     }
     let regex = RegexBuilder::new(&source).size_limit(MAX_REGEX_BYTES).build();
     let regex = regex.map_err(|error| SqlError::data(error.to_string()))?;
@@ -212,6 +218,7 @@ fn for_each_match(call: &Call<'_>, most: usize, mut visit: impl FnMut(Captures<'
     Ok(count)
 }
 
+/// Implements `regexp_split_to_array`: the parts of the text between the matches.
 fn split_at_matches(call: &Call<'_>) -> Result<Value> {
     let text = call.text(0);
     let mut parts = Vec::new();
@@ -228,6 +235,7 @@ fn split_at_matches(call: &Call<'_>) -> Result<Value> {
     array(parts.into_iter().chain([&text[start..]]).map(Some))
 }
 
+/// Implements `regexp_replace`: replaces the first match, or every match if the flags include `g`.
 fn replace(call: &Call<'_>) -> Result<Value> {
     let text = call.text(0);
     let replacement = call.text(3);
@@ -241,6 +249,8 @@ fn replace(call: &Call<'_>) -> Result<Value> {
     Ok((out + &text[copied..]).into())
 }
 
+/// Appends `replacement` to `out`, with `\1` to `\9` replaced by those groups, `\&` by the whole match, and `\\` by a
+/// backslash.
 fn expand(replacement: &str, groups: &Captures<'_>, out: &mut String) -> Result<()> {
     let mut characters = replacement.chars().peekable();
     while let Some(next) = characters.next() {

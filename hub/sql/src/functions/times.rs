@@ -12,16 +12,16 @@ use crate::interval::{DAY, HOUR, Interval, MINUTE, SECOND, unit, whole};
 use crate::values::instant;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    ("fv_add", 3, |call| shown(add(call.time(0)?, call.interval(1)?, &call.zone(2)?))),
-    ("fv_add_days", 2, |call| shown(add_days(TimeZone::UTC.to_datetime(call.time(0)?).date(), call.integer(1)?))),
+    ("fv_add", 3, |call| text_result(add(call.time(0)?, call.interval(1)?, &call.zone(2)?))),
+    ("fv_add_days", 2, |call| text_result(add_days(TimeZone::UTC.to_datetime(call.time(0)?).date(), call.integer(1)?))),
     ("fv_between", 2, |call| {
-        shown(Some(Interval::of_microseconds(call.time(0)?.as_microsecond() - call.time(1)?.as_microsecond())))
+        text_result(Some(Interval::of_microseconds(call.time(0)?.as_microsecond() - call.time(1)?.as_microsecond())))
     }),
     ("fv_age", 3, |call| {
         let zone = call.zone(2)?;
         let end = zone.to_datetime(call.time(0)?);
         let start = zone.to_datetime(call.time(1)?);
-        shown(if end < start { age(start, end).negated() } else { Some(age(end, start)) })
+        text_result(if end < start { age(start, end).negated() } else { Some(age(end, start)) })
     }),
     ("fv_date_trunc", 3, truncate),
     ("fv_date_bin", 3, |call| {
@@ -30,11 +30,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let stride = stride.ok_or_else(|| SqlError::data("date_bin: write a positive interval without months"))?;
         let time = call.time(1)?.as_microsecond();
         let origin = call.time(2)?.as_microsecond();
-        shown(Timestamp::from_microsecond(time.saturating_sub((time - origin).rem_euclid(stride))).ok())
+        text_result(Timestamp::from_microsecond(time.saturating_sub((time - origin).rem_euclid(stride))).ok())
     }),
     ("fv_extract", 3, extract),
     ("fv_from_epoch", 1, |call| {
-        shown(
+        text_result(
             whole((call.real(0)? * 1e6).round())
                 .and_then(|microseconds| Timestamp::from_microsecond(microseconds).ok()),
         )
@@ -46,22 +46,22 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     ("fv_interval", 3, |call| {
         let part = |at| in_range(call.integer(at)?.try_into().ok());
-        shown(Some(Interval::new(part(0)?, part(1)?, call.integer(2)?)))
+        text_result(Some(Interval::new(part(0)?, part(1)?, call.integer(2)?)))
     }),
     ("fv_months", 1, |call| Ok(call.interval(0)?.months.into())),
     ("fv_days", 1, |call| Ok(call.interval(0)?.days.into())),
     ("fv_microseconds", 1, |call| Ok(call.interval(0)?.microseconds.into())),
-    ("fv_negate", 1, |call| shown(call.interval(0)?.negated())),
-    ("fv_interval_add", 2, |call| shown(call.interval(0)?.plus(call.interval(1)?))),
-    ("fv_interval_times", 2, |call| shown(call.interval(0)?.times(call.real(1)?))),
+    ("fv_negate", 1, |call| text_result(call.interval(0)?.negated())),
+    ("fv_interval_add", 2, |call| text_result(call.interval(0)?.plus(call.interval(1)?))),
+    ("fv_interval_times", 2, |call| text_result(call.interval(0)?.times(call.real(1)?))),
     ("fv_interval_divide", 2, |call| {
         let divisor = call.divisor(1)?;
-        shown(call.interval(0)?.scale(|part| part / divisor))
+        text_result(call.interval(0)?.scale(|part| part / divisor))
     }),
     ("fv_interval_trunc", 2, |call| {
         let step = step(call)?;
         let Interval { months, days, microseconds } = call.interval(1)?;
-        shown(Some(match (step.months, step.days) {
+        text_result(Some(match (step.months, step.days) {
             (0, 0) => Interval::new(months, days, microseconds - microseconds % step.microseconds),
             (0, _) => Interval::new(months, days - days % step.days, 0),
             _ => Interval::new(months - months % step.months, 0, 0),
@@ -70,11 +70,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("fv_interval_extract", 2, extract_from_interval),
     ("fv_justify", 1, |call| {
         let flat = Interval::of_microseconds(in_range(call.interval(0)?.length().try_into().ok())?);
-        shown(Some(Interval::new(flat.days / 30, flat.days % 30, flat.microseconds)))
+        text_result(Some(Interval::new(flat.days / 30, flat.days % 30, flat.microseconds)))
     }),
 ];
 
-fn shown(value: Option<impl ToString>) -> Result<Value> {
+/// Returns a computed time or interval as text. `None` means that the computation overflowed, and is an error.
+fn text_result(value: Option<impl ToString>) -> Result<Value> {
     Ok(in_range(value)?.to_string().into())
 }
 
@@ -93,10 +94,13 @@ fn in_month(number: i32, day: i8) -> Option<Date> {
     Date::new(first.year(), first.month(), day.min(first.days_in_month())).ok()
 }
 
+/// The time of day, in microseconds.
 fn since_midnight(local: DateTime) -> i64 {
     local.time().duration_since(Time::midnight()).as_micros() as i64
 }
 
+/// Adds an interval as PostgreSQL does: first its months and then its days by the calendar of `zone`, and then its
+/// microseconds. `None` on overflow.
 fn add(mut time: Timestamp, interval: Interval, zone: &TimeZone) -> Option<Timestamp> {
     if interval.months != 0 {
         let local = zone.to_datetime(time);
@@ -110,6 +114,8 @@ fn add(mut time: Timestamp, interval: Interval, zone: &TimeZone) -> Option<Times
     time.checked_add(SignedDuration::from_micros(interval.microseconds)).ok()
 }
 
+/// The calendar difference from `start` to the later `end`, in months, days and time. A negative part borrows from the
+/// next larger one.
 fn age(end: DateTime, start: DateTime) -> Interval {
     let time = since_midnight(end) - since_midnight(start);
     let days = i32::from(end.day() - start.day()) - i32::from(time < 0);
@@ -121,10 +127,13 @@ fn unknown_unit(name: &str) -> SqlError {
     SqlError::data(format!("the unit '{name:.40}' is not supported here: write one like year, month, day or hour"))
 }
 
+/// The length of the unit, such as `hour`, that the first argument names.
 fn step(call: &Call<'_>) -> Result<Interval> {
-    Ok(unit(&call.text(0)).ok_or_else(|| unknown_unit(&call.text(0)))?.1)
+    let (_, length) = unit(&call.text(0)).ok_or_else(|| unknown_unit(&call.text(0)))?;
+    Ok(length)
 }
 
+/// Implements `date_trunc(unit, time)` in the time zone of the third argument. Weeks begin on Monday.
 fn truncate(call: &Call<'_>) -> Result<Value> {
     let step = step(call)?;
     let time = call.time(1)?;
@@ -132,7 +141,7 @@ fn truncate(call: &Call<'_>) -> Result<Value> {
     let local = zone.to_datetime(time);
     let date = match (step.months, step.days) {
         (0, 0) => {
-            return shown(
+            return text_result(
                 time.checked_sub(SignedDuration::from_micros(since_midnight(local) % step.microseconds)).ok(),
             );
         }
@@ -140,13 +149,16 @@ fn truncate(call: &Call<'_>) -> Result<Value> {
         (0, _) => add_days(local.date(), (-local.weekday().to_monday_zero_offset()).into()),
         (months, _) => in_month(month_number(local.date()) / months * months, 1),
     };
-    shown(date.and_then(|date| instant(date.to_datetime(Time::midnight()), &zone)))
+    text_result(date.and_then(|date| instant(date.to_datetime(Time::midnight()), &zone)))
 }
 
+/// The field that the first argument names, in lower case. A unit gets its usual name, such as `minute` for `mins`.
 fn field(call: &Call<'_>) -> String {
     unit(&call.text(0)).map_or_else(|| call.text(0).to_ascii_lowercase(), |(name, _)| name.into())
 }
 
+/// Extracts a field from a time of day in microseconds. As in PostgreSQL, the fields below a minute each include all
+/// seconds and their fraction.
 fn clock_field(name: &str, microseconds: i64) -> Result<Value> {
     Ok(match name {
         "hour" => (microseconds / HOUR).into(),
@@ -158,6 +170,7 @@ fn clock_field(name: &str, microseconds: i64) -> Result<Value> {
     })
 }
 
+/// Implements `extract(field from time)` in the time zone of the third argument.
 fn extract(call: &Call<'_>) -> Result<Value> {
     let time = call.time(1)?;
     let zone = call.zone(2)?;

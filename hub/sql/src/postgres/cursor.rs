@@ -21,6 +21,7 @@ pub(super) type Fields = Vec<(String, Type)>;
 pub(super) struct Formats(pub Vec<i16>);
 
 impl Formats {
+    /// Fails unless every code is 0 or 1, and the number of codes suits `count` values.
     pub fn check(&self, count: usize) -> Result<()> {
         if (self.0.len() > 1 && self.0.len() != count) || self.0.iter().any(|code| !matches!(code, 0 | 1)) {
             let message = format!("the format codes {:?} do not fit {count} values", self.0);
@@ -33,11 +34,13 @@ impl Formats {
         self.0.get(index).or(self.0.first()) == Some(&1)
     }
 
+    /// The `RowDescription` message for columns that are sent in these formats.
     pub fn describe(&self, fields: &Fields) -> RowDescription {
         let fields = fields.iter().enumerate().map(|(index, (name, kind))| {
             let kind = kind.sent();
             let format = self.is_binary(index).into();
             let length = if kind.element().is_some() { -1 } else { kind.info().length };
+            // No source table or column is reported, and -1 means that the type has no modifier.
             FieldDescription::new(name.clone(), 0, 0, kind.oid(), length, -1, format)
         });
         RowDescription::new(fields.collect())
@@ -53,6 +56,7 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
+    /// Creates a cursor over a result, and gives each column a type that all of its values fit.
     pub fn new(result: ResultSet) -> Self {
         let ResultSet { columns, rows, memory, still_visible } = result;
         let fields = columns
@@ -105,11 +109,14 @@ impl Cursor {
             wire.flush_if_full().await?;
         }
         self.memory = None;
+        // A column count of -1 ends the data.
         wire.put(CopyData::new([header, &(-1_i16).to_be_bytes()].concat().into()))?;
         wire.put(CopyDone::new()).map(|()| count)
     }
 }
 
+/// Encodes a row's values, each after its length. Fails if a value does not have the type that was described for its
+/// column.
 fn encode(row: &[Value], fields: &Fields, formats: &Formats, zone: &TimeZone) -> Result<Vec<u8>> {
     let mut data = Vec::new();
     for (index, (value, (name, kind))) in row.iter().zip(fields).enumerate() {

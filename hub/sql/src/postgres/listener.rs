@@ -50,6 +50,7 @@ pub fn serve(listener: TcpListener, credentials: Arc<Reloadable>, server: Server
                     continue;
                 }
             };
+            // Reap the tasks of the connections that have ended.
             while connections.try_join_next().is_some() {}
             let Some(slot) = unauthenticated.enter(address.ip()) else { continue };
             let connection = Box::pin(connection(socket, address, slot, credentials.clone(), server.clone()));
@@ -62,6 +63,8 @@ pub fn serve(listener: TcpListener, credentials: Arc<Reloadable>, server: Server
     })
 }
 
+/// Serves one client from TLS and login to the end of its session. `slot` counts it as unauthenticated until it has
+/// logged in.
 async fn connection(
     socket: TcpStream,
     address: SocketAddr,

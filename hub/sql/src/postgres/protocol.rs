@@ -104,6 +104,8 @@ fn cursor_of<'a>(portals: &'a mut HashMap<String, Portal>, name: &str) -> Result
 }
 
 impl Protocol<'_> {
+    /// Waits for the next message. Fails if the session stays idle for too long, which is sooner while it holds
+    /// unfetched rows.
     async fn receive(&mut self) -> Result<Frontend> {
         let holds_rows = self.portals.values().flat_map(|portal| &portal.cursor).any(|cursor| !cursor.is_exhausted());
         let limit = if holds_rows { IDLE_CURSOR_TIMEOUT } else { IDLE_TIMEOUT };
@@ -112,6 +114,8 @@ impl Protocol<'_> {
             .map_err(|_| SqlError::fatal(state::IDLE_SESSION_TIMEOUT, format!("the session was idle for {limit:?}")))?
     }
 
+    /// Reports the settings that have changed, and sends `ReadyForQuery`. Outside a transaction, it first ends the
+    /// implicit one.
     async fn ready(&mut self) -> Result<()> {
         if self.status == TransactionStatus::Idle {
             self.end_transaction();
@@ -125,6 +129,8 @@ impl Protocol<'_> {
         self.wire.flush().await
     }
 
+    /// Sends an error to the client, and marks an open transaction as failed. A fatal error is returned instead, to end
+    /// the session.
     async fn fail(&mut self, error: SqlError) -> Result<()> {
         if error.is_fatal {
             return Err(error);
@@ -156,10 +162,12 @@ impl Protocol<'_> {
         Ok(())
     }
 
+    /// Runs each statement of a simple query through the unnamed portal. A text without statements counts as one empty
+    /// command.
     async fn simple(&mut self, sql: &str) -> Result<()> {
-        let all = statements(sql)?;
-        for at in 0..all.len().max(1) {
-            let statement = Statement::new(all.get(at).map_or(Ok(Command::Empty), Command::of)?);
+        let sources = statements(sql)?;
+        for index in 0..sources.len().max(1) {
+            let statement = Statement::new(sources.get(index).map_or(Ok(Command::Empty), Command::of)?);
             self.bind(String::new(), statement, Vec::new(), Formats::default()).await?;
             self.describe_portal("")?;
             self.execute("", usize::MAX).await?;
@@ -167,6 +175,7 @@ impl Protocol<'_> {
         Ok(())
     }
 
+    /// Handles one message of the extended query protocol.
     async fn extended(&mut self, message: Frontend) -> Result<()> {
         match message {
             Frontend::Parse(parse) => self.parse(parse).await,
@@ -206,6 +215,8 @@ impl Protocol<'_> {
         self.statements.get(name).cloned().ok_or_else(|| no_statement(name))
     }
 
+    /// Handles `Parse`: prepares a statement and stores it under its name, within the memory limit. The unnamed
+    /// statement is replaced.
     async fn parse(&mut self, parse: Parse) -> Result<()> {
         let name = parse.name.unwrap_or_default();
         if name.is_empty() {
@@ -232,6 +243,7 @@ impl Protocol<'_> {
         self.wire.put(ParseComplete::new())
     }
 
+    /// Creates the portal `name` for a statement. A query already runs here, and the portal holds its result.
     async fn bind(
         &mut self,
         name: String,
@@ -250,6 +262,7 @@ impl Protocol<'_> {
         self.add_portal(name, Portal { statement, formats, cursor, is_described: false, is_held: false })
     }
 
+    /// Stores a portal. A named one must be new and within the limit on cursors; the unnamed one is replaced.
     fn add_portal(&mut self, name: String, portal: Portal) -> Result<()> {
         if !name.is_empty() && self.portals.contains_key(&name) {
             return Err(SqlError::new(state::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
@@ -306,6 +319,7 @@ impl Protocol<'_> {
         let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
         let statement = portal.statement.clone();
         let formats = portal.formats.clone();
+        // If the client did not ask for a description of this portal, it expects the types that it last received.
         if !std::mem::replace(&mut portal.is_described, true)
             && let Some(cursor) = &mut portal.cursor
             && let Described::Portal(fields) | Described::Statement(fields) = &*statement.described()

@@ -81,6 +81,7 @@ impl Server {
         self.sessions.locked()
     }
 
+    /// Registers a session of `user` under a random cancel key. Fails if the hub or the user has too many sessions.
     pub(super) fn register(self: &Arc<Self>, user: &str) -> Result<Registration> {
         let mut sessions = self.sessions();
         let own = sessions.values().filter(|entry| entry.user == user).count();

@@ -37,7 +37,7 @@ impl Drop for CancelOnDrop {
     }
 }
 
-fn ended() -> SqlError {
+fn task_lost() -> SqlError {
     SqlError::new(state::INTERNAL_ERROR, "the statement's task ended without a result")
 }
 
@@ -57,7 +57,7 @@ impl Session {
     /// Translates a query on a blocking thread, because a long statement would stall the threads that serve the hub's
     /// connections.
     pub async fn translate(&self, select: &str, types: &[Type]) -> Result<Translation> {
-        let permit = self.registration.server.translations.clone().acquire_owned().await.map_err(|_| ended())?;
+        let permit = self.registration.server.translations.clone().acquire_owned().await.map_err(|_| task_lost())?;
         let context = Context { now: Timestamp::now(), zone: self.settings.zone(), ..self.context.clone() };
         let select = select.to_owned();
         let types = types.to_vec();
@@ -65,7 +65,7 @@ impl Session {
             let _permit = permit;
             Translation::of(&select, &context, &types)
         });
-        task.await.map_err(|_| ended())?
+        task.await.map_err(|_| task_lost())?
     }
 
     /// Runs a query and returns a cursor over its result. Each run is translated again, because the translation depends
@@ -95,6 +95,7 @@ impl Session {
         Ok(Cursor::new(result).fields)
     }
 
+    /// The result of `SHOW`: the value of one setting, or all settings if `name` is `None`.
     pub fn show(&self, name: Option<&str>) -> Result<Cursor> {
         let (names, rows) = match name.map(|name| self.settings.get(name)).transpose()? {
             Some((name, value)) => (vec![name], vec![vec![value.into()]]),
@@ -107,6 +108,8 @@ impl Session {
         Ok(Cursor::new(ResultSet { columns, rows, ..ResultSet::default() }))
     }
 
+    /// Runs a translated query on the catalog or the system tables, until it ends, is cancelled or times out. With
+    /// `parameters` of `None`, only its columns are returned.
     async fn run(&self, select: &Translation, parameters: Option<Vec<Value>>) -> Result<ResultSet> {
         let cancelled = CancelOnDrop::default();
         let limits = self.registration.server.limits;
@@ -126,6 +129,7 @@ impl Session {
         }
     }
 
+    /// Runs a query of the system tables on a blocking thread, once one of the few permits for that is free.
     async fn introspect(&self, query: Query) -> Result<ResultSet> {
         let permit = self.registration.server.introspections.clone().acquire_owned();
         let Ok(Ok(permit)) = tokio::time::timeout(query.limits.time, permit).await else {
@@ -137,6 +141,6 @@ impl Session {
             let _permit = permit;
             system::run(&query, &context, &settings)
         });
-        task.await.map_err(|_| ended())?
+        task.await.map_err(|_| task_lost())?
     }
 }

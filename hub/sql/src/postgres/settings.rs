@@ -62,6 +62,7 @@ pub(super) struct Settings {
     transaction: Overrides,
 }
 
+/// Looks up a setting, ignoring case. Returns its canonical name, its default and the values that it accepts.
 fn find(name: &str) -> Result<(&'static str, &'static str, Values)> {
     SETTINGS.iter().copied().find(|(known, ..)| known.eq_ignore_ascii_case(name)).ok_or_else(|| {
         let message = format!("unknown setting \"{name}\": SHOW ALL lists the settings, and \\dt the tables");
@@ -80,8 +81,8 @@ impl Settings {
     pub fn new(parameters: &BTreeMap<String, String>) -> Result<Self> {
         let mut settings = Self::default();
         for (name, value) in parameters {
-            // Ignore a refused value. Drivers send their machine's encoding and time zone unasked, and are then told
-            // which values apply.
+            // Ignore a refused value. Drivers send their machine's encoding and time zone on their own, and are then
+            // notified of the values that apply.
             let _ = settings.set(name, value, false);
         }
         let options = parameters.get("options").into_iter().flat_map(|options| options.split_whitespace());
@@ -93,6 +94,7 @@ impl Settings {
         Ok(Self { startup: settings.session, ..Self::default() })
     }
 
+    /// A setting's canonical name and current value.
     pub fn get(&self, name: &str) -> Result<(&'static str, String)> {
         let (name, default, _) = find(name)?;
         let value = [&self.transaction, &self.session, &self.startup].into_iter().find_map(|layer| layer.get(name));
@@ -103,6 +105,8 @@ impl Settings {
         SETTINGS.iter().filter_map(|(name, ..)| self.get(name).ok()).collect()
     }
 
+    /// Checks a value and sets it for the session or, with `is_local`, for the transaction. The value `default`
+    /// restores the one from startup.
     pub fn set(&mut self, name: &str, value: &str, is_local: bool) -> Result<()> {
         let (name, default, values) = find(name)?;
         let value = if value == "default" { self.startup.get(name).map_or(default, String::as_str) } else { value };
@@ -121,7 +125,8 @@ impl Settings {
             SqlError::new(state::INVALID_PARAMETER_VALUE, format!("cannot set {name} to \"{value}\": use {expected}"))
         })?;
         self.transaction.remove(name);
-        if is_local { &mut self.transaction } else { &mut self.session }.insert(name, value);
+        let layer = if is_local { &mut self.transaction } else { &mut self.session };
+        layer.insert(name, value);
         Ok(())
     }
 
@@ -140,6 +145,7 @@ impl Settings {
     }
 
     pub fn statement_timeout(&self) -> Option<Duration> {
-        timeout(&self.get("statement_timeout").ok()?.1).filter(|timeout| !timeout.is_zero())
+        let (_, value) = self.get("statement_timeout").ok()?;
+        timeout(&value).filter(|timeout| !timeout.is_zero())
     }
 }

@@ -35,7 +35,7 @@ pub(super) struct Statement {
     described: Mutex<Described>,
 }
 
-/// What a client was told about a statement's columns.
+/// Which description of a statement's columns the client has received.
 pub(super) enum Described {
     Never,
     /// The columns were described for the statement's latest portal only. The next portal may have other types.
@@ -72,6 +72,7 @@ impl Statement {
         self.described.locked()
     }
 
+    /// Decodes the parameter values of a `Bind` message by the statement's parameter types.
     pub fn decode(&self, bind: &Bind, zone: &TimeZone) -> Result<Vec<Value>> {
         let given = bind.parameters.len();
         let expected = self.parameters.len();

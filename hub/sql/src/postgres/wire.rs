@@ -83,7 +83,9 @@ impl Wire {
         Ok(tokio::time::timeout(WRITE_TIMEOUT, write).await.map_err(io::Error::from)??)
     }
 
+    /// Queues a warning for the client.
     pub fn warn(&mut self, message: &str) -> Result<()> {
+        // The fields are the severity, the untranslated severity, the SQLSTATE and the message.
         let fields = [(b'S', "WARNING"), (b'V', "WARNING"), (b'C', state::WARNING), (b'M', message)];
         self.put(NoticeResponse::new(fields.map(|(code, text)| (code, text.to_owned())).to_vec()))
     }
