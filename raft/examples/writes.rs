@@ -43,6 +43,8 @@ fn entry(number: u64) -> Entry {
     }
 }
 
+/// Runs one case with this many concurrent clients. Returns the requests per second, and the median and 99th percentile
+/// of the latency.
 async fn measure(store: &RaftStore, kind: Kind, clients: usize) -> (f64, Duration, Duration) {
     let end = Instant::now() + CASE;
     let tasks: Vec<_> = (0..clients)
@@ -75,8 +77,8 @@ async fn measure(store: &RaftStore, kind: Kind, clients: usize) -> (f64, Duratio
         times.extend(task.await.unwrap());
     }
     times.sort_unstable();
-    let at = |share: usize| times[(times.len() * share / 100).min(times.len() - 1)];
-    (times.len() as f64 / CASE.as_secs_f64(), at(50), at(99))
+    let percentile = |share: usize| times[(times.len() * share / 100).min(times.len() - 1)];
+    (times.len() as f64 / CASE.as_secs_f64(), percentile(50), percentile(99))
 }
 
 #[tokio::main]

@@ -60,6 +60,7 @@ impl CommitCounter {
     }
 }
 
+/// The file's contents: the magic, the count and a CRC-32C of both.
 fn encode(commits: u64) -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
     bytes[..4].copy_from_slice(&MAGIC);

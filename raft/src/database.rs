@@ -36,7 +36,7 @@ pub fn open_reader(path: &Path, busy: Duration) -> rusqlite::Result<Connection> 
     Ok(db)
 }
 
-/// SQLite's integers are signed; revisions count transactions and do not reach 2^63.
+/// Converts a number for SQLite, whose integers are signed. Revisions count transactions and do not reach 2^63.
 pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

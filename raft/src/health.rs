@@ -79,6 +79,7 @@ impl Worker {
         WriteGuard(self)
     }
 
+    /// The sequence number of the write that is in progress, if there is one.
     fn in_progress(&self) -> Option<u64> {
         Some(self.write_sequence.load(Ordering::Relaxed)).filter(|write_sequence| write_sequence % 2 == 1)
     }
@@ -155,14 +156,14 @@ pub async fn watch_stalls(health: Arc<Health>, limit: Duration) {
     let polls = u32::try_from(limit.as_millis() / POLL_INTERVAL.as_millis()).unwrap_or(u32::MAX).max(1);
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut seen = [(None, 0_u32); 2];
+    let mut last_seen = [(None, 0_u32); 2];
     loop {
         ticks.tick().await;
         let workers = [("the log", &health.log), ("the catalog", &health.machine)];
-        for ((what, worker), (write_sequence, count)) in workers.into_iter().zip(&mut seen) {
-            let now = worker.in_progress();
-            *count = if now.is_some() && now == *write_sequence { *count + 1 } else { 0 };
-            *write_sequence = now;
+        for ((what, worker), (write_sequence, count)) in workers.into_iter().zip(&mut last_seen) {
+            let current_write = worker.in_progress();
+            *count = if current_write.is_some() && current_write == *write_sequence { *count + 1 } else { 0 };
+            *write_sequence = current_write;
             if *count >= polls {
                 let reason = format!("the disk has stalled: a write of {what} took more than {limit:?}");
                 health.fail(FailureKind::DiskStalled, reason);

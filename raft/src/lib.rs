@@ -1,8 +1,9 @@
 //! ② The replicated store: one ordered map with revisions, identical on every hub.
 //!
-//! Start with [`store`], the interface, and [`node`], its Raft implementation. A write goes through [`consensus::propose`] into
-//! the [`log`] and over [`transport`] to the other hubs. Once a majority has synced it, [`catalog::machine`] applies it to the
-//! catalog ([`catalog::schema`]) and notifies watchers ([`catalog::watch`], [`catalog::wake`]).
+//! Start with [`store`], the interface, and [`node`], its Raft implementation. A write goes through
+//! [`consensus::propose`] into the [`log`] and over [`transport`] to the other hubs. Once a majority has synced it,
+//! [`catalog::machine`] applies it to the catalog ([`catalog::schema`]) and notifies watchers ([`catalog::watch`],
+//! [`catalog::wake`]).
 //!
 //! - [`consensus::read`]: linearizable reads.
 //! - [`catalog::snapshot`]: snapshots for log compaction.

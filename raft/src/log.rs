@@ -151,6 +151,7 @@ fn record_checksum(index: u64, record: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&index.to_le_bytes()), record)
 }
 
+/// Decodes the record stored at `index`, after verifying its checksum and that it belongs at that index.
 fn decode(index: u64, checksum: u32, record: Vec<u8>) -> Result<Entry, LogError> {
     if record_checksum(index, &record) != checksum {
         return Err(LogError::Damaged { index, reason: "checksum mismatch".into() });
@@ -268,6 +269,7 @@ impl LogStore {
         Ok(Self { inner })
     }
 
+    /// Reads the log's metadata and all its records into a new state. Fails if a record is damaged or missing.
     fn load(db: &Connection) -> Result<State, LogError> {
         let vote: Option<v1::RaftVote> = read_meta(db, VOTE)?;
         let vote = match vote {
@@ -342,6 +344,7 @@ impl LogStore {
         lock(&self.inner.state).limit = Some(bytes + bytes / 4);
     }
 
+    /// Queues the job that `job` builds from a reply channel, and waits until it is on disk.
     async fn run(&self, job: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Job) -> io::Result<()> {
         let (done, wait) = oneshot::channel();
         self.send(job(done)).await?;
@@ -352,7 +355,7 @@ impl LogStore {
     /// range has any.
     fn read(&self, start: u64, end: u64, limit: usize) -> Result<Vec<Entry>, LogError> {
         let mut bytes = 0;
-        let mut within = |entry: &Entry| {
+        let mut fits_limit = |entry: &Entry| {
             let first = bytes == 0;
             bytes += entry_bytes(entry);
             first || bytes <= limit
@@ -362,7 +365,7 @@ impl LogStore {
             let skip = usize::try_from(start.saturating_sub(state.cache_first)).unwrap_or(usize::MAX);
             let wanted = state.cache.iter().skip(skip).take_while(|entry| entry.log_id.index < end);
             if start >= state.cache_first {
-                return Ok(wanted.take_while(|entry| within(entry)).cloned().collect());
+                return Ok(wanted.take_while(|entry| fits_limit(entry)).cloned().collect());
             }
             (state.cache_first, wanted.cloned().collect::<Vec<_>>())
         };
@@ -376,13 +379,13 @@ impl LogStore {
             while let Some(row) = rows.next().map_err(read_error)? {
                 let (index, checksum, record) = read_row(row).map_err(read_error)?;
                 let entry = decode(index, checksum, record)?;
-                if !within(&entry) {
+                if !fits_limit(&entry) {
                     return Ok(entries);
                 }
                 entries.push(entry);
             }
         }
-        entries.extend(cached.into_iter().take_while(|entry| within(entry)));
+        entries.extend(cached.into_iter().take_while(|entry| fits_limit(entry)));
         if let Some(hole) = entries.windows(2).find(|pair| pair[0].log_id.index + 1 != pair[1].log_id.index) {
             let index = hole[1].log_id.index;
             return Err(LogError::Damaged { index, reason: "the records before it are missing".into() });
@@ -391,6 +394,7 @@ impl LogStore {
     }
 }
 
+/// Converts any range of log indexes to a half-open one.
 fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -431,6 +435,7 @@ fn report_flushed(_entries: &[Entry], done: IOFlushed<TypeConfig>, result: io::R
     done.io_completed(result);
 }
 
+/// Injects the bug `ReplyBeforeSync`: reports the appends among `jobs` as synced before they are written.
 #[cfg(debug_assertions)]
 fn reply_early(jobs: &mut [Job]) {
     for job in jobs {
@@ -504,6 +509,7 @@ impl Writer {
         }
     }
 
+    /// Writes `jobs`, the commit index and the log's new extent in one synced transaction.
     fn write(&mut self, jobs: &[Job], committed: Option<LogId>) -> rusqlite::Result<()> {
         let _working = self.health.log.begin();
         let mut limit = None;

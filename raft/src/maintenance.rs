@@ -43,7 +43,7 @@ pub async fn next_round<T>(progress: &mut watch::Receiver<T>, has_work: bool) {
 pub async fn bound_files(inner: Arc<Inner>, log: LogStore, catalog: Arc<Mutex<Catalog>>) {
     let mut applied = inner.shared.applied();
     let mut is_shrinking = false;
-    let mut purging = 0;
+    let mut purge_target = 0;
     loop {
         next_round(&mut applied, is_shrinking).await;
         let catalog = Arc::clone(&catalog);
@@ -55,9 +55,9 @@ pub async fn bound_files(inner: Arc<Inner>, log: LogStore, catalog: Arc<Mutex<Ca
         let Some(volume) = volume else { continue };
         let limit = volume.log_limit();
         log.set_limit(limit);
-        let covered = inner.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index + 1);
-        let has_news = *applied.borrow() > covered;
-        let is_due = (has_news && log.sizes(|sizes| sizes.bytes_from(covered)) >= limit)
+        let snapshot_entries = inner.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index + 1);
+        let has_new_entries = *applied.borrow() > snapshot_entries;
+        let is_due = (has_new_entries && log.sizes(|sizes| sizes.bytes_from(snapshot_entries)) >= limit)
             || (!is_shrinking && has_oversized_snapshot(&volume))
             || inner.snapshots.is_damaged();
         if is_due && volume.incoming == 0 && inner.snapshots.has_space(volume.catalog) {
@@ -68,15 +68,15 @@ pub async fn bound_files(inner: Arc<Inner>, log: LogStore, catalog: Arc<Mutex<Ca
         }
         // Request a purge only once the previous one is done. Raft postpones a purge while it sends those entries to a
         // follower, so a target that kept moving might never be reached.
-        if log.cut_before() >= purging
-            && log.cut_before() < covered
+        if log.cut_before() >= purge_target
+            && log.cut_before() < snapshot_entries
             && let Some(index) = log.sizes(|sizes| {
                 let excess = sizes.total().checked_sub(limit)?;
                 sizes.freeing((excess + limit / 4).min(PURGE_BYTES))
             })
         {
-            purging = covered.min(index + 1);
-            if inner.raft.trigger().purge_log(purging - 1).await.is_err() {
+            purge_target = snapshot_entries.min(index + 1);
+            if inner.raft.trigger().purge_log(purge_target - 1).await.is_err() {
                 return;
             }
         }
@@ -116,6 +116,8 @@ pub async fn bound_records(inner: Arc<Inner>) {
     }
 }
 
+/// Proposes one step of compacting the history and of pruning the audit log, where they exceed their limits. Returns
+/// `retention` with its updated measurements.
 async fn remove_excess(inner: &Inner, mut retention: Retention) -> Result<Retention, StoreError> {
     let space = inner.space.clone();
     let prunes_audit = all_prune_audit(inner);

@@ -103,6 +103,7 @@ pub struct RaftStore {
     tasks: Arc<Tasks>,
 }
 
+/// Builds and validates openraft's configuration from the node's settings.
 fn raft_config(config: &Config) -> Result<openraft::Config, OpenError> {
     let timings = &config.timings;
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
@@ -339,6 +340,7 @@ impl RaftStore {
         .boxed()
     }
 
+    /// Waits until this replica may serve a read of the given consistency. Fails if the node has stopped.
     async fn fresh(&self, consistency: Consistency) -> Result<(), StoreError> {
         if let Some(failure) = self.failure() {
             return Err(StoreError::stopped(&failure));
@@ -368,6 +370,7 @@ impl RaftStore {
         }
     }
 
+    /// Proposes a command and waits for its result. Its size counts as a pending write on the disk meanwhile.
     async fn command(&self, kind: v1::command::Kind) -> Result<Applied, StoreError> {
         let command = Command(Bytes::from(v1::Command { kind: Some(kind), prune_audit: 0 }.encode_to_vec()));
         let _writing = self.inner.space.writing(command.0.len() as u64);
@@ -383,20 +386,22 @@ struct Opened {
     space: Space,
 }
 
+/// Locks the data directory, and opens the log, the snapshots and the catalog. The catalog is reused if it is intact
+/// and fits the log; otherwise an empty one is created, to be rebuilt.
 fn open_files(
     dir: &std::path::Path,
     projection: Projection,
     id: u64,
     cluster: &str,
-    after: u64,
+    snapshot_after: u64,
     health: Arc<Health>,
 ) -> Result<Opened, OpenError> {
     std::fs::create_dir_all(dir).map_err(|source| OpenError::Dir { dir: dir.to_owned(), source })?;
     let lock = marker::lock(dir)?;
     let log_path = dir.join(seed::LOG);
-    let new = marker::check(dir, id, cluster, &log_path)?;
+    let is_new = marker::check(dir, id, cluster, &log_path)?;
     let log = LogStore::open(&log_path, Arc::clone(&health))?;
-    if new {
+    if is_new {
         marker::write(dir, id, cluster)?;
     }
     let space = Space::of(dir);
@@ -406,7 +411,7 @@ fn open_files(
     let reused = reused.filter(|catalog| known_bug!(AppliedApart) || fits_log(catalog));
     let applied = reused.as_ref().and_then(|catalog| catalog.at.applied);
     let is_unneeded = |snapshot| !is_simulated() && Some(snapshot) <= applied && log.reaches(snapshot);
-    let snapshots = Snapshots::open_unverified(dir, space.clone(), after, is_unneeded)
+    let snapshots = Snapshots::open_unverified(dir, space.clone(), snapshot_after, is_unneeded)
         .map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })?;
     let snapshots = Arc::new(snapshots);
     let catalog = match reused {
@@ -447,16 +452,17 @@ fn has_ended(inner: &Inner) -> bool {
     running.is_err()
 }
 
+/// Publishes each change of leadership in Raft's metrics, until Raft stops. A node that has stopped knows no leader.
 async fn follow_leadership(inner: Arc<Inner>) {
     let mut metrics = inner.raft.server_metrics();
     loop {
-        let now = {
+        let latest = {
             let metrics = metrics.borrow_watched();
             let stopped = has_ended(&inner) || inner.shared.health.failure().is_some();
             let leader = if stopped { None } else { metrics.current_leader };
             Leadership { leader, is_self: leader == Some(inner.peers.self_id), term: metrics.vote.leader_id.term }
         };
-        inner.leadership.send_if_modified(|current| std::mem::replace(current, now) != now);
+        inner.leadership.send_if_modified(|current| std::mem::replace(current, latest) != latest);
         if metrics.changed().await.is_err() {
             has_ended(&inner);
             inner
@@ -467,6 +473,7 @@ async fn follow_leadership(inner: Arc<Inner>) {
     }
 }
 
+/// Waits until Raft has recovered the state that this node had before it stopped, and then allows stale reads.
 async fn follow_recovery(inner: Arc<Inner>) {
     if inner.raft.wait_for_recovery(None).await.is_ok() {
         inner.recovered.send_replace(true);
@@ -478,16 +485,16 @@ async fn forget_history(inner: Arc<Inner>) {
     // Compact a hundredth of the history at a time, which keeps each deleting transaction short.
     let slack = (inner.history / 100).max(1);
     let mut revisions = inner.shared.revisions();
-    let mut done = 0;
+    let mut compacted_to = 0;
     loop {
         let revision = revisions.borrow_and_update().0;
         let keep_from = revision.saturating_sub(inner.history);
         let is_leader = inner.leadership.borrow().is_self;
-        if is_leader && keep_from >= done + slack {
+        if is_leader && keep_from >= compacted_to + slack {
             let kind = v1::command::Kind::Compact(keep_from);
             let command = Command(Bytes::from(v1::Command { kind: Some(kind), prune_audit: 0 }.encode_to_vec()));
             match propose::propose(&inner, command).await {
-                Ok(_) => done = keep_from,
+                Ok(_) => compacted_to = keep_from,
                 Err(error) => tracing::warn!(%error, "cannot compact the history; retrying"),
             }
         }

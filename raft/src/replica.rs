@@ -223,7 +223,8 @@ impl Replica {
         }
     }
 
-    /// Returns whether there may be more to do.
+    /// Compacts one step of the history if it is too large, and shrinks the catalog. Returns whether there may be more
+    /// to do.
     fn tidy(&self) -> Result<bool, StoreError> {
         let mut open = self.lock();
         let open = open.as_mut().filter(|_| self.failure().is_none()).ok_or_else(closed)?;
@@ -299,6 +300,8 @@ impl Replica {
 }
 
 impl Open {
+    /// Does the work of `Replica::apply` in one SQLite transaction, and returns the events. It also trims the history
+    /// to about `history` changes.
     fn apply(
         &mut self,
         changes: Vec<Change>,
@@ -309,10 +312,10 @@ impl Open {
     ) -> rusqlite::Result<Vec<Arc<Event>>> {
         let Catalog { db, at, projection, .. } = &mut self.catalog;
         let mut state = read_state(db)?;
-        let done = Revision(state.revision);
+        let already_applied = Revision(state.revision);
         let txn = db.transaction()?;
         let mut events = Vec::with_capacity(changes.len());
-        for Change { revision, key, value } in changes.into_iter().filter(|change| change.revision > done) {
+        for Change { revision, key, value } in changes.into_iter().filter(|change| change.revision > already_applied) {
             let previous = query::get(&txn, &key)?;
             if value.is_none() && previous.is_none() {
                 continue;
@@ -322,7 +325,7 @@ impl Open {
             events.push(Arc::new(event));
         }
         for AuditBatch { revision, entries } in
-            audit_batches.into_iter().filter(|audit_batches| audit_batches.revision > done)
+            audit_batches.into_iter().filter(|batch| batch.revision > already_applied)
         {
             audit_log::append(&txn, revision.0, entries)?;
         }
@@ -449,6 +452,7 @@ impl Filling {
     }
 }
 
+/// Adds a new key and its projected rows, without a history entry.
 fn insert(db: &Connection, projection: Projection, kv: &KeyValue) -> rusqlite::Result<()> {
     db.prepare_cached("INSERT INTO fv_objects (key, value, create_revision, mod_revision) VALUES (?1, ?2, ?3, ?4)")?
         .execute(rusqlite::params![

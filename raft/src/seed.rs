@@ -118,13 +118,14 @@ impl Seeding {
         self.insert(key, value).map_err(|source| SeedError::Catalog { path: self.path.clone(), source })
     }
 
+    /// Stores a key with its projected rows, and commits after every `ROWS_PER_TXN` keys.
     fn insert(&mut self, key: &str, value: &[u8]) -> rusqlite::Result<()> {
-        let at = signed(self.seed.revision.0);
+        let revision = signed(self.seed.revision.0);
         self.db
             .prepare_cached(
                 "INSERT INTO fv_objects (key, value, create_revision, mod_revision) VALUES (?1, ?2, ?3, ?3)",
             )?
-            .execute(params![key.as_bytes(), value, at])?;
+            .execute(params![key.as_bytes(), value, revision])?;
         replace_rows(&self.db, self.seed.projection, key, None, Some(value))?;
         self.open_rows += 1;
         if self.open_rows == ROWS_PER_TXN {
@@ -139,14 +140,15 @@ impl Seeding {
         let Self { seed, db, path, .. } = self;
         let Seed { dir, node_id, cluster_id, address, revision, .. } = seed;
         let leader = LeaderId { term: 1, node_id };
-        let at = LogId { leader_id: leader, index: INDEX };
-        let alone = Membership::new(vec![[node_id].into()], BTreeMap::from([(node_id, BasicNode::new(address))]))
-            .map_err(|error| SeedError::Membership { reason: format!("{error:?}") })?;
+        let log_id = LogId { leader_id: leader, index: INDEX };
+        let single_voter =
+            Membership::new(vec![[node_id].into()], BTreeMap::from([(node_id, BasicNode::new(address))]))
+                .map_err(|error| SeedError::Membership { reason: format!("{error:?}") })?;
         let position = Position {
             revision: revision.0,
             compacted: revision.0,
-            applied: Some(at),
-            membership: StoredMembership::new(Some(at), alone),
+            applied: Some(log_id),
+            membership: StoredMembership::new(Some(log_id), single_voter),
         };
         let catalog = |source| SeedError::Catalog { path: path.clone(), source };
         write_state(&db, &position.encode()).map_err(catalog)?;
@@ -159,7 +161,7 @@ impl Seeding {
         snapshot::build(&db, &snapshots).map_err(failed)?;
         db.close().map_err(|(_, source)| catalog(source))?;
         shutdown_checksum::write_checksum(&path).map_err(failed)?;
-        log::seed(&dir.join(LOG), &Vote { leader_id: leader, committed: true }, at)?;
+        log::seed(&dir.join(LOG), &Vote { leader_id: leader, committed: true }, log_id)?;
         marker::write(&dir, node_id, &cluster_id)?;
         marker::sync_dir(&dir).map_err(failed)
     }

@@ -85,16 +85,16 @@ fn vote_response_out(response: &VoteResponse<TypeConfig>) -> v1::PeerVoteRespons
 impl PeerServer {
     /// Refuses a call that was meant for another node.
     fn check<T>(&self, request: &Request<T>) -> Result<&Raft, Status> {
-        let named = |name: &str| request.metadata().get(name).and_then(|value| value.to_str().ok());
-        if named(PEER_METADATA_CLUSTER) != Some(self.inner.peers.cluster.as_str()) {
+        let metadata_value = |name: &str| request.metadata().get(name).and_then(|value| value.to_str().ok());
+        if metadata_value(PEER_METADATA_CLUSTER) != Some(self.inner.peers.cluster.as_str()) {
             return Err(Status::permission_denied("this node belongs to another cluster"));
         }
-        if named(PEER_METADATA_TO).and_then(|id| id.parse().ok()) != Some(self.inner.peers.self_id) {
+        if metadata_value(PEER_METADATA_TO).and_then(|id| id.parse().ok()) != Some(self.inner.peers.self_id) {
             let id = self.inner.peers.self_id;
             return Err(Status::permission_denied(format!("the call is for another node: this is node {id}")));
         }
-        let from = named(PEER_METADATA_FROM).unwrap_or("?");
-        self.inner.peers.check_protocol(from, named(PEER_METADATA_PROTOCOL).unwrap_or("1"))?;
+        let from = metadata_value(PEER_METADATA_FROM).unwrap_or("?");
+        self.inner.peers.check_protocol(from, metadata_value(PEER_METADATA_PROTOCOL).unwrap_or("1"))?;
         self.inner.was_called.store(true, std::sync::atomic::Ordering::Relaxed);
         Ok(&self.inner.raft)
     }
@@ -106,6 +106,8 @@ impl PeerServer {
         self.inner.shared.health.failure().map_or(Ok(raft), |failure| Err(stopped(failure)))
     }
 
+    /// Receives a snapshot into a temporary file, and verifies its length and checksum. Returns it with the sender's
+    /// vote. Refuses it if the disk lacks room.
     async fn receive_snapshot(
         &self,
         mut parts: Streaming<v1::PeerSnapshotPart>,
@@ -154,6 +156,7 @@ fn disk(error: std::io::Error) -> Status {
     Status::internal(format!("cannot store the snapshot: {error}"))
 }
 
+/// The next part of a snapshot, or `None` at the end of the stream. Fails if it is empty or does not arrive in time.
 async fn next_part(
     parts: &mut Streaming<v1::PeerSnapshotPart>,
 ) -> Result<Option<v1::peer_snapshot_part::Part>, Status> {
@@ -268,11 +271,11 @@ impl PeerService for PeerServer {
         use v1::peer_propose_result::Result as Out;
         let raft = self.check(&request)?;
         let commands = request.into_inner().commands.into_iter().map(Command).collect();
-        let fates = write_here(raft, commands, self.inner.timings.request).await;
-        let results = fates
+        let outcomes = write_here(raft, commands, self.inner.timings.request).await;
+        let results = outcomes
             .into_iter()
-            .map(|fate| v1::PeerProposeResult {
-                result: Some(match fate {
+            .map(|outcome| v1::PeerProposeResult {
+                result: Some(match outcome {
                     ProposalOutcome::Applied(applied) => Out::Applied(applied_out(applied)),
                     ProposalOutcome::NotLeader => Out::NotLeader(true),
                     ProposalOutcome::Unknown(reason) => Out::Unknown(reason),

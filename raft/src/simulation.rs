@@ -80,6 +80,7 @@ pub(crate) fn current() -> Option<Rc<dyn Observer>> {
     CURRENT.with(|current| current.borrow().clone())
 }
 
+/// Reports an event to this thread's observer. `what` is called only if there is one.
 pub(crate) fn seen(what: impl FnOnce() -> Seen) {
     if let Some(observer) = current() {
         observer.seen(what());

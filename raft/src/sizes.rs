@@ -27,12 +27,14 @@ impl Sizes {
         }
     }
 
+    /// Forgets the records up to `number`. A run that also has later records is kept whole.
     pub fn remove_up_to(&mut self, number: u64) {
         while let Some(run) = self.runs.pop_front_if(|run| run.last <= number) {
             self.total -= run.bytes;
         }
     }
 
+    /// Forgets the records from `number` on. A run that also has earlier records is dropped whole.
     pub fn remove_from(&mut self, number: u64) {
         while let Some(run) = self.runs.pop_back_if(|run| run.last >= number) {
             self.total -= run.bytes;

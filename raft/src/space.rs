@@ -123,12 +123,14 @@ impl Space {
         self.0.state.locked()
     }
 
+    /// The sizes of this hub's volume. A recent measurement is reused, as is the last one while measuring is paused.
+    /// `None` if the sizes are unknown.
     pub(crate) fn volume(&self) -> Option<Volume> {
         let dir = self.0.dir.as_ref()?;
-        let known = self.state().measured;
+        let last_measured = self.state().measured;
         let measuring = self.0.measuring.try_read();
         let is_paused = matches!(measuring, Err(TryLockError::WouldBlock));
-        if let Some((_, volume)) = known.filter(|(at, _)| is_paused || at.elapsed() < FRESH) {
+        if let Some((_, volume)) = last_measured.filter(|(measured_at, _)| is_paused || measured_at.elapsed() < FRESH) {
             return volume;
         }
         let volume = Volume::measure(dir, self.0.catalog.load(Ordering::Relaxed));
@@ -136,8 +138,10 @@ impl Space {
         volume
     }
 
-    /// Keeps the present measurement until the guard is dropped. While one snapshot replaces another, the space of the old
-    /// one is neither free nor counted as reserved, and a measurement would refuse every team's writes.
+    /// Keeps the present measurement until the guard is dropped.
+    ///
+    /// While one snapshot replaces another, the space of the old one is neither free nor counted as reserved, and a
+    /// measurement would refuse every team's writes.
     pub(crate) fn pause_measuring(&self) -> RwLockWriteGuard<'_, ()> {
         self.volume();
         self.0.measuring.write().ignore_poison()
@@ -219,6 +223,7 @@ impl Space {
     /// # Errors
     /// If a hub lacks the room.
     pub fn admit_files(&self, bytes: u64) -> Result<(), NoSpace> {
+        // A large write must leave the whole margin free, and a small one a quarter of it.
         self.take(&self.rooms(), bytes, if bytes > SMALL_BYTES { 1 } else { 4 })
     }
 
@@ -229,6 +234,7 @@ impl Space {
     /// If this hub lacks the room.
     pub fn admit_local_files(&self, bytes: u64) -> Result<(), NoSpace> {
         let own = self.room().map(|room| (None, room));
+        // A large write must leave half of the margin free, and a small one an eighth.
         self.take(own.as_slice(), bytes, if bytes > SMALL_BYTES { 2 } else { 8 })
     }
 
@@ -266,6 +272,7 @@ impl Space {
         self.0.catalog.store(bytes, Ordering::Relaxed);
     }
 
+    /// Counts `bytes` as being written until the returned guard is dropped.
     pub(crate) fn writing(&self, bytes: u64) -> Writing<'_> {
         self.0.in_flight.fetch_add(bytes, Ordering::Relaxed);
         Writing { total: &self.0.in_flight, bytes }

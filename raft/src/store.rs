@@ -127,12 +127,12 @@ impl StoreError {
         Self::Unavailable { reason: reason.into(), retry_after: RETRY_AFTER }
     }
 
-    /// This node has stopped.
+    /// The error for a request to a node that has stopped because of `failure`.
     pub(crate) fn stopped(failure: &Failure) -> Self {
         Self::unavailable(format!("this hub has stopped: {failure}"))
     }
 
-    /// The local database failed.
+    /// Wraps an error of the local database.
     pub fn storage(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         Self::Storage(error.into())
     }
@@ -238,7 +238,7 @@ pub fn check_txn(txn: &Txn) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Whether a key may be stored.
+/// Checks that a key may be stored: it must be neither empty nor too long.
 pub fn check_key(key: &str) -> Result<(), StoreError> {
     if key.is_empty() {
         return Err(StoreError::Malformed { reason: "the key is empty".into() });

@@ -118,8 +118,12 @@ impl Peers {
 
     /// A client for node `id`.
     pub async fn client(&self, id: u64, address: &str) -> Result<PeerServiceClient<Channel>, ConnectError> {
-        let known = self.channels().get(&id).filter(|(known, _)| known == address).map(|(_, channel)| channel.clone());
-        let channel = match known {
+        let cached = self
+            .channels()
+            .get(&id)
+            .filter(|(cached_address, _)| cached_address == address)
+            .map(|(_, channel)| channel.clone());
+        let channel = match cached {
             Some(channel) => channel,
             None => {
                 let channel = self.connector.connect(id, address).await?;
@@ -142,9 +146,9 @@ impl Peers {
              federation must run versions with the same protocol",
             self.self_id
         );
-        let mut received = self.last_warning.locked();
-        if received.is_none_or(|received| received.elapsed() > WARN_INTERVAL) {
-            *received = Some(std::time::Instant::now());
+        let mut last_warning = self.last_warning.locked();
+        if last_warning.is_none_or(|time| time.elapsed() > WARN_INTERVAL) {
+            *last_warning = Some(std::time::Instant::now());
             tracing::error!("{message}");
         }
         Err(tonic::Status::failed_precondition(message))
@@ -235,6 +239,7 @@ pub struct PeerNetwork {
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
+/// Reports a malformed response as a network error.
 fn shape(error: ShapeError) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::new(&error))
 }
@@ -244,6 +249,8 @@ impl PeerNetwork {
         self.peers.client(self.id, &self.address).await.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
+    /// Converts a failed call to Raft's error. If the peer is unavailable, its channel is dropped, so that the next
+    /// call reconnects.
     fn failed(&self, status: &tonic::Status) -> RPCError<TypeConfig> {
         if status.code() == tonic::Code::Unavailable {
             self.peers.forget(self.id);
@@ -275,6 +282,8 @@ impl PeerNetwork {
         outcome
     }
 
+    /// Sends the append requests of `input` over one gRPC stream, and returns the stream of results. That ends after an
+    /// error or a refusal, or if the peer stops responding to outstanding requests.
     async fn stream<'s, S>(&'s self, mut input: S) -> Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -282,8 +291,8 @@ impl PeerNetwork {
         // openraft applies its back-off when the next request is polled. Poll before connecting, or a refused
         // connection would skip the back-off and be retried thousands of times a second.
         let Some(first) = input.next().await else { return Ok(Box::pin(futures::stream::empty())) };
-        let owed = Arc::new(AtomicUsize::new(0));
-        let sent = Arc::clone(&owed);
+        let outstanding = Arc::new(AtomicUsize::new(0));
+        let sent = Arc::clone(&outstanding);
         let requests = futures::stream::iter([first]).chain(input).map(move |request| {
             sent.fetch_add(1, Ordering::Relaxed);
             append_out(request)
@@ -295,14 +304,14 @@ impl PeerNetwork {
         let responses = opened.await?;
         // The state becomes `None` after an error, which ends the stream.
         Ok(Box::pin(futures::stream::unfold(Some(responses), move |state| {
-            let owed = Arc::clone(&owed);
+            let outstanding = Arc::clone(&outstanding);
             async move {
                 let mut responses = state?;
-                let mut late = false;
+                let mut has_timed_out_once = false;
                 loop {
                     match tokio::time::timeout(STALLED, responses.message()).await {
                         Ok(Ok(Some(response))) => {
-                            owed.fetch_sub(1, Ordering::Relaxed);
+                            outstanding.fetch_sub(1, Ordering::Relaxed);
                             return match append_in(response) {
                                 Ok(result) => {
                                     let next = result.is_ok().then_some(responses);
@@ -313,8 +322,8 @@ impl PeerNetwork {
                         }
                         Ok(Ok(None)) => return None,
                         Ok(Err(status)) => return Some((Err(self.failed(&status)), None)),
-                        Err(_) if owed.load(Ordering::Relaxed) == 0 => late = false,
-                        Err(_) if !late => late = true,
+                        Err(_) if outstanding.load(Ordering::Relaxed) == 0 => has_timed_out_once = false,
+                        Err(_) if !has_timed_out_once => has_timed_out_once = true,
                         Err(_) => {
                             self.peers.forget(self.id);
                             return Some((Err(self.timeout_error("log entries")), None));
@@ -478,6 +487,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     }
 }
 
+/// Sends the header and then the contents of a snapshot to `parts`, in chunks. Stops early, without an error, if the
+/// receiver is dropped.
 async fn read_parts(
     header: v1::PeerSnapshotHeader,
     snapshot: SnapshotFile,

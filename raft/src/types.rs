@@ -86,6 +86,7 @@ pub fn vote_out(vote: &Vote) -> v1::RaftVote {
     v1::RaftVote { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
 }
 
+/// Decodes a required vote. `message` names the enclosing message, for the error if the vote is missing.
 pub fn vote_in(vote: Option<v1::RaftVote>, message: &'static str) -> Result<Vote, ShapeError> {
     let vote = vote.ok_or(missing(message, "vote"))?;
     Ok(Vote { leader_id: LeaderId { term: vote.term, node_id: vote.node }, committed: vote.committed })
@@ -102,6 +103,7 @@ pub fn membership_out(membership: &Membership<u64, BasicNode>) -> v1::RaftMember
     }
 }
 
+/// Decodes a membership. An empty one belongs to a node that has not been initialized.
 pub fn membership_in(membership: v1::RaftMembership) -> Result<Membership<u64, BasicNode>, ShapeError> {
     let configs: Vec<BTreeSet<u64>> =
         membership.configs.into_iter().map(|config| config.voters.into_iter().collect()).collect();

@@ -28,6 +28,7 @@ pub fn open(path: &Path, busy: Duration) -> rusqlite::Result<Connection> {
     Ok(db)
 }
 
+/// Runs a pragma that returns a number of pages, and converts that to bytes.
 fn bytes(db: &Connection, pragma: &str) -> rusqlite::Result<u64> {
     db.prepare_cached(pragma)?.query_row([], |row| row.get(0)).map(|pages| unsigned(pages) * PAGE_BYTES)
 }
@@ -75,6 +76,7 @@ pub fn convert(path: &Path) -> bool {
     true
 }
 
+/// Replaces the database with a copy that has incremental vacuum enabled. Fails if the disk lacks room for the copy.
 fn rewrite(path: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let dir = path.parent().unwrap_or(Path::new("."));
     let db = Connection::open_with_flags_and_vfs(path, OpenFlags::default(), DATABASE_VFS)?;

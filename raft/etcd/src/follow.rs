@@ -62,13 +62,14 @@ async fn checked_meta(inner: &Inner) -> Result<(Meta, String), StoreError> {
         let prefix = inner.keys.prefix();
         return Err(StoreError::unavailable(format!("etcd has {found} at {prefix}, not {}", inner.fleet)));
     }
-    let here = inner.replica.revision();
-    if meta.at < here {
-        return Err(revision_decreased(here, meta.at));
+    let local_revision = inner.replica.revision();
+    if meta.at < local_revision {
+        return Err(revision_decreased(local_revision, meta.at));
     }
     Ok((meta, inner.source(cluster)))
 }
 
+/// Resyncs the catalog if it holds another history than etcd, and then applies the watch until that ends.
 async fn follow(inner: &Inner) -> Result<(), StoreError> {
     let (mut meta, mut source) = checked_meta(inner).await?;
     while inner.replica.source() != source {
@@ -76,11 +77,11 @@ async fn follow(inner: &Inner) -> Result<(), StoreError> {
         // The watch starts after the resync, so read the metadata again: it may have changed during the resync.
         (meta, source) = checked_meta(inner).await?;
     }
-    let forget = meta.compacted;
+    let compacted = meta.compacted;
     let newest = meta.at;
     inner.meta.send_replace(meta);
-    let here = inner.replica.revision();
-    inner.replica.apply(Vec::new(), Vec::new(), here, Some(forget)).await?;
+    let local_revision = inner.replica.revision();
+    inner.replica.apply(Vec::new(), Vec::new(), local_revision, Some(compacted)).await?;
 
     let current = inner.link.connection(inner.deadline()).await?;
     let followed = watch(inner, &current, &source, newest).await;
@@ -95,33 +96,37 @@ pub(crate) fn revision_decreased(from: Revision, to: Revision) -> StoreError {
     StoreError::unavailable(what)
 }
 
+/// Applies etcd's changes to the catalog until the watch fails or goes silent. The hub has caught up once it reaches
+/// `newest`.
+///
+/// If etcd has compacted revisions that this hub missed, it resyncs the catalog and returns.
 async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision) -> Result<(), StoreError> {
     let started = inner.replica.revision();
     let (mut requests, mut answers) = Box::pin(begin(inner, current, started)).await?.split();
     let mut feed = Feed { inner, pending: Vec::new() };
-    let mut asked = inner.asked.subscribe();
-    asked.mark_unchanged();
-    let mut unanswered: Option<Instant> = Some(Instant::now());
+    let mut progress_wanted = inner.asked.subscribe();
+    progress_wanted.mark_unchanged();
+    let mut unanswered_since: Option<Instant> = Some(Instant::now());
     loop {
         if inner.replica.revision() >= newest {
             inner.caught_up.send_if_modified(|caught_up| !std::mem::replace(caught_up, true));
         }
         let behind = !*inner.caught_up.borrow();
-        let silent_at = unanswered.map(|since| since + IDLE_TIMEOUT);
+        let silent_at = unanswered_since.map(|since| since + IDLE_TIMEOUT);
         let answer = tokio::select! {
             answer = answers.message() => answer,
-            changed = asked.changed() => {
+            changed = progress_wanted.changed() => {
                 if changed.is_err() {
                     return Ok(());
                 }
                 request_progress(&mut requests).await;
-                unanswered.get_or_insert_with(Instant::now);
+                unanswered_since.get_or_insert_with(Instant::now);
                 continue;
             }
             // Request progress here too: after a start there may be no reader to request it.
             () = tokio::time::sleep(PROGRESS_INTERVAL), if behind => {
                 request_progress(&mut requests).await;
-                unanswered.get_or_insert_with(Instant::now);
+                unanswered_since.get_or_insert_with(Instant::now);
                 continue;
             }
             () = tokio::time::sleep_until(silent_at.unwrap_or_else(Instant::now)), if silent_at.is_some() => {
@@ -130,7 +135,7 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
         };
         let lost = |error| StoreError::unavailable(format!("the watch failed: {}", status(error).message()));
         let Some(answer) = answer.map_err(lost)? else { return Err(StoreError::unavailable("the watch ended")) };
-        unanswered = None;
+        unanswered_since = None;
         if answer.compact_revision() > 0 {
             let missed = revision(answer.compact_revision());
             tracing::warn!(
@@ -152,6 +157,7 @@ async fn request_progress(requests: &mut WatchRequestSender) {
     let _ = timeout(PROGRESS_INTERVAL, requests.request_progress()).await;
 }
 
+/// Starts a watch on all keys of the fleet, from the revision that follows `after`.
 async fn begin(inner: &Inner, current: &Current, after: Revision) -> Result<WatchStream, StoreError> {
     let KeyRange { start: key, end: range_end } = inner.keys.all();
     let options = WatchOptions::new()
@@ -173,6 +179,8 @@ struct Feed<'a> {
 }
 
 impl Feed<'_> {
+    /// Applies the complete revisions of one watch response. The last revision of a fragment waits for the next
+    /// response.
     async fn take(&mut self, answer: WatchResponse) -> Result<(), StoreError> {
         if answer.events().is_empty() && self.pending.is_empty() {
             if answer.created() {
@@ -192,10 +200,12 @@ impl Feed<'_> {
         self.apply(&events).await
     }
 
+    /// Applies the events of whole revisions: data and audit entries go to the catalog, and the rest updates the
+    /// fleet's metadata.
     async fn apply(&self, events: &[Event]) -> Result<(), StoreError> {
         let inner = self.inner;
-        let known = inner.meta.borrow().clone();
-        let mut meta = known.clone();
+        let old_meta = inner.meta.borrow().clone();
+        let mut meta = old_meta.clone();
         let mut changes = Vec::with_capacity(events.len());
         let mut audit_batches = Vec::new();
         let mut upto = Revision(0);
@@ -219,8 +229,8 @@ impl Feed<'_> {
                 _ => {}
             }
         }
-        let forget = (meta.compacted > known.compacted).then_some(meta.compacted);
-        inner.replica.apply(changes, audit_batches, upto, forget).await?;
+        let newly_compacted = (meta.compacted > old_meta.compacted).then_some(meta.compacted);
+        inner.replica.apply(changes, audit_batches, upto, newly_compacted).await?;
         inner.meta.send_if_modified(|current| {
             let changed = *current != meta;
             *current = meta;
@@ -248,6 +258,7 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
                 }
                 page => page?,
             };
+            // The first page is read at the newest revision, and all later pages at that same one.
             if at == 0 {
                 let header = header(page.header())?;
                 if inner.source(header.cluster_id()) != source {

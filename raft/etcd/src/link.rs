@@ -202,7 +202,7 @@ impl Link {
     }
 
     /// Retries `call` until it succeeds, a retry would be unsafe, or the deadline passes.
-    pub async fn call<T, F, Fut>(&self, deadline: Instant, asked: RequestKind, call: F) -> Result<T, StoreError>
+    pub async fn call<T, F, Fut>(&self, deadline: Instant, kind: RequestKind, call: F) -> Result<T, StoreError>
     where
         F: Fn(Arc<Current>) -> Fut,
         Fut: Future<Output = Result<T, Error>>,
@@ -213,13 +213,13 @@ impl Link {
                 Err(fault) => fault,
                 Ok(current) => {
                     let number = current.number;
-                    let until = match asked {
+                    let until = match kind {
                         RequestKind::Read => deadline.min(Instant::now() + READ),
                         RequestKind::Write { .. } => deadline,
                     };
                     let fault = match timeout_at(until, Box::pin(call(current))).await {
                         Ok(Ok(done)) => return Ok(done),
-                        Ok(Err(error)) => fault(&status(error), asked),
+                        Ok(Err(error)) => fault(&status(error), kind),
                         Err(_) => Fault::Unknown("etcd did not answer in time".to_owned()),
                     };
                     match &fault {
@@ -230,7 +230,7 @@ impl Link {
                     fault
                 }
             };
-            let reason = match (fault, asked) {
+            let reason = match (fault, kind) {
                 (Fault::Refused(error), _) => return Err(error),
                 (Fault::Unknown(reason), RequestKind::Write { .. }) => {
                     return Err(StoreError::UnknownOutcome { reason });
@@ -272,13 +272,14 @@ fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, t
     }
     let host = target.host.clone();
     let port = target.port;
+    // The connector can take the host only once, so any attempt to reconnect fails.
     let mut unused = Some(host);
     let mut host_once = move || unused.take().ok_or_else(|| std::io::Error::other("the connection was closed"));
     let tls = if target.tls { tls } else { None };
     let Some(tls) = tls else {
         return Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
             let host = host_once();
-            async move { limited(connect(&host?, port)).await.map(TokioIo::new) }
+            async move { with_connect_timeout(connect(&host?, port)).await.map(TokioIo::new) }
         })));
     };
     Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
@@ -290,7 +291,7 @@ fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, t
                 let name = ServerName::try_from(host.clone()).map_err(std::io::Error::other)?;
                 TlsConnector::from(tls).connect(name, connect(&host, port).await?).await
             };
-            limited(secured).await.map(TokioIo::new)
+            with_connect_timeout(secured).await.map(TokioIo::new)
         }
     })))
 }
@@ -301,7 +302,7 @@ async fn connect(host: &str, port: u16) -> std::io::Result<TcpStream> {
     Ok(socket)
 }
 
-async fn limited<T>(connecting: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
+async fn with_connect_timeout<T>(connecting: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
     tokio::time::timeout(CONNECT, connecting).await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
 }
 
@@ -322,7 +323,7 @@ fn connect_fault(status: &Status) -> Fault {
 }
 
 /// Classifies an etcd error by its message, as etcd's own client does.
-fn fault(status: &Status, asked: RequestKind) -> Fault {
+fn fault(status: &Status, kind: RequestKind) -> Fault {
     let message = status.message();
     let mentions = |text: &str| message.contains(text);
     if never_sent(status) {
@@ -340,7 +341,7 @@ fn fault(status: &Status, asked: RequestKind) -> Fault {
     if mentions("decoded message length too large") {
         return Fault::Refused(StoreError::TooLarge { what: "etcd's answer", size: MAX_ANSWER + 1, limit: MAX_ANSWER });
     }
-    if let RequestKind::Write { ops, bytes } = asked {
+    if let RequestKind::Write { ops, bytes } = kind {
         if mentions("request is too large") || mentions("message larger than max") {
             let what = "the transaction";
             return Fault::Refused(StoreError::TooLarge { what, size: bytes, limit: REQUEST_BYTES });

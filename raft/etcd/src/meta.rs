@@ -38,6 +38,7 @@ pub(crate) struct Meta {
 }
 
 impl Meta {
+    /// Applies the write of a metadata key, or its deletion if `kv` is `None`. Other keys are ignored.
     pub fn change(&mut self, key: &Key<'_>, kv: Option<&KeyValue>) {
         match key {
             Key::Fleet => self.fleet = kv.map(|kv| String::from_utf8_lossy(kv.value()).into_owned()),

@@ -49,16 +49,18 @@ async fn hold(inner: &Inner, cancel: &CancellationToken) -> Result<(), StoreErro
     let asked_at = Instant::now();
     let lease = grant(inner).await?;
     let mut good_until = asked_at + LEASE - MARGIN;
-    let held = keep_lease_alive(inner, lease, &mut good_until, cancel).await;
+    let outcome = keep_lease_alive(inner, lease, &mut good_until, cancel).await;
     publish(inner, None);
-    if held.is_ok() {
+    if outcome.is_ok() {
         let call = |current: Arc<Current>| async move { current.leases.clone().revoke(lease).await };
         // If revoking fails, the lease expires anyway.
         let _ = inner.link.call(Instant::now() + REVOKE_TIMEOUT, RequestKind::Read, call).await;
     }
-    held
+    outcome
 }
 
+/// Registers this hub, and then renews the lease and campaigns for leadership until cancelled. Each renewal advances
+/// `good_until`. Fails once the lease may have expired.
 async fn keep_lease_alive(
     inner: &Inner,
     lease: i64,
@@ -94,6 +96,7 @@ async fn keep_lease_alive(
     }
 }
 
+/// Obtains a new lease from etcd, and returns its id.
 async fn grant(inner: &Inner) -> Result<i64, StoreError> {
     let ttl = i64::try_from(LEASE.as_secs()).unwrap_or(5);
     let call = |current: Arc<Current>| async move { current.leases.clone().grant(ttl, None).await };
@@ -147,14 +150,14 @@ async fn campaign(inner: &Inner, leader: Option<Leader>, lease: i64, deadline: I
 /// knows no leader, since it would not hear of a change.
 fn publish(inner: &Inner, lease: Option<i64>) {
     let leader = if lease.is_some() { inner.meta.borrow().leader } else { None };
-    let now = Leadership {
+    let latest = Leadership {
         leader: leader.map(|leader| leader.id),
         is_self: leader.is_some_and(|leader| leader.id == inner.id && Some(leader.lease) == lease),
         term: leader.map_or(Revision(0), |leader| leader.created).0,
     };
     inner.leadership.send_if_modified(|current| {
         // Without a leader the term is unchanged.
-        let now = Leadership { term: now.term.max(current.term), ..now };
-        std::mem::replace(current, now) != now
+        let latest = Leadership { term: latest.term.max(current.term), ..latest };
+        std::mem::replace(current, latest) != latest
     });
 }

@@ -46,6 +46,8 @@ pub(crate) async fn barrier(inner: &Inner) -> Result<(), StoreError> {
     applied(inner, newest, deadline).await
 }
 
+/// Waits until the catalog has reached the revision `newest`. If no event brings it there soon, the watch is asked for
+/// a progress notification.
 async fn applied(inner: &Inner, newest: Revision, deadline: Instant) -> Result<(), StoreError> {
     let mut revisions = inner.replica.revisions();
     let mut patience = EVENT_TIMEOUT;
@@ -80,13 +82,13 @@ pub(crate) async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
 pub(crate) async fn newest(inner: &Inner) -> Result<Revision, StoreError> {
     // Read the catalog's revision before the request, because the watch can advance the catalog past the response's
     // revision while the request is in flight.
-    let here = inner.replica.revision();
+    let local_revision = inner.replica.revision();
     let key = inner.keys.meta("fleet");
     let answer = inner.range(&key, &GetOptions::new().with_keys_only()).await?;
     let header = header(answer.header())?;
     let newest = revision(header.revision());
-    if newest < here {
-        return Err(revision_decreased(here, newest));
+    if newest < local_revision {
+        return Err(revision_decreased(local_revision, newest));
     }
     let source = inner.replica.source();
     if !source.is_empty() && source != inner.source(header.cluster_id()) {

@@ -64,6 +64,7 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    /// Parses `http://HOST:PORT` or `https://HOST:PORT`. An IPv6 address may be in brackets.
     fn parse(endpoint: &str) -> Result<Self, SettingsError> {
         let wrong = || SettingsError::Endpoint { endpoint: endpoint.to_owned() };
         let (tls, rest) = match endpoint.split_once("://") {

@@ -175,22 +175,22 @@ impl EtcdStore {
     pub async fn hand_over(&self, within: Duration) -> bool {
         let inner = &self.inner;
         let alone = inner.meta.borrow().hubs.keys().all(|id| *id == inner.id);
-        let Some(own) = inner.meta.borrow().leader.filter(|leader| leader.id == inner.id && !alone) else {
+        let Some(own_leadership) = inner.meta.borrow().leader.filter(|leader| leader.id == inner.id && !alone) else {
             return true;
         };
         // The other hubs campaign when the leader key disappears. This hub does not campaign until the time is up.
         let until = Instant::now() + within;
         inner.yields_until.send_replace(Some(until));
         let key = inner.keys.meta("leader");
-        let request = Write::new(vec![unchanged(key.clone(), own.created)], vec![delete(key)]);
+        let request = Write::new(vec![unchanged(key.clone(), own_leadership.created)], vec![delete(key)]);
         let mut meta = inner.meta.subscribe();
-        let other = meta.wait_for(|meta| meta.leader.is_some_and(|leader| leader.id != inner.id));
-        let taken = match inner.write(request, until).await {
-            Ok(_) => matches!(tokio::time::timeout_at(until, other).await, Ok(Ok(_))),
+        let other_leader = meta.wait_for(|meta| meta.leader.is_some_and(|leader| leader.id != inner.id));
+        let has_successor = match inner.write(request, until).await {
+            Ok(_) => matches!(tokio::time::timeout_at(until, other_leader).await, Ok(Ok(_))),
             Err(_) => false,
         };
         inner.yields_until.send_replace(None);
-        taken
+        has_successor
     }
 
     /// Revokes the lease and stops.
@@ -245,6 +245,8 @@ async fn claim(inner: &Inner, first: bool) -> Result<(), OpenError> {
 }
 
 impl EtcdStore {
+    /// The outcome of a transaction that etcd refused at revision `at`: the first key whose comparison failed, with its
+    /// value then.
     async fn conflict(&self, txn: &Txn, answer: &TxnResponse, at: i64) -> Result<TxnOutcome, StoreError> {
         let Some(failed) = first_failed(&txn.compares, &answer.op_responses()) else {
             return Err(StoreError::unavailable("etcd refused a transaction although its comparisons are satisfied"));

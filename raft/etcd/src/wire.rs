@@ -181,7 +181,7 @@ fn keys_only(key: Vec<u8>) -> TxnOp {
     TxnOp::get(key, Some(GetOptions::new().with_keys_only()))
 }
 
-/// The key does not exist.
+/// A comparison that holds if the key does not exist.
 pub(crate) fn absent(key: Vec<u8>) -> etcd::Compare {
     etcd::Compare::create_revision(key, CompareOp::Equal, 0)
 }
@@ -190,11 +190,12 @@ fn present(key: Vec<u8>) -> etcd::Compare {
     etcd::Compare::create_revision(key, CompareOp::Greater, 0)
 }
 
-/// The key's mod revision is `revision`; 0 means that it does not exist.
+/// A comparison that holds if the key's mod revision is `revision`; 0 means that it does not exist.
 pub(crate) fn unchanged(key: Vec<u8>, revision: Revision) -> etcd::Compare {
     etcd::Compare::mod_revision(key, CompareOp::Equal, signed(revision))
 }
 
+/// A write of `key` that is attached to `lease`, or to no lease if that is 0.
 pub(crate) fn put(key: Vec<u8>, value: impl Into<Vec<u8>>, lease: i64) -> TxnOp {
     TxnOp::put(key, value, Some(PutOptions::new().with_lease(lease)))
 }
@@ -233,7 +234,7 @@ pub(crate) fn key_value(key: &str, kv: &etcd::KeyValue) -> KeyValue {
     }
 }
 
-/// etcd's revisions are signed and never negative.
+/// Converts one of etcd's revisions, which are signed but never negative.
 pub(crate) fn revision(number: i64) -> Revision {
     Revision(u64::try_from(number).unwrap_or(0))
 }

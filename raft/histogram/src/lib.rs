@@ -23,6 +23,7 @@ pub struct Histogram<T = ()> {
     of: PhantomData<T>,
 }
 
+/// The index of the bucket for `value`, chosen by its power of two and the `FINE_BITS` bits after its leading one.
 fn bucket(value: u64) -> usize {
     let Ok(small) = usize::try_from(value) else { return BUCKETS - 1 };
     if small < FINE {

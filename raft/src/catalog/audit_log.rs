@@ -72,6 +72,7 @@ pub fn append(db: &Connection, revision: u64, entries: Vec<Entry>) -> rusqlite::
     Ok(())
 }
 
+/// Stores a record, and returns it as the new head of the chain.
 fn insert(db: &Connection, record: &Record) -> rusqlite::Result<Head> {
     let entry = &record.entry;
     // Group names are printable ASCII, so their JSON encoding is canonical.
@@ -103,9 +104,9 @@ fn insert(db: &Connection, record: &Record) -> rusqlite::Result<Head> {
 
 /// Prunes up to twice [`PRUNE_INTERVAL`] records that exceed the age or count limit. Returns the last one pruned.
 fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Option<Head>> {
-    let too_many = newest.saturating_sub(MAX_RECORDS);
+    let last_over_limit = newest.saturating_sub(MAX_RECORDS);
     let oldest_kept = now.checked_sub(SignedDuration::from_secs(MAX_AGE_SECONDS)).unwrap_or(Timestamp::MIN);
-    let mut due = None;
+    let mut last_pruned = None;
     {
         let mut oldest =
             db.prepare_cached("SELECT sequence, time, hash FROM fv_row_audit ORDER BY sequence LIMIT ?1")?;
@@ -116,16 +117,16 @@ fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Optio
             let sequence = unsigned(sequence);
             let is_old = time.parse::<Timestamp>().is_ok_and(|time| time < oldest_kept);
             // Always keep the newest record, from which the chain continues.
-            if sequence == newest || !(is_old || sequence <= too_many) {
+            if sequence == newest || !(is_old || sequence <= last_over_limit) {
                 break;
             }
-            due = Some(Head { sequence, hash: hash(row, 2)? });
+            last_pruned = Some(Head { sequence, hash: hash(row, 2)? });
         }
     }
-    if let Some(last) = due {
+    if let Some(last) = last_pruned {
         delete_up_to(db, last.sequence)?;
     }
-    Ok(due)
+    Ok(last_pruned)
 }
 
 /// Deletes the records up to `sequence`. The same transaction must append their checkpoint.

@@ -28,7 +28,7 @@ const FRAME_BYTES: u64 = 24 + PAGE_BYTES;
 /// The size of the WAL at which a checkpoint is due, if the volume's size is unknown.
 const DEFAULT_WAL_LIMIT: u64 = 16 << 20;
 /// How long a checkpoint waits for readers. The short wait lets only brief reads finish. The long wait applies once
-/// queries have been told to end.
+/// queries have been asked to end.
 const SHORT_WAIT: Duration = Duration::from_millis(20);
 const LONG_WAIT: Duration = Duration::from_millis(500);
 /// A large file is split into this many ranges, which are read concurrently. Each has at least `SMALLEST_RANGE` pages.
@@ -57,6 +57,7 @@ impl PageSums {
         Some(sums)
     }
 
+    /// Computes the checksums of all pages of `file`. A large file is read by several threads.
     fn measure(file: &File) -> io::Result<Self> {
         let mut sums = vec![[0; 4]; page_count(file)?];
         let range = sums.len().div_ceil(READERS).max(SMALLEST_RANGE);
@@ -76,16 +77,16 @@ impl PageSums {
     /// Reads the new pages of `file`, and those that the first `frames` frames of `wal` have replaced.
     fn update(&mut self, file: &File, wal: &File, frames: u64) -> io::Result<()> {
         let count = page_count(file)?;
-        let known = self.0.len().min(count);
+        let old_count = self.0.len().min(count);
         self.0.resize(count, [0; 4]);
-        read_sums(file, known, &mut self.0[known..])?;
+        read_sums(file, old_count, &mut self.0[old_count..])?;
         let mut replaced = BTreeSet::new();
         for frame in 0..frames {
             let mut number = [0; 4];
             wal.read_exact_at(&mut number, WAL_HEADER_BYTES + frame * FRAME_BYTES)?;
             replaced.insert(u32::from_be_bytes(number).saturating_sub(1) as usize);
         }
-        replaced.range(..known).try_for_each(|&page| read_sums(file, page, &mut self.0[page..=page]))
+        replaced.range(..old_count).try_for_each(|&page| read_sums(file, page, &mut self.0[page..=page]))
     }
 
     /// The saved form. Its length is fixed, so it can be overwritten in place, even on a full disk.
@@ -162,6 +163,8 @@ impl Checkpoints {
         self.attempt(db, true);
     }
 
+    /// Tries a checkpoint, and sets when the next one is due. If a large WAL threatens to fill the disk, running
+    /// queries are asked to end and the checkpoint waits longer for them.
     fn attempt(&mut self, db: &Connection, truncates: bool) {
         let bytes = wal_bytes(&self.path);
         let is_urgent =

@@ -137,6 +137,8 @@ impl Catalog {
         Self::open(dir, self.projection, self.generation + 1, None, &self.space)
     }
 
+    /// Opens or creates the catalog of one generation, and takes over its checkpoints. `sums` has the checksums of its
+    /// pages, if they are already known.
     fn open(
         dir: &Path,
         projection: Projection,
@@ -146,6 +148,7 @@ impl Catalog {
     ) -> Result<Self, MachineError> {
         let path = dir.join(file_name(generation));
         let open_error = |source| MachineError::Open { path: path.clone(), source };
+        // A conversion rewrites the file, which makes the known checksums obsolete.
         let sums = if vacuum::convert(&path) { None } else { sums };
         let db = schema::open_without_checkpoints(&path, projection).map_err(open_error)?;
         let at = Position::decode(read_state(&db).map_err(open_error)?)?;
@@ -183,10 +186,10 @@ impl Catalog {
         let Some(volume) = self.space.volume() else { return false };
         let _working = health.machine.begin();
         // While there is room, a few free pages are kept for the next writes.
-        let kept = if volume.room().is_low() { 128 << 10 } else { (volume.catalog / 8).max(2 << 20) };
+        let spare_bytes = if volume.room().is_low() { 128 << 10 } else { (volume.catalog / 8).max(2 << 20) };
         // Shrinking moves pages through the write-ahead log. So skip it while readers keep that log above its limit.
         let has_shrunk = !self.checkpoints.is_overdue()
-            && vacuum::unused_bytes(&self.db).is_ok_and(|unused| unused > kept)
+            && vacuum::unused_bytes(&self.db).is_ok_and(|unused| unused > spare_bytes)
             && vacuum::shrink(&self.db, SHRINK_PAGES).unwrap_or(false);
         if has_shrunk {
             self.after_commit();
@@ -201,11 +204,11 @@ impl Catalog {
     /// Removes the catalog files of all generations except `keep`.
     pub fn remove_others(dir: &Path, keep: u64) -> Result<(), MachineError> {
         let dir_error = |source| MachineError::Dir { dir: dir.to_owned(), source };
-        let kept = file_name(keep);
+        let kept_name = file_name(keep);
         for entry in std::fs::read_dir(dir).map_err(dir_error)? {
             let entry = entry.map_err(dir_error)?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            if name.starts_with("catalog-") && !name.starts_with(&kept) {
+            if name.starts_with("catalog-") && !name.starts_with(&kept_name) {
                 std::fs::remove_file(entry.path()).map_err(dir_error)?;
             }
         }
@@ -264,6 +267,7 @@ fn outcome_digest(result: Option<&Applied>, events: &[Arc<Event>]) -> u32 {
     crc32c::crc32c(format!("{result:?} {events:?}").as_bytes())
 }
 
+/// The generations of the catalog files in `dir`, in no particular order.
 fn generations(dir: &Path) -> Result<Vec<u64>, MachineError> {
     let dir_error = |source| MachineError::Dir { dir: dir.to_owned(), source };
     let mut found = Vec::new();
@@ -274,10 +278,11 @@ fn generations(dir: &Path) -> Result<Vec<u64>, MachineError> {
     Ok(found)
 }
 
+/// Decodes and applies the command of one log entry, a transaction or a compaction, and appends its events to `events`.
 fn apply_command(
     db: &Connection,
     projection: Projection,
-    at: &mut Position,
+    position: &mut Position,
     command: Bytes,
     events: &mut Vec<Arc<Event>>,
 ) -> rusqlite::Result<Applied> {
@@ -292,27 +297,29 @@ fn apply_command(
     };
     match kind {
         Kind::Txn(txn) => {
-            let applied = apply_txn(db, projection, at, txn.into(), events)?;
+            let applied = apply_txn(db, projection, position, txn.into(), events)?;
             if prune_audit > 0 {
                 audit_log::delete_up_to(db, prune_audit)?;
             }
             Ok(applied)
         }
-        Kind::Compact(upto) if upto > at.revision => Ok(Applied::Future { newest: Revision(at.revision) }),
+        Kind::Compact(upto) if upto > position.revision => Ok(Applied::Future { newest: Revision(position.revision) }),
         Kind::Compact(upto) => {
-            if upto > at.compacted {
+            if upto > position.compacted {
                 db.prepare_cached("DELETE FROM fv_history WHERE revision <= ?1")?.execute([signed(upto)])?;
-                at.compacted = upto;
+                position.compacted = upto;
             }
-            Ok(Applied::Compacted { oldest: Revision(at.compacted) })
+            Ok(Applied::Compacted { oldest: Revision(position.compacted) })
         }
     }
 }
 
+/// Applies a transaction if all its comparisons hold, and otherwise reports the first conflict. The revision advances
+/// only if a key changes.
 fn apply_txn(
     db: &Connection,
     projection: Projection,
-    at: &mut Position,
+    position: &mut Position,
     txn: Txn,
     events: &mut Vec<Arc<Event>>,
 ) -> rusqlite::Result<Applied> {
@@ -329,7 +336,7 @@ fn apply_txn(
         }
     }
     let audit = txn.audit;
-    let revision = Revision(at.revision + 1);
+    let revision = Revision(position.revision + 1);
     let mut changes = Vec::with_capacity(txn.ops.len());
     for op in txn.ops {
         if let Some(event) = apply_op(db, projection, revision, op)? {
@@ -337,15 +344,16 @@ fn apply_txn(
         }
     }
     if !changes.is_empty() {
-        at.revision = revision.0;
+        position.revision = revision.0;
         // Sort by key, so that watchers see the same order as when they read the events from the history.
         changes.sort_by(|a, b| a.key.cmp(&b.key));
         events.append(&mut changes);
     }
-    audit_log::append(db, at.revision, audit)?;
-    Ok(Applied::Txn(TxnOutcome::Committed { revision: Revision(at.revision) }))
+    audit_log::append(db, position.revision, audit)?;
+    Ok(Applied::Txn(TxnOutcome::Committed { revision: Revision(position.revision) }))
 }
 
+/// Applies one write or deletion at `revision`, and returns its event. Deleting a missing key has none.
 fn apply_op(db: &Connection, projection: Projection, revision: Revision, op: Op) -> rusqlite::Result<Option<Event>> {
     let previous = query::get(db, op.key())?;
     let (key, value) = match op {
@@ -514,7 +522,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     shared.health.fail_with("the catalog cannot be written", &error);
                     io::Error::other(error)
                 })?;
-                // Publish before replying, so that a writer who reads at once sees its own write.
+                // Publish before replying, so that a writer who reads immediately sees its own write.
                 shared.publish(events, Revision(catalog.at.revision), catalog.at.entries());
                 Ok(results)
             })
@@ -528,11 +536,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        let (path, at, bytes) = {
+        let (path, entries, bytes) = {
             let catalog = lock(&self.catalog);
             (catalog.path.clone(), catalog.at.entries(), vacuum::total_bytes(&catalog.db).unwrap_or(0))
         };
-        if !force && !self.snapshots.due(at, bytes) {
+        if !force && !self.snapshots.due(entries, bytes) {
             return None;
         }
         if !force && !self.snapshots.has_space(bytes) {

@@ -34,6 +34,7 @@ fn text(key: Vec<u8>) -> rusqlite::Result<String> {
         .map_err(|error| rusqlite::Error::FromSqlConversionFailure(0, rusqlite::types::Type::Blob, Box::new(error)))
 }
 
+/// Reads a row whose first columns are a key, a value, a create revision and a mod revision.
 fn kv(row: &Row<'_>) -> rusqlite::Result<KeyValue> {
     Ok(KeyValue {
         key: text(row.get(0)?)?,
@@ -73,14 +74,16 @@ pub fn list(db: &mut Connection, request: &ListRequest) -> Result<Listing, Store
     let after = after.as_ref().filter(|after| *after >= prefix);
     let lower = after.unwrap_or(prefix);
     let upper = prefix_end(prefix);
-    let from = if after.is_some() { ">" } else { ">=" };
-    let to = if upper.is_some() { "key < ?2" } else { "?2 IS NULL" };
+    let lower_operator = if after.is_some() { ">" } else { ">=" };
+    let upper_condition = if upper.is_some() { "key < ?2" } else { "?2 IS NULL" };
     let max_bytes = request.max_bytes.unwrap_or(usize::MAX);
-    let (rows, more) =
-        read_rows(&txn, &rows_sql(since, from, to), lower, upper.as_deref(), at, limit, max_bytes).map_err(failed)?;
+    let sql = rows_sql(since, lower_operator, upper_condition);
+    let (rows, more) = read_rows(&txn, &sql, lower, upper.as_deref(), at, limit, max_bytes).map_err(failed)?;
     let remaining = match rows.last() {
         _ if !counts_remaining => None,
-        Some(last) if more => Some(count(&txn, since, to, &last.key, upper.as_deref(), at).map_err(failed)?),
+        Some(last) if more => {
+            Some(count(&txn, since, upper_condition, &last.key, upper.as_deref(), at).map_err(failed)?)
+        }
         _ => Some(u64::from(more)),
     };
     Ok(Listing { items: rows, revision: Revision(at), more, remaining })
@@ -94,6 +97,7 @@ enum Since {
     TooMany,
 }
 
+/// Whether few or many changes follow revision `at`. Counting stops at `FEW_CHANGES`.
 fn changes_since(db: &Connection, at: u64) -> rusqlite::Result<Since> {
     let found: i64 = db
         .prepare_cached("SELECT count(*) FROM (SELECT 1 FROM fv_history WHERE revision > ?1 LIMIT ?2)")?
@@ -102,25 +106,25 @@ fn changes_since(db: &Connection, at: u64) -> rusqlite::Result<Since> {
 }
 
 /// Keys in `?1..?2` as they were at revision `?3`, at most `?4`, in order.
-fn rows_sql(since: Since, from: &str, to: &str) -> String {
+fn rows_sql(since: Since, lower_operator: &str, upper_condition: &str) -> String {
     if since == Since::Nothing {
         return format!(
             "SELECT key, value, create_revision, mod_revision FROM fv_objects
-             WHERE key {from} ?1 AND {to} AND mod_revision <= ?3 ORDER BY key LIMIT ?4"
+             WHERE key {lower_operator} ?1 AND {upper_condition} AND mod_revision <= ?3 ORDER BY key LIMIT ?4"
         );
     }
     // With few changes, scan the index of revisions once; the unary plus makes SQLite choose that index. With many
     // changes, look up the history of each key.
-    let (once, sign) = if since == Since::Little { ("MATERIALIZED", "+") } else { ("NOT MATERIALIZED", "") };
+    let (materialization, sign) = if since == Since::Little { ("MATERIALIZED", "+") } else { ("NOT MATERIALIZED", "") };
     // A key's first change after ?3 is the one that replaced a value from ?3 or earlier. Its column `previous`
     // therefore holds the key's value at ?3.
     format!(
-        "WITH changed AS {once} (
+        "WITH changed AS {materialization} (
            SELECT key, previous, previous_create, previous_mod FROM fv_history
-           WHERE {sign}key {from} ?1 AND {sign}{to} AND revision > ?3 AND previous_mod <= ?3)
+           WHERE {sign}key {lower_operator} ?1 AND {sign}{upper_condition} AND revision > ?3 AND previous_mod <= ?3)
          SELECT key, value, create_revision, mod_revision FROM (
            SELECT key, value, create_revision, mod_revision FROM fv_objects
-           WHERE key {from} ?1 AND {to} AND mod_revision <= ?3
+           WHERE key {lower_operator} ?1 AND {upper_condition} AND mod_revision <= ?3
            UNION ALL SELECT key, previous, previous_create, previous_mod FROM changed)
          ORDER BY key LIMIT ?4"
     )
@@ -152,17 +156,25 @@ fn read_rows(
     Ok((items, false))
 }
 
-fn count(db: &Connection, since: Since, to: &str, last: &str, upper: Option<&[u8]>, at: u64) -> rusqlite::Result<u64> {
-    let newest = since == Since::Nothing;
-    let sql = if newest {
+/// Counts the keys after `last` and below `upper` as they were at revision `at`, up to `REMAINING_CAP`.
+fn count(
+    db: &Connection,
+    since: Since,
+    upper_condition: &str,
+    last: &str,
+    upper: Option<&[u8]>,
+    at: u64,
+) -> rusqlite::Result<u64> {
+    let is_current = since == Since::Nothing;
+    let sql = if is_current {
         // Without a condition on the revision, SQLite can count the rows from the index of keys alone.
-        format!("SELECT count(*) FROM (SELECT 1 FROM fv_objects WHERE key > ?1 AND {to} LIMIT ?3)")
+        format!("SELECT count(*) FROM (SELECT 1 FROM fv_objects WHERE key > ?1 AND {upper_condition} LIMIT ?3)")
     } else {
-        format!("SELECT count(*) FROM ({})", rows_sql(since, ">", to))
+        format!("SELECT count(*) FROM ({})", rows_sql(since, ">", upper_condition))
     };
     let cap = signed(REMAINING_CAP);
     let mut statement = db.prepare_cached(&sql)?;
-    let counted: i64 = if newest {
+    let counted: i64 = if is_current {
         statement.query_row(params![last.as_bytes(), upper, cap], |row| row.get(0))?
     } else {
         statement.query_row(params![last.as_bytes(), upper, signed(at), cap], |row| row.get(0))?
@@ -241,6 +253,7 @@ fn read_changes(db: &Connection, sql: &str, bounds: &[&dyn ToSql]) -> rusqlite::
         .collect()
 }
 
+/// Reconstructs the event of the change to `key` at `revision` from the history, which stores only previous values.
 fn read_event(db: &Connection, revision: Revision, key: String) -> rusqlite::Result<Event> {
     let change = (key.as_bytes(), signed(revision.0));
     let mut history = db.prepare_cached(

@@ -38,6 +38,8 @@ pub struct Retention {
     ageing: Option<(u64, Instant)>,
 }
 
+/// Appends to `sizes` the rows that are not measured yet. `sql` selects the number and size of each row after a given
+/// number.
 fn measure(db: &Connection, sql: &str, sizes: &mut Sizes) -> rusqlite::Result<()> {
     let mut statement = db.prepare_cached(sql)?;
     let mut rows = statement.query([signed(sizes.last().unwrap_or(0))])?;

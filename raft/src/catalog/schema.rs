@@ -100,7 +100,7 @@ fn fingerprint(Projection { tables, version, .. }: Projection) -> String {
     format!("rows-{version}-{:08x}", crc32c::crc32c(definitions.as_bytes()))
 }
 
-/// The audit log has its own table and is not projected.
+/// The tables whose rows are projected from objects. The audit log has its own table and is not among them.
 fn projected(tables: &[Table]) -> impl Iterator<Item = &Table> {
     tables.iter().filter(|table| table.stored && table.name != AUDIT_TABLE)
 }
@@ -132,14 +132,14 @@ fn create_indexes_and_views(db: &Connection, tables: &[Table]) -> rusqlite::Resu
             wanted.insert(format!("CREATE INDEX {name} ON {} ({})", row_table(table.name), columns.join(", ")));
         }
     }
-    let found: Vec<(String, String, String)> = db
+    let existing: Vec<(String, String, String)> = db
         .prepare(
             "SELECT type, name, sql FROM sqlite_schema
              WHERE type = 'view' OR (type = 'index' AND name GLOB 'fv_row_*' AND tbl_name <> ?1)",
         )?
         .query_map([audit_log::TABLE], |row| row.try_into())?
         .collect::<Result<_, _>>()?;
-    for (kind, name, sql) in found {
+    for (kind, name, sql) in existing {
         if !wanted.remove(&sql) {
             db.execute_batch(&format!("DROP {kind} {}", quoted(&name)))?;
         }

@@ -118,29 +118,29 @@ impl Snapshots {
         is_unneeded: impl Fn(LogId) -> bool,
     ) -> io::Result<Self> {
         let mut unverified = None;
-        let mut kept: Vec<(RetainedSnapshot, PathBuf)> = Vec::new();
+        let mut candidates: Vec<(RetainedSnapshot, PathBuf)> = Vec::new();
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             // A crash has interrupted the building or receiving of this snapshot.
             if name.starts_with("incoming-") {
                 std::fs::remove_file(entry.path())?;
-            } else if let Some(found) = RetainedSnapshot::parse(&name) {
-                kept.push((found, entry.path()));
+            } else if let Some(snapshot) = RetainedSnapshot::parse(&name) {
+                candidates.push((snapshot, entry.path()));
             }
         }
-        kept.sort_by_key(|(found, _)| found.entries);
+        candidates.sort_by_key(|(snapshot, _)| snapshot.entries);
         // Take the newest snapshot that is intact, or that need not be read yet, and delete all older ones.
         let mut current = None;
         let mut damaged = Vec::new();
-        for (found, path) in kept.into_iter().rev() {
+        for (snapshot, path) in candidates.into_iter().rev() {
             if current.is_some() {
                 std::fs::remove_file(path)?;
-            } else if position_of(&path).is_some_and(|id| id.index + 1 == found.entries && is_unneeded(id)) {
-                unverified = Some(found.clone());
-                current = Some(found);
-            } else if copy(&mut File::open(&path)?, None)?.crc32c == found.crc32c {
-                current = Some(found);
+            } else if position_of(&path).is_some_and(|id| id.index + 1 == snapshot.entries && is_unneeded(id)) {
+                unverified = Some(snapshot.clone());
+                current = Some(snapshot);
+            } else if copy(&mut File::open(&path)?, None)?.crc32c == snapshot.crc32c {
+                current = Some(snapshot);
             } else {
                 tracing::error!(path = %path.display(), "this snapshot is damaged: checksum mismatch");
                 damaged.push(path);
@@ -161,11 +161,12 @@ impl Snapshots {
 
     /// Reads the snapshot that [`Self::open_unverified`] has accepted, and notes whether it is damaged.
     pub fn verify(&self) {
-        let Some(kept) = &self.unverified else { return };
-        let path = self.dir.join(kept.name());
-        let found = File::open(&path).and_then(|mut file| copy(&mut file, None));
+        let Some(unverified) = &self.unverified else { return };
+        let path = self.dir.join(unverified.name());
+        let checksum = File::open(&path).and_then(|mut file| copy(&mut file, None));
         let current = self.lock();
-        if current.as_ref() == Some(kept) && !found.is_ok_and(|found| found.crc32c == kept.crc32c) {
+        if current.as_ref() == Some(unverified) && !checksum.is_ok_and(|checksum| checksum.crc32c == unverified.crc32c)
+        {
             tracing::error!(path = %path.display(), "this snapshot is damaged: building a new one from the catalog");
             self.is_damaged.store(true, Ordering::Relaxed);
         }
@@ -230,32 +231,35 @@ impl Snapshots {
 
     /// Saves `snapshot`, described by `meta`, as the current snapshot.
     pub fn keep(&self, meta: &SnapshotMeta, snapshot: &mut SnapshotFile) -> io::Result<()> {
-        let kept = RetainedSnapshot { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c: snapshot.crc32c };
-        if self.lock().as_ref() == Some(&kept) {
+        let retained =
+            RetainedSnapshot { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c: snapshot.crc32c };
+        if self.lock().as_ref() == Some(&retained) {
             return Ok(());
         }
         if let Some(file) = snapshot.received.take() {
-            return self.make_current(file, kept);
+            return self.make_current(file, retained);
         }
         let mut file = self.incoming()?;
         copy_checked(snapshot, file.as_file_mut())?;
-        self.make_current(file, kept)
+        self.make_current(file, retained)
     }
 
-    fn make_current(&self, file: tempfile::NamedTempFile, kept: RetainedSnapshot) -> io::Result<()> {
+    /// Syncs `file`, renames it to be the current snapshot, and deletes the previous one. The file is discarded if the
+    /// current snapshot is newer.
+    fn make_current(&self, file: tempfile::NamedTempFile, retained: RetainedSnapshot) -> io::Result<()> {
         if !known_bug!(SnapshotNotSynced) {
             file.as_file().sync_all()?;
         }
         let mut current = self.lock();
-        if current.as_ref().is_some_and(|current| current.entries > kept.entries) {
+        if current.as_ref().is_some_and(|current| current.entries > retained.entries) {
             return Ok(());
         }
         let _paused = self.space.pause_measuring();
-        file.persist(self.dir.join(kept.name())).map_err(|error| error.error)?;
+        file.persist(self.dir.join(retained.name())).map_err(|error| error.error)?;
         sync_dir(&self.dir)?;
         self.is_damaged.store(false, Ordering::Relaxed);
-        if let Some(old) = current.replace(kept.clone())
-            && old != kept
+        if let Some(old) = current.replace(retained.clone())
+            && old != retained
         {
             std::fs::remove_file(self.dir.join(old.name()))?;
             // A journalling file system may count the space as free only once the removal is durable.
@@ -268,19 +272,21 @@ impl Snapshots {
     pub fn current(&self) -> io::Result<Option<Snapshot>> {
         // The lock prevents the file from being replaced before it is opened.
         let current = self.lock();
-        let Some(kept) = current.as_ref() else { return Ok(None) };
-        let path = self.dir.join(kept.name());
+        let Some(retained) = current.as_ref() else { return Ok(None) };
+        let path = self.dir.join(retained.name());
         let file = File::open(&path)?;
         let bytes = file.metadata()?.len();
         let meta = meta_of(&open_reader(&path).map_err(io::Error::other)?)?;
-        Ok(Some(Snapshot { meta, snapshot: SnapshotFile { file, bytes, crc32c: kept.crc32c, received: None } }))
+        Ok(Some(Snapshot { meta, snapshot: SnapshotFile { file, bytes, crc32c: retained.crc32c, received: None } }))
     }
 }
 
+/// The id of the last log entry that a snapshot file includes. `None` if it has none or cannot be read.
 fn position_of(snapshot: &Path) -> Option<LogId> {
     meta_of(&open_reader(snapshot).ok()?).ok()?.last_log_id
 }
 
+/// Raft's metadata for the state in `db`: its last applied entry and its membership.
 fn meta_of(db: &Connection) -> io::Result<SnapshotMeta> {
     let at = Position::decode(read_state(db).map_err(io::Error::other)?).map_err(io::Error::other)?;
     let last_log_id: Option<LogId> = at.applied;
@@ -331,9 +337,9 @@ pub fn build(source: &Connection, snapshots: &Snapshots) -> io::Result<Snapshot>
     }
     file.rewind()?;
     let Checksum { bytes, crc32c } = copy(file.as_file_mut(), None)?;
-    let kept = RetainedSnapshot { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c };
+    let retained = RetainedSnapshot { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c };
     let open = file.reopen()?;
-    snapshots.make_current(file, kept)?;
+    snapshots.make_current(file, retained)?;
     seen!(Built { at: meta.last_log_id.map(Into::into) });
     Ok(Snapshot { meta, snapshot: SnapshotFile { file: open, bytes, crc32c, received: None } })
 }

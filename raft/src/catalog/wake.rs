@@ -27,7 +27,8 @@ impl Marks {
         Self { earlier: revision, due: revision }
     }
 
-    /// Moves a cursor over the revisions that have no event for the watcher. `published` must have been read before the marks.
+    /// Moves a cursor over the revisions that have no event for the watcher. `published` must have been read before the
+    /// marks.
     pub fn skip(self, cursor: Revision, published: Revision) -> Revision {
         if self.due <= cursor {
             cursor.max(published)
@@ -61,7 +62,7 @@ impl Subscription {
         self.wake.notified().await;
     }
 
-    /// Returns true if the watcher was not yet marked for this revision.
+    /// Marks the watcher for `revision`. Returns true if it was not yet marked for it.
     fn raise(&self, revision: Revision) -> bool {
         let mut marks = self.lock();
         let is_new = marks.due < revision;

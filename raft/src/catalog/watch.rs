@@ -40,7 +40,8 @@ const READERS: usize = 16;
 /// where reading is faster than the callers, and each result can be a whole page.
 const PENDING_READS: usize = 2 * READERS;
 
-/// Simulations have fewer events, so they use a smaller ring to make watchers fall behind.
+/// How many events the ring holds. Simulations have fewer events, so they use a smaller ring to make watchers fall
+/// behind.
 fn ring_events() -> usize {
     #[cfg(debug_assertions)]
     if fluvial_runtime::simulation::running() {
@@ -58,6 +59,7 @@ struct Ring {
 }
 
 impl Ring {
+    /// Appends events, and then drops the oldest whole revisions until the ring is within its limits.
     fn push(&mut self, events: Vec<Arc<Event>>) {
         for event in events {
             self.bytes += event_bytes(&event);
@@ -133,6 +135,7 @@ impl Shared {
         *self.revision.borrow()
     }
 
+    /// Subscribes to the number of applied log entries.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
     }
@@ -223,8 +226,8 @@ impl Shared {
         }
     }
 
-    /// Reads a batch of the events after `after` and up to `last` from the ring, with the revision up to which the batch is complete.
-    /// Returns `None` if the ring no longer holds those events.
+    /// Reads a batch of the events after `after` and up to `last` from the ring, with the revision up to which the
+    /// batch is complete. Returns `None` if the ring no longer holds those events.
     fn recent(&self, after: Revision, last: Revision, prefix: &str) -> Option<(Vec<Arc<Event>>, Revision)> {
         let ring = self.ring.read().ignore_poison();
         if after < ring.floor {

@@ -35,6 +35,7 @@ pub async fn step_down_if_unreachable(inner: Arc<Inner>) {
             continue;
         }
         if !is_leader {
+            // The result does not matter: the check calls the leader, which shows it that it is reachable.
             has_quorum(&inner).await;
         } else if silent >= SILENT_INTERVALS && has_quorum(&inner).await {
             tracing::warn!("no other hub can connect to this leader, so it steps down; check its address and firewall");
@@ -46,7 +47,7 @@ pub async fn step_down_if_unreachable(inner: Arc<Inner>) {
 
 /// Transfers leadership if this node has it. Returns true if another node leads in time, or there is no other voter.
 pub async fn hand_over(inner: &Inner, within: Duration) -> bool {
-    let own = inner.peers.self_id;
+    let self_id = inner.peers.self_id;
     if !inner.leadership.borrow().is_self {
         return true;
     }
@@ -54,14 +55,15 @@ pub async fn hand_over(inner: &Inner, within: Duration) -> bool {
         let metrics = inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let replicated = metrics.replication.as_ref();
-        let known = |id: &u64| replicated.and_then(|all| all.get(id)).and_then(|matched| matched.map(|log| log.index));
-        metrics.membership_config.membership().voter_ids().filter(|id| *id != own).max_by_key(known)
+        let matched_index =
+            |id: &u64| replicated.and_then(|all| all.get(id)).and_then(|matched| matched.map(|log| log.index));
+        metrics.membership_config.membership().voter_ids().filter(|id| *id != self_id).max_by_key(matched_index)
     };
     let Some(target) = target else { return true };
     if inner.raft.trigger().transfer_leader(target).await.is_err() {
         return false;
     }
     let mut leadership = inner.leadership.subscribe();
-    let other = leadership.wait_for(|leadership| leadership.leader.is_some_and(|leader| leader != own));
-    matches!(tokio::time::timeout(within, other).await, Ok(Ok(_)))
+    let other_leader = leadership.wait_for(|leadership| leadership.leader.is_some_and(|leader| leader != self_id));
+    matches!(tokio::time::timeout(within, other_leader).await, Ok(Ok(_)))
 }

@@ -120,20 +120,20 @@ pub(crate) async fn settle(inner: &Inner) -> Result<bool, MembershipError> {
 /// Makes a membership change, forwarding it to the leader if this node is a follower.
 pub(crate) async fn change(inner: &Inner, change: Change) -> Result<(), MembershipError> {
     let deadline = Instant::now() + inner.timings.request;
-    let to = leader(inner, deadline).await.map_err(|_| MembershipError::NoLeader)?;
-    if to == inner.peers.self_id {
+    let leader_id = leader(inner, deadline).await.map_err(|_| MembershipError::NoLeader)?;
+    if leader_id == inner.peers.self_id {
         return change_here(inner, change).await;
     }
     let failed = |reason: String| MembershipError::Failed { reason };
-    let address = inner.address_of(to).ok_or(MembershipError::NoLeader)?;
-    let mut client = inner.peers.client(to, &address).await.map_err(|error| failed(error.to_string()))?;
+    let address = inner.address_of(leader_id).ok_or(MembershipError::NoLeader)?;
+    let mut client = inner.peers.client(leader_id, &address).await.map_err(|error| failed(error.to_string()))?;
     let message = v1::PeerChangeMembersRequest {
         change: Some(match change {
             Change::Add { id, address } => v1::peer_change_members_request::Change::Add(v1::RaftNode { id, address }),
             Change::Remove { id } => v1::peer_change_members_request::Change::Remove(id),
         }),
     };
-    let call = client.change_members(inner.peers.request(to, message));
+    let call = client.change_members(inner.peers.request(leader_id, message));
     match tokio::time::timeout(CATCH_UP + inner.timings.request, call).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(status)) => Err(failed(status.message().to_owned())),
@@ -154,17 +154,19 @@ pub(crate) async fn change_here(inner: &Inner, change: Change) -> Result<(), Mem
     Ok(())
 }
 
+/// Adds a node as a learner, waits until it has caught up, and promotes it to voter. Repeating the call continues an
+/// interrupted addition.
 async fn add(inner: &Inner, id: u64, address: String) -> Result<(), MembershipError> {
-    let known = list(&inner.membership(), None).into_iter().find(|member| member.id == id);
-    match &known {
-        Some(known) if known.address != address => {
-            return Err(MembershipError::IdInUse { id, address: known.address.clone() });
+    let existing = list(&inner.membership(), None).into_iter().find(|member| member.id == id);
+    match &existing {
+        Some(existing) if existing.address != address => {
+            return Err(MembershipError::IdInUse { id, address: existing.address.clone() });
         }
-        Some(known) if known.role == Role::Voter => return finish(inner).await,
+        Some(existing) if existing.role == Role::Voter => return finish(inner).await,
         _ => {}
     }
     let learn = async {
-        if known.is_none() {
+        if existing.is_none() {
             let added = with_lease(inner, || inner.raft.add_learner(id, BasicNode::new(&address), false)).await;
             added.map_err(|error| MembershipError::Failed { reason: error.to_string() })?;
         }
@@ -193,6 +195,7 @@ async fn until_caught_up(inner: &Inner, id: u64) -> Result<(), MembershipError> 
     }
 }
 
+/// Removes a learner or a voter, unless it is the last voter.
 async fn remove(inner: &Inner, id: u64) -> Result<(), MembershipError> {
     let members = list(&inner.membership(), None);
     let member = members.iter().find(|member| member.id == id).ok_or(MembershipError::NotAMember { id })?;
@@ -213,6 +216,8 @@ async fn finish(inner: &Inner) -> Result<(), MembershipError> {
     Ok(())
 }
 
+/// Has Raft make one membership change, and waits until it is committed. With `retain`, removed voters stay on as
+/// learners.
 async fn run(inner: &Inner, change: ChangeMembers<u64, BasicNode>, retain: bool) -> Result<(), MembershipError> {
     let failed = |reason: String| MembershipError::Failed { reason };
     let change = with_lease(inner, || inner.raft.change_membership(change.clone(), retain));

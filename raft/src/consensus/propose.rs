@@ -52,21 +52,21 @@ pub async fn write_here(raft: &Raft, commands: Vec<Command>, limit: Duration) ->
     let count = commands.len();
     let deadline = Instant::now() + limit;
     let unknown = |reason: &str| ProposalOutcome::Unknown(reason.to_owned());
-    let mut fates = Vec::with_capacity(count);
+    let mut outcomes = Vec::with_capacity(count);
     let mut answers = match tokio::time::timeout_at(deadline, raft.client_write_many(commands)).await {
         Ok(Ok(answers)) => answers,
         Ok(Err(error)) => {
             let reason = format!("the node has stopped: {error}");
-            fates.resize_with(count, || ProposalOutcome::Unknown(reason.clone()));
-            return fates;
+            outcomes.resize_with(count, || ProposalOutcome::Unknown(reason.clone()));
+            return outcomes;
         }
         Err(_) => {
-            fates.resize_with(count, || unknown("the node did not accept the write in time"));
-            return fates;
+            outcomes.resize_with(count, || unknown("the node did not accept the write in time"));
+            return outcomes;
         }
     };
-    while fates.len() < count {
-        fates.push(match tokio::time::timeout_at(deadline, answers.next()).await {
+    while outcomes.len() < count {
+        outcomes.push(match tokio::time::timeout_at(deadline, answers.next()).await {
             Ok(Some(Ok(Ok(written)))) => ProposalOutcome::Applied(written.response),
             Ok(Some(Ok(Err(error)))) => outcome_of(error),
             Ok(Some(Err(error))) => ProposalOutcome::Unknown(format!("the node has stopped: {error}")),
@@ -74,9 +74,10 @@ pub async fn write_here(raft: &Raft, commands: Vec<Command>, limit: Duration) ->
             Err(_) => unknown("no majority confirmed the write in time"),
         });
     }
-    fates
+    outcomes
 }
 
+/// Classifies Raft's refusal of a write by whether the write may have been appended.
 fn outcome_of(error: ClientWriteError<TypeConfig>) -> ProposalOutcome {
     match error {
         ClientWriteError::ForwardToLeader(_) => ProposalOutcome::NotLeader,
@@ -111,6 +112,7 @@ pub async fn propose(inner: &Inner, command: Command) -> Result<Applied, StoreEr
     }
 }
 
+/// Queues a command to be forwarded to the leader in a batch, and waits for its result.
 async fn forward(inner: &Inner, command: Command, deadline: Instant) -> Result<Applied, StoreError> {
     let (answer, wait) = oneshot::channel();
     match tokio::time::timeout_at(deadline, inner.proposals.send(Proposal { command, deadline, answer })).await {
@@ -121,6 +123,7 @@ async fn forward(inner: &Inner, command: Command, deadline: Instant) -> Result<A
     wait.await.unwrap_or_else(|_| Err(StoreError::UnknownOutcome { reason: "the store was closed".into() }))
 }
 
+/// Sleeps before a retry, or fails if the retry would come after `deadline`.
 async fn pause(deadline: Instant) -> Result<(), StoreError> {
     if Instant::now() + RETRY > deadline {
         return Err(StoreError::unavailable("no leader accepted the write in time"));
@@ -137,23 +140,22 @@ fn closed() -> StoreError {
 pub async fn leader(inner: &Inner, deadline: Instant) -> Result<u64, StoreError> {
     let mut leadership = inner.leadership.subscribe();
     let mut failures = inner.shared.health.failures();
-    let known = leadership.wait_for(|leadership| leadership.leader.is_some());
-    let known = async {
+    let election = leadership.wait_for(|leadership| leadership.leader.is_some());
+    let election_or_failure = async {
         tokio::select! {
             biased;
             Ok(failure) = failures.wait_for(Option::is_some) => Err(failure.clone()),
-            known = known => Ok(known),
+            elected = election => Ok(elected),
         }
     };
-    let known = match tokio::time::timeout_at(deadline, known).await {
+    let elected = match tokio::time::timeout_at(deadline, election_or_failure).await {
         Ok(Err(failure)) => return Err(failure.as_ref().map_or_else(closed, StoreError::stopped)),
-        Ok(Ok(known)) => Ok(known),
-        Err(late) => Err(late),
+        Ok(Ok(elected)) => elected,
+        Err(_) => return Err(StoreError::unavailable("there is no leader")),
     };
-    match known {
-        Ok(Ok(leadership)) => Ok(leadership.leader.unwrap_or(inner.peers.self_id)),
-        Ok(Err(_)) => Err(closed()),
-        Err(_) => Err(StoreError::unavailable("there is no leader")),
+    match elected {
+        Ok(leadership) => Ok(leadership.leader.unwrap_or(inner.peers.self_id)),
+        Err(_) => Err(closed()),
     }
 }
 
@@ -189,35 +191,35 @@ async fn deliver(inner: &Inner, mut batch: Vec<Proposal>) {
             Err(_) => return fail(batch, "there is no leader"),
         };
         let commands: Vec<Command> = batch.iter().map(|proposal| proposal.command.clone()).collect();
-        let fates = if leader == inner.peers.self_id {
+        let outcomes = if leader == inner.peers.self_id {
             write_here(&inner.raft, commands, inner.timings.request).await
         } else {
             send(inner, leader, commands, deadline).await
         };
-        let mut again = Vec::new();
-        for (proposal, fate) in batch.into_iter().zip(fates) {
-            let answer = match fate {
+        let mut to_retry = Vec::new();
+        for (proposal, outcome) in batch.into_iter().zip(outcomes) {
+            let answer = match outcome {
                 ProposalOutcome::Applied(applied) => Ok(applied),
                 ProposalOutcome::Unknown(_) if known_bug!(RetryUnknown) => {
-                    again.push(proposal);
+                    to_retry.push(proposal);
                     continue;
                 }
                 ProposalOutcome::Unknown(reason) => Err(StoreError::UnknownOutcome { reason }),
                 ProposalOutcome::NotLeader => {
-                    again.push(proposal);
+                    to_retry.push(proposal);
                     continue;
                 }
             };
             // The write takes effect even if the caller has stopped waiting.
             let _ = proposal.answer.send(answer);
         }
-        if again.is_empty() {
+        if to_retry.is_empty() {
             return;
         }
         if pause(deadline).await.is_err() {
-            return fail(again, "no leader accepted the write in time");
+            return fail(to_retry, "no leader accepted the write in time");
         }
-        batch = again;
+        batch = to_retry;
     }
 }
 
@@ -227,41 +229,44 @@ fn fail(batch: Vec<Proposal>, reason: &str) {
     }
 }
 
+/// Forwards commands to the leader in one call, and returns an outcome for each. If the call was certainly not sent,
+/// all are `NotLeader`, so that they are retried.
 async fn send(inner: &Inner, leader: u64, commands: Vec<Command>, deadline: Instant) -> Vec<ProposalOutcome> {
-    use v1::peer_propose_result::Result as In;
+    use v1::peer_propose_result::Result as Reply;
     let count = commands.len();
-    let all = |fate: &dyn Fn() -> ProposalOutcome| (0..count).map(|_| fate()).collect::<Vec<ProposalOutcome>>();
-    let Some(address) = inner.address_of(leader) else { return all(&|| ProposalOutcome::NotLeader) };
+    let for_each_command =
+        |outcome: &dyn Fn() -> ProposalOutcome| (0..count).map(|_| outcome()).collect::<Vec<ProposalOutcome>>();
+    let Some(address) = inner.address_of(leader) else { return for_each_command(&|| ProposalOutcome::NotLeader) };
     let Ok(Ok(mut client)) = tokio::time::timeout_at(deadline, inner.peers.client(leader, &address)).await else {
-        return all(&|| ProposalOutcome::NotLeader);
+        return for_each_command(&|| ProposalOutcome::NotLeader);
     };
     let message = v1::PeerProposeRequest { commands: commands.into_iter().map(|command| command.0).collect() };
     let call = client.propose(inner.peers.request(leader, message));
     match tokio::time::timeout_at(deadline, call).await {
         Ok(Ok(response)) => {
             let results = response.into_inner().results;
-            let mut fates: Vec<ProposalOutcome> = results
+            let mut outcomes: Vec<ProposalOutcome> = results
                 .into_iter()
                 .map(|result| match result.result {
-                    Some(In::Applied(applied)) => match applied_in(applied) {
+                    Some(Reply::Applied(applied)) => match applied_in(applied) {
                         Ok(applied) => ProposalOutcome::Applied(applied),
                         Err(error) => ProposalOutcome::Unknown(error.to_string()),
                     },
-                    Some(In::NotLeader(_)) => ProposalOutcome::NotLeader,
-                    Some(In::Unknown(reason)) => ProposalOutcome::Unknown(reason),
+                    Some(Reply::NotLeader(_)) => ProposalOutcome::NotLeader,
+                    Some(Reply::Unknown(reason)) => ProposalOutcome::Unknown(reason),
                     None => ProposalOutcome::Unknown("the leader's response is empty".into()),
                 })
                 .collect();
-            fates.resize_with(count, || ProposalOutcome::Unknown("the leader's response is too short".into()));
-            fates
+            outcomes.resize_with(count, || ProposalOutcome::Unknown("the leader's response is too short".into()));
+            outcomes
         }
         Ok(Err(status)) => {
             inner.peers.forget(leader);
             if never_sent(&status) {
-                return all(&|| ProposalOutcome::NotLeader);
+                return for_each_command(&|| ProposalOutcome::NotLeader);
             }
-            all(&|| ProposalOutcome::Unknown(format!("the leader was lost: {}", status.message())))
+            for_each_command(&|| ProposalOutcome::Unknown(format!("the leader was lost: {}", status.message())))
         }
-        Err(_) => all(&|| ProposalOutcome::Unknown("the leader did not answer in time".into())),
+        Err(_) => for_each_command(&|| ProposalOutcome::Unknown("the leader did not answer in time".into())),
     }
 }

@@ -110,6 +110,8 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
     }
 }
 
+/// Makes one attempt to get a confirmed read index from the leader, which may be this node, on behalf of all `waiting`
+/// reads.
 async fn attempt(inner: &Inner, waiting: &[Waiting]) -> Result<u64, String> {
     let Some(earliest) = waiting.iter().map(|read| read.deadline).min() else { return Err(String::new()) };
     // A hung leader is replaced within two election timeouts; then retry with the new one.

@@ -10,8 +10,8 @@ const MIB: u64 = 1 << 20;
 
 /// The free space on the file system of `dir`, if known.
 pub fn free_bytes(dir: &Path) -> Option<u64> {
-    let found = nix::sys::statvfs::statvfs(dir).ok()?;
-    Some(found.blocks_available().saturating_mul(found.fragment_size()))
+    let stats = nix::sys::statvfs::statvfs(dir).ok()?;
+    Some(stats.blocks_available().saturating_mul(stats.fragment_size()))
 }
 
 /// The sizes of a volume and of the store's files on it, in bytes.
@@ -31,8 +31,9 @@ pub struct Volume {
 impl Volume {
     /// Measures the store in `dir`. Returns `None` if the file system does not report its size.
     pub fn measure(dir: &Path, catalog: u64) -> Option<Self> {
-        // The free space is read first. Otherwise a snapshot that grows meanwhile would seem to use more than its reserve.
-        let found = nix::sys::statvfs::statvfs(dir).ok()?;
+        // The free space is read first. Otherwise a snapshot that grows meanwhile would seem to use more than its
+        // reserve.
+        let stats = nix::sys::statvfs::statvfs(dir).ok()?;
         let mut volume = Self { catalog, ..Self::default() };
         for entry in std::fs::read_dir(dir).ok()?.flatten() {
             let name = entry.file_name();
@@ -47,9 +48,9 @@ impl Volume {
             *total += entry.metadata().map_or(0, |file| file.len());
         }
         // Some network file systems report exabytes, which must not overflow the sums.
-        let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size()).min(1 << 60);
-        volume.size = bytes(found.blocks());
-        volume.free = bytes(found.blocks_available());
+        let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size()).min(1 << 60);
+        volume.size = bytes(stats.blocks());
+        volume.free = bytes(stats.blocks_available());
         (volume.size > 0).then_some(volume)
     }
 

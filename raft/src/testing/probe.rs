@@ -13,6 +13,7 @@ impl RaftStore {
     pub fn probe(&self) -> Probe {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
+        let fatal_error = metrics.running_state.as_ref().err().map(ToString::to_string);
         Probe {
             is_leader: metrics.state == ServerState::Leader,
             vote: metrics.vote.into(),
@@ -22,11 +23,7 @@ impl RaftStore {
             snapshot: metrics.snapshot.map(At::from),
             purged: metrics.purged.map(At::from),
             voters: metrics.membership_config.membership().voter_ids().collect(),
-            failed: self.failure().map(|failure| failure.reason).or(metrics
-                .running_state
-                .as_ref()
-                .err()
-                .map(ToString::to_string)),
+            failed: self.failure().map(|failure| failure.reason).or(fatal_error),
         }
     }
 
