@@ -1,4 +1,5 @@
-//! The first pass of a mirror: `counted_mirror SOURCE-URI TARGET-URI STATE-DIR`. It prints how many SQL statements it has run.
+//! The first pass of a mirror: `counted_mirror SOURCE-URI TARGET-URI STATE-DIR`. It prints how many SQL statements it
+//! has run.
 //!
 //! It is a program of its own, because SQLite's hook for new connections applies to a whole process.
 #![allow(clippy::print_stdout)]
@@ -19,11 +20,13 @@ use tokio_util::sync::CancellationToken;
 
 static STATEMENTS: AtomicU64 = AtomicU64::new(0);
 
+/// The trace callback that SQLite calls for each statement that it runs.
 extern "C" fn count(_: c_uint, _: *mut c_void, _: *mut c_void, _: *mut c_void) -> c_int {
     STATEMENTS.fetch_add(1, Ordering::Relaxed);
     0
 }
 
+/// The extension that SQLite runs for each new connection. It installs `count` as the trace callback.
 unsafe extern "C" fn trace(
     connection: *mut ffi::sqlite3,
     _: *mut *mut c_char,

@@ -1,4 +1,5 @@
-//! How a location is reached: its address, credentials and HTTP client, and the paths and hosts that are closed to data.
+//! How a location is reached: its address, credentials and HTTP client, and the paths and hosts that are closed to
+//! data.
 
 pub(crate) mod connect;
 pub(crate) mod context;

@@ -48,6 +48,7 @@ impl SourceMount {
 }
 
 impl Location {
+    /// Refuses unknown options, and a URI or an endpoint with the address of a cloud's metadata service.
     fn check(&self) -> Result<(), TransferError> {
         self.check_options().map_err(|why| self.bad(why))?;
         let mut servers = self.option("endpoint").into_iter().chain([self.uri.as_str()]);

@@ -84,10 +84,11 @@ impl Trust {
         added.ok_or_else(|| format!("{path:?} must be a file of certificates in PEM that the agent can read"))
     }
 
+    /// Trusts the certificates in `pem`. Returns `None` if the text is malformed or has no usable certificate.
     fn add(&mut self, pem: &str) -> Option<()> {
-        let found: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().ok()?;
-        let (usable, _) = RootCertStore::empty().add_parsable_certificates(found.iter().cloned());
-        (usable > 0).then(|| self.given.extend(found))
+        let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().ok()?;
+        let (usable, _) = RootCertStore::empty().add_parsable_certificates(certificates.iter().cloned());
+        (usable > 0).then(|| self.given.extend(certificates))
     }
 
     /// Returns a recently built client if there is one, so that a copy reuses the connections that its scan has opened.
@@ -97,9 +98,9 @@ impl Trust {
         };
         let clients = context.state::<RecentClients>();
         let mut recent = clients.0.locked();
-        recent.retain(|known| known.built.elapsed() < IDLE_LIMIT);
-        if let Some(known) = recent.iter().find(|known| known.runtime == runtime && known.trust == *self) {
-            return Ok(known.client.clone());
+        recent.retain(|entry| entry.built.elapsed() < IDLE_LIMIT);
+        if let Some(entry) = recent.iter().find(|entry| entry.runtime == runtime && entry.trust == *self) {
+            return Ok(entry.client.clone());
         }
         let client = self.client(|builder| builder)?;
         recent.push(RecentClient { runtime, trust: self.clone(), built: Instant::now(), client: client.clone() });
@@ -213,17 +214,17 @@ pub(crate) fn read_small_file(path: &str) -> io::Result<String> {
 
 /// An error's root cause, which is the informative part and omits the URL with its signature or token.
 pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
-    let mut at = error;
-    while let Some(source) = at.source() {
-        at = source;
+    let mut deepest = error;
+    while let Some(source) = deepest.source() {
+        deepest = source;
     }
-    let cause = at.to_string();
+    let cause = deepest.to_string();
     let is_untrusted = cause.contains("UnknownIssuer") || cause.contains("CaUsedAsEndEntity");
     if is_untrusted { format!("{cause}; give the server's CA in the option `ca_file` or `ca_cert`") } else { cause }
 }
 
-/// The system's CA certificates and the time when they were loaded. They are cached, because parsing them costs more than
-/// a request.
+/// The system's CA certificates and the time when they were loaded. They are cached, because parsing them costs more
+/// than a request.
 #[derive(Default)]
 struct SystemRoots(Mutex<Option<(Instant, Arc<RootCertStore>)>>);
 

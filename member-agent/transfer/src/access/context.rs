@@ -1,4 +1,5 @@
-//! The state that outlives one backend or one pass: connections, credentials, unfinished writes and the results of probes.
+//! The state that outlives one backend or one pass: connections, credentials, unfinished writes and the results of
+//! probes.
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
@@ -9,8 +10,8 @@ use fluvial_base::poison::Locked as _;
 
 /// The state that all transfers of an agent share. Clones share it too, and the default is a new, empty context.
 ///
-/// An agent puts its context into every location that it opens. Locations with different contexts share no connections or
-/// tokens, and do not wait for each other's unfinished writes.
+/// An agent puts its context into every location that it opens. Locations with different contexts share no connections
+/// or tokens, and do not wait for each other's unfinished writes.
 ///
 /// As in `http::Extensions`, values are stored by their type, so each module keeps the type of its state private.
 #[derive(Clone, Default)]

@@ -3,8 +3,8 @@
 //! Opening an account chooses exactly one source of credentials. If that source fails, no other is tried, so a request
 //! is never made under an identity that nobody intended. The agent's variables, files, programs and metadata services
 //! are reachable only through [`host::Host`], which has none of them without `credentials=agent`. Whether a location
-//! may have that option is decided before it gets here. Only [`selected_options`] reads settings without that option, for
-//! an administrator's command, and it obtains no credentials.
+//! may have that option is decided before it gets here. Only [`selected_options`] reads settings without that option,
+//! for an administrator's command, and it obtains no credentials.
 //!
 //! The `reqsign` crates sign requests and make most exchanges. Their chains skip providers that fail, and their cache
 //! renews a short-lived token at every request, so the order and the cache are kept here.
@@ -99,6 +99,7 @@ pub(crate) async fn selected_options(
 ) -> Result<BTreeMap<String, String>, TransferError> {
     let failed = |failure: Failure| failure.into_error("open", &location.redacted());
     let environment = location.command_environment()?;
+    // An Azure connection string contains the address of the server, which the plain options then do not show.
     let has_hidden_server = location.option("connection_string").is_some();
     if environment.is_none() && !has_hidden_server {
         return Ok(BTreeMap::new());

@@ -37,6 +37,7 @@ fn is_agent(directory: &Path) -> bool {
     directory.join("agent.json").exists() && directory.join("agent.lock").exists()
 }
 
+/// Whether a directory is a cache tier: it has the directories of a tier, and only their owner can enter them.
 fn is_tier(directory: &Path) -> bool {
     let is_private =
         |name: &&str| directory.join(name).metadata().is_ok_and(|metadata| metadata.mode() & 0o777 == 0o700);

@@ -106,12 +106,15 @@ impl Location {
 
     /// The URI without credentials, query and fragment, which people put secrets into.
     pub fn redacted(&self) -> String {
-        let start = self.uri.find("://").filter(|at| !self.uri[..*at].contains(['?', '#'])).map_or(0, |at| at + 3);
+        // A `://` inside the query or the fragment does not end a scheme.
+        let scheme_end = self.uri.find("://").filter(|at| !self.uri[..*at].contains(['?', '#']));
+        let start = scheme_end.map_or(0, |at| at + "://".len());
         let query = backends::query_start(backends::of_uri(&self.uri), &self.uri[start..]);
         let end = query.map_or(self.uri.len(), |at| start + at);
         let bare = &self.uri[..end];
         let Some((scheme, rest)) = bare.split_once("://") else { return bare.to_owned() };
         let authority = rest.find('/').unwrap_or(rest.len());
+        // For some schemes, the text before an `@` is a name that belongs to the address, and not a credential.
         let is_name =
             |at: &usize| backends::find(scheme).is_some_and(|backend| backend.is_name_before_at(&rest[..*at]));
         match rest[..authority].rfind('@').filter(|at| !is_name(at)) {
@@ -166,8 +169,8 @@ impl Location {
         value.parse().map_err(|_| self.bad(format!("option `{key}` must be true or false")))
     }
 
-    /// Whether links that are absolute or leave the tree are listed like any other. `skip_unsupported` leaves them out of a
-    /// dataset's versions.
+    /// Whether links that are absolute or leave the tree are listed like any other. `skip_unsupported` leaves them out
+    /// of a dataset's versions.
     pub(crate) fn keeps_links(&self) -> Result<bool, TransferError> {
         Ok(self.selection.keeps_links || self.selection.is_home || !self.flag("skip_unsupported")?)
     }
@@ -190,6 +193,7 @@ impl Location {
         TransferError::BadLocation { uri: self.redacted(), why: why.into() }
     }
 
+    /// Splits the URI into its scheme and the text after `://`.
     pub(crate) fn split(&self) -> Result<(&str, &str), TransferError> {
         self.uri
             .split_once("://")

@@ -1,5 +1,5 @@
-//! Keeps requests for data away from the clouds' metadata services. Some hand the machine's credentials to any `GET`, which a
-//! user's `http://` source would turn into a file.
+//! Keeps requests for data away from the clouds' metadata services. Some hand the machine's credentials to any `GET`,
+//! which a user's `http://` source would turn into a file.
 //!
 //! Other link-local addresses stay open: some clouds have their stores there.
 
@@ -11,6 +11,7 @@ use url::{Host, Url};
 
 const REFUSAL: &str = "it leads to a cloud's metadata service, which cannot be a source or a store";
 
+/// Whether an address is the well-known address of a cloud's metadata service.
 fn is_service(address: IpAddr) -> bool {
     #[cfg(test)]
     if stand_in::has_address(address) {
@@ -36,6 +37,7 @@ pub(crate) fn check(uri: &str) -> Result<(), &'static str> {
         Ok(Some(Host::Ipv6(address))) => is_service(address.into()),
         _ => false,
     };
+    // Parse it as an HTTP URL too, because the parser recognizes IPv4 addresses only under schemes that it knows.
     if is_refused(uri) || is_refused(&format!("http://{rest}")) { Err(REFUSAL) } else { Ok(()) }
 }
 
@@ -56,9 +58,10 @@ pub(crate) struct Resolver {
 }
 
 impl Resolver {
-    fn accept(self, found: Vec<SocketAddr>) -> Result<Addrs, &'static str> {
-        let is_refused = !self.allows_services && found.iter().any(|address| is_service(address.ip()));
-        if is_refused { Err(REFUSAL) } else { Ok(Box::new(found.into_iter())) }
+    /// Returns the addresses that a name has resolved to, or refuses them all if one is a forbidden metadata service.
+    fn accept(self, resolved: Vec<SocketAddr>) -> Result<Addrs, &'static str> {
+        let is_refused = !self.allows_services && resolved.iter().any(|address| is_service(address.ip()));
+        if is_refused { Err(REFUSAL) } else { Ok(Box::new(resolved.into_iter())) }
     }
 }
 
@@ -69,7 +72,8 @@ impl Resolve for Resolver {
     }
 }
 
-/// Lets a test put a listener of its own in the place of a metadata service, so that even a failing test dials no real one.
+/// Lets a test put a listener of its own in the place of a metadata service, so that even a failing test dials no real
+/// one.
 #[cfg(test)]
 pub(crate) mod stand_in {
     use std::cell::Cell;

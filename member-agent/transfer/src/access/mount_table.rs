@@ -23,7 +23,7 @@ pub fn mounted_below(directory: &Path) -> io::Result<Vec<MountLine>> {
     Ok(listed_below(&std::fs::read_to_string("/proc/self/mountinfo")?, directory))
 }
 
-/// [`mounted_below`] in the text of a `mountinfo` file.
+/// Returns the mounts at or below a directory, the oldest first. `table` is the text of a `mountinfo` file.
 pub fn listed_below(table: &str, directory: &Path) -> Vec<MountLine> {
     let mut mounts = Vec::new();
     for mount in table.lines().filter_map(|line| mount_line(line, directory)) {
@@ -34,17 +34,18 @@ pub fn listed_below(table: &str, directory: &Path) -> Vec<MountLine> {
     mounts
 }
 
-/// Parses a line of the form `36 35 98:0 /root /directory options - type source options`.
+/// Parses a line of the form `36 35 98:0 /root /directory options - type source options`. Returns `None` if it is
+/// malformed, or if the mount is outside `directory`.
 fn mount_line(line: &str, directory: &Path) -> Option<MountLine> {
     let (front, back) = line.split_once(" - ")?;
     let mut front = front.split(' ').skip(2);
     let device = front.next()?.to_owned();
     let root = unescape(front.next()?);
-    let at = PathBuf::from(unescape(front.next()?));
+    let mount_point = PathBuf::from(unescape(front.next()?));
     let mut back = back.split(' ');
     let fs_type = back.next()?.to_owned();
     let source = unescape(back.next()?);
-    at.starts_with(directory).then_some(MountLine { device, root, directory: at, fs_type, source })
+    mount_point.starts_with(directory).then_some(MountLine { device, root, directory: mount_point, fs_type, source })
 }
 
 /// Decodes a field, in which spaces and similar characters are written as a backslash and three octal digits.

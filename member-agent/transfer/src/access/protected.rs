@@ -4,7 +4,8 @@
 //!
 //! Further paths are *closed*: only administrators may use them. [`check`] decides whether a user may name a path.
 //!
-//! Invariant: a directory or link on the way to such a path is neither moved nor replaced, or the path would lead elsewhere.
+//! Invariant: a directory or link on the way to such a path is neither moved nor replaced, or the path would lead
+//! elsewhere.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -33,8 +34,8 @@ struct Registry {
 }
 
 /// The registry is a static on purpose, and not part of a `TransferContext`. Under `fluvial up`, several agents and
-/// hubs run in one process, and each agent must refuse the keys and data of all of them. A location that was created without
-/// its agent's context must refuse them too. Paths are only ever added.
+/// hubs run in one process, and each agent must refuse the keys and data of all of them. A location that was created
+/// without its agent's context must refuse them too. Paths are only ever added.
 fn registry() -> MutexGuard<'static, Registry> {
     static REGISTRY: Mutex<Registry> =
         Mutex::new(Registry { own: BTreeSet::new(), closed: BTreeSet::new(), kept_open: BTreeSet::new() });
@@ -48,10 +49,14 @@ const CLOSED_IN_HOME: &str = ".bash_aliases .bash_history .bash_login .bash_logo
     .kshrc .kube .local/share/keyrings .local/share/systemd .login .netrc .npmrc .pam_environment .passwd-s3fs .pgpass .profile \
     .pypirc .s3cfg .ssh .tcshrc .vault-token .xprofile .zlogin .zlogout .zprofile .zsh_history .zshenv .zshrc";
 
-/// A path without links. Components that do not exist yet are taken literally.
+/// Resolves the links in a path. Components that do not exist yet are appended unchanged.
 pub fn real_path(path: &Path) -> PathBuf {
-    let there = path.ancestors().find_map(|part| Some((part.canonicalize().ok()?, path.strip_prefix(part).ok()?)));
-    there.map_or_else(|| path.to_owned(), |(real, missing)| real.components().chain(missing.components()).collect())
+    for ancestor in path.ancestors() {
+        if let (Ok(resolved), Ok(missing)) = (ancestor.canonicalize(), path.strip_prefix(ancestor)) {
+            return resolved.components().chain(missing.components()).collect();
+        }
+    }
+    path.to_owned()
 }
 
 /// All spellings of a path: as given, and after each link on its way is resolved.

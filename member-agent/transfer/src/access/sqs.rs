@@ -1,4 +1,5 @@
-//! Receives and deletes the messages of the Amazon SQS queue that an S3 location names, with that location's credentials.
+//! Receives and deletes the messages of the Amazon SQS queue that an S3 location names, with that location's
+//! credentials.
 //!
 //! Invariant: an error repeats only the code of a response, so the option cannot be used to read from other servers.
 
@@ -120,6 +121,8 @@ impl Queue {
         Ok(())
     }
 
+    /// Sends a signed request for an action of the SQS JSON API, and returns the answer. The queue's URL is added to
+    /// `fields`.
     async fn call(&self, action: &'static str, mut fields: Value) -> Result<Value, QueueError> {
         let failed = |why: String| QueueError::Failed(format!("{action} at the queue of {}: {why}", self.source));
         let broken = |error: reqwest::Error| failed(innermost(&error.without_url()));

@@ -28,13 +28,14 @@ impl From<reqsign_aliyun_oss::Credential> for Credential {
     }
 }
 
+/// Finds the endpoint, the region and the source of credentials for a location in Alibaba Cloud OSS.
 pub(super) fn resolve(settings: &Settings<'_>, bucket: &str) -> Result<Resolved, Failure> {
     settings.one_identity(&["access_key_id"])?;
     let host = &settings.host;
-    let given = settings.url("endpoint")?.or(url_var(host, &["OSS_ENDPOINT"], "https")?);
-    let region = settings.option("region").or_else(|| region_of(given.as_ref()?));
+    let configured_endpoint = settings.url("endpoint")?.or(url_var(host, &["OSS_ENDPOINT"], "https")?);
+    let region = settings.option("region").or_else(|| region_of(configured_endpoint.as_ref()?));
     let region = region.or_else(|| host.any_var(&["OSS_REGION", "ALIBABA_CLOUD_REGION_ID"]));
-    let endpoint = match (given, &region) {
+    let endpoint = match (configured_endpoint, &region) {
         (Some(endpoint), _) => endpoint,
         (None, Some(region)) => format!("https://oss-{}.aliyuncs.com", plain("region", region, "-")?),
         (None, None) => return Err(Failure::invalid("option `region` or `endpoint` is needed")),
@@ -76,7 +77,8 @@ fn region_of(endpoint: &str) -> Option<String> {
     (region.contains('-') && !region.starts_with("accelerate")).then(|| region.to_owned())
 }
 
-/// The named profile, or the first source that is configured.
+/// Chooses the source of the agent's own credentials: the named profile, or else the first source that is configured on
+/// its machine.
 fn agent(host: &Host, profile: Option<String>, sts: &str) -> Result<Source, Failure> {
     if profile.is_none()
         && let Some(source) = variables(host, sts)?
@@ -116,6 +118,7 @@ fn variables(host: &Host, sts: &str) -> Result<Option<Source>, Failure> {
     Ok(Some(oidc_role(file, issuer, role(host.required_var(ARN, TOKEN_FILE)?), sts)))
 }
 
+/// Returns a source that assumes `role` at the token service `sts`, using the keys from `base`.
 fn assumed_role(base: Source, role: Role, sts: &str) -> Source {
     let name = format!("Alibaba Cloud AssumeRole {}", role.arn);
     Source::Renewed(Provider::new(name, (base, role, sts.to_owned()), |host, (base, role, sts)| async move {
@@ -132,7 +135,7 @@ fn assumed_role(base: Source, role: Role, sts: &str) -> Source {
     }))
 }
 
-/// RAM Roles for Service Accounts (RRSA).
+/// Returns a source that assumes `role` with the OIDC token in `file`, as RAM Roles for Service Accounts (RRSA) does.
 fn oidc_role(file: String, issuer: String, role: Role, sts: &str) -> Source {
     let name = format!("Alibaba Cloud OIDC role {}", role.arn);
     let input = (file, issuer, role, sts.to_owned());
@@ -143,6 +146,7 @@ fn oidc_role(file: String, issuer: String, role: Role, sts: &str) -> Source {
     }))
 }
 
+/// Returns the provider that asks the metadata service for the keys of the ECS instance's role.
 fn instance(role: Option<String>) -> Provider {
     Provider::new("Alibaba Cloud instance role", role, |host, role| async move {
         // If the role's name is empty, the provider asks the metadata service for it.

@@ -39,15 +39,18 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
     }
     // The location's options take priority over the profile, both for the endpoint and for the region.
     let host = &settings.host;
-    let given = settings.url("endpoint")?.or(profiles.endpoint(host, "s3")?);
-    let own_region = profiles.region(host);
-    let region = settings.option("region").or_else(|| endpoints::region_of(given.as_ref()?)).or(own_region.clone());
-    if vendor.is_some() && region.is_none() && given.is_none() {
+    let configured_endpoint = settings.url("endpoint")?.or(profiles.endpoint(host, "s3")?);
+    let profile_region = profiles.region(host);
+    let region = settings
+        .option("region")
+        .or_else(|| endpoints::region_of(configured_endpoint.as_ref()?))
+        .or(profile_region.clone());
+    if vendor.is_some() && region.is_none() && configured_endpoint.is_none() {
         return Err(Failure::invalid("option `region` or `endpoint` is needed"));
     }
     let region = region.map_or_else(|| DEFAULT_REGION.to_owned(), |region| region.trim().to_owned());
     let variant = profiles.variant(host, "s3");
-    let endpoint = match (given, vendor) {
+    let endpoint = match (configured_endpoint, vendor) {
         (Some(endpoint), _) => endpoint,
         (None, Some(domain)) => format!("https://{scheme}.{}{domain}", plain("region", &region, "-")?),
         (None, None) if variant.is_fips && region.starts_with("cn-") => {
@@ -57,7 +60,7 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
     };
     let mut sts = Sts {
         url: settings.url("sts_endpoint")?.or(profiles.endpoint(host, "sts")?),
-        region: own_region.unwrap_or_else(|| region.clone()),
+        region: profile_region.unwrap_or_else(|| region.clone()),
         // A location with stored keys has no profile, so only its S3 endpoint shows which variant, such as FIPS, is
         // wanted.
         variant: endpoints::Variant::of_s3(&endpoint, &region)
@@ -83,7 +86,8 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
     Ok(Resolved { endpoint, protocol: Protocol::aws("s3", &region), region: Some(region), name: None, source })
 }
 
-/// The options that stand in for the profile's other settings, in a location that will not read the profile again.
+/// Converts the AWS profile's CA bundle and STS endpoint into options, for a location that will not read the profile
+/// again.
 pub(super) fn connection_options(settings: &Settings<'_>) -> Result<Vec<(&'static str, String)>, Failure> {
     let host = &settings.host;
     let profiles = Profiles::load(host, None)?;

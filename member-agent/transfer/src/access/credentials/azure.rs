@@ -79,6 +79,7 @@ impl Connection {
         Ok(Self { account, endpoint: Some(endpoint), key, sas })
     }
 
+    /// Reads the account from the agent's environment. A connection string takes priority over the separate variables.
     fn of_agent(host: &Host) -> Result<Self, Failure> {
         const VARIABLE: &str = "AZURE_STORAGE_CONNECTION_STRING";
         if let Some(text) = host.var(VARIABLE) {
@@ -95,7 +96,10 @@ impl Connection {
     /// The account as it was given, or as the endpoint's host names it.
     fn name(&self) -> Option<String> {
         let host = domain_of(self.endpoint.as_deref().unwrap_or_default());
-        self.account.clone().or_else(|| Some(host.split_once(".blob.")?.0.split('.').next()?.to_owned()))
+        self.account.clone().or_else(|| {
+            let (subdomain, _) = host.split_once(".blob.")?;
+            subdomain.split('.').next().map(str::to_owned)
+        })
     }
 
     fn is_other_account(&self, other: &Self) -> bool {
@@ -103,6 +107,7 @@ impl Connection {
     }
 }
 
+/// Finds the storage account, its endpoint and the source of credentials for a location in Azure Blob Storage.
 pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
     settings.one_identity(&["account_key", "sas_token", "connection_string", "client_secret"])?;
     let [account, key, sas] = ["account_name", "account_key", "sas_token"].map(|name| settings.option(name));
@@ -111,7 +116,8 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
         Some(text) => Connection::parse(&text).map_err(|failure| failure.of("`connection_string`"))?,
         // The agent's keys for one account are never sent to another.
         None => {
-            Some(Connection::of_agent(&settings.host)?).filter(|own| !own.is_other_account(&given)).unwrap_or_default()
+            let of_agent = Connection::of_agent(&settings.host)?;
+            if of_agent.is_other_account(&given) { Connection::default() } else { of_agent }
         }
     };
     if defaults.is_other_account(&given) {
@@ -177,15 +183,16 @@ impl Application {
     }
 }
 
-/// The first identity that is configured.
+/// Chooses the first Microsoft Entra identity that is configured on the agent's machine, among the kinds that
+/// `AZURE_TOKEN_CREDENTIALS` allows.
 fn agent(settings: &Settings<'_>) -> Result<Provider, Failure> {
     let host = &settings.host;
     let tenant = settings.option("tenant_id");
     tenant.iter().try_for_each(|tenant| plain("tenant_id", tenant, "-.").map(drop))?;
     let cli = azure_cli(tenant);
-    let only = host.var("AZURE_TOKEN_CREDENTIALS").map(|only| only.to_ascii_lowercase());
-    let allows = |kind: &str| only.as_deref().is_none_or(|only| only == "prod" || only == kind);
-    if matches!(only.as_deref(), Some("dev" | "azureclicredential")) {
+    let allowed_kind = host.var("AZURE_TOKEN_CREDENTIALS").map(|value| value.to_ascii_lowercase());
+    let allows = |kind: &str| allowed_kind.as_deref().is_none_or(|allowed| allowed == "prod" || allowed == kind);
+    if matches!(allowed_kind.as_deref(), Some("dev" | "azureclicredential")) {
         return Ok(cli);
     }
     let proofs = [
@@ -211,9 +218,9 @@ fn agent(settings: &Settings<'_>) -> Result<Provider, Failure> {
         return Ok(managed_identity(format!("{}{METADATA_PATH}", url.trim_end_matches(METADATA_PATH)), None, client));
     }
     let login = format!("{}/azureProfile.json", host.var("AZURE_CONFIG_DIR").as_deref().unwrap_or("~/.azure"));
-    let uses_login = client.is_none() && only.is_none() && host.read_if_present(&login)?.is_some();
-    let last = if uses_login { cli } else { Provider::none(ADVICE) };
-    Ok(managed_identity(format!("{METADATA}{METADATA_PATH}"), None, client).unless_absent(last))
+    let uses_login = client.is_none() && allowed_kind.is_none() && host.read_if_present(&login)?.is_some();
+    let fallback = if uses_login { cli } else { Provider::none(ADVICE) };
+    Ok(managed_identity(format!("{METADATA}{METADATA_PATH}"), None, client).unless_absent(fallback))
 }
 
 /// The login of `az login`. `reqsign`'s provider is not used, because it cannot name a tenant.

@@ -64,8 +64,8 @@ impl Provider {
         Self { fingerprint, fetch: Arc::new(fetch) }
     }
 
-    /// For a metadata service that was not configured explicitly and may not exist on this machine. If the service is
-    /// silent or has no identity, `otherwise` is asked instead, but only until the service has given a credential once.
+    /// Falls back to `otherwise` if this metadata service, which may not exist on this machine, is silent or has no
+    /// identity. The fallback ends once the service has returned a credential.
     pub(super) fn unless_absent(self, otherwise: Self) -> Self {
         let fingerprint = fingerprint(&(&self, &otherwise));
         let exists = Arc::new(AtomicBool::new(false));
@@ -87,7 +87,8 @@ impl Provider {
         Self { fingerprint, fetch: Arc::new(fetch) }
     }
 
-    /// For a metadata service that may still be starting: for `period` from now, its silence does not mean that it is absent.
+    /// Allows for a metadata service that is still starting: for `period` from now, a missing answer is a transient
+    /// failure, and does not mean that the service is absent.
     pub(super) fn starting_within(self, period: Duration) -> Self {
         let fingerprint = fingerprint(&(&self, period));
         let end = tokio::time::Instant::now() + period;
@@ -179,26 +180,32 @@ struct State {
 }
 
 impl State {
+    /// Decides whether a request at `now` uses the cached credential, also starts its renewal, waits for a new one, or
+    /// fails because the last exchange has just failed.
     fn step(&self, now: SystemTime) -> Step {
         // If the clock was set back, the age is unknown and counts as infinite.
         let since = |time: SystemTime| now.duration_since(time).unwrap_or(Duration::MAX);
-        let pausing = self.failed.as_ref().filter(|(_, at, earlier)| since(*at) < BACKOFF.delay_after(*earlier));
+        let recent_failure =
+            self.failed.as_ref().filter(|(_, failed_at, failures)| since(*failed_at) < BACKOFF.delay_after(*failures));
         if let Some(Lease { secret, obtained, life }) = &self.lease {
             let age = since(*obtained);
+            // The end of a credential's life is used only after a renewal has failed.
             let margin =
                 |life: Duration| if self.failed.is_some() { Duration::ZERO } else { LAST_RESORT.min(life / 10) };
             if life.is_none_or(|life| age < life - margin(life)) {
-                let is_due = age >= life.map_or(REREAD, |life| life - RENEW_AHEAD.min(life / 2));
-                return if is_due && pausing.is_none() {
+                let renewal_age = life.map_or(REREAD, |life| life - RENEW_AHEAD.min(life / 2));
+                return if age >= renewal_age && recent_failure.is_none() {
                     Step::UseAndRenew(secret.clone())
                 } else {
                     Step::Use(secret.clone())
                 };
             }
         }
-        pausing.map_or(Step::Wait, |(failure, ..)| Step::Fail(failure.clone()))
+        recent_failure.map_or(Step::Wait, |(failure, ..)| Step::Fail(failure.clone()))
     }
 
+    /// Stores the result of an exchange, and returns the secret to use. After a failure, that is the previous secret if
+    /// it is still valid.
     fn record(&mut self, result: Result<Credential, Failure>, now: SystemTime) -> Result<Arc<Secret>, Failure> {
         match result {
             Ok(Credential { secret, expires }) => {
@@ -262,6 +269,8 @@ impl Slot {
         self.state().step(SystemTime::now())
     }
 
+    /// Returns a valid secret. A renewal that is due runs in the background; the caller waits only if there is no
+    /// usable secret.
     pub(super) async fn current(self: &Arc<Self>) -> Result<Arc<Secret>, Failure> {
         match self.step() {
             Step::Use(secret) => Ok(secret),

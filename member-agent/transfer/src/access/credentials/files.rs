@@ -40,27 +40,28 @@ const SYSTEM: [&str; 3] = ["/bin", "/sbin", "/usr"];
 
 /// The absolute paths of all credential files and directories, whether they exist or not.
 pub(crate) fn all(environment: &Environment, home: Option<&Path>) -> Vec<PathBuf> {
-    let named = |name: &str| environment.get(name).map(PathBuf::from);
+    let in_variable = |name: &str| environment.get(name).map(PathBuf::from);
     let in_home = |name: &str| Some(home?.join(name));
     let expanded = |path: PathBuf| match path.strip_prefix("~") {
         Ok(below) => std::path::absolute(home?.join(below)).ok(),
         Err(_) => std::path::absolute(&path).ok(),
     };
-    let gcloud = named("CLOUDSDK_CONFIG");
-    let settings = SETTINGS.into_iter().flat_map(|(variable, default)| [named(variable), in_home(default)]);
-    let settings: Vec<_> = settings
+    let gcloud = in_variable("CLOUDSDK_CONFIG");
+    let config_files = SETTINGS.into_iter().flat_map(|(variable, default)| [in_variable(variable), in_home(default)]);
+    let config_files: Vec<_> = config_files
         .chain([gcloud.as_ref().map(|directory| directory.join(GCLOUD_LOGIN))])
         .flatten()
         .filter_map(expanded)
         .collect();
-    let indirect: Vec<_> = settings.iter().flat_map(|file| named_in(file)).collect();
-    let direct = IN_HOME.map(in_home).into_iter().chain(VARIABLES.map(named)).chain([gcloud, Some(PROJECTED.into())]);
-    let all = direct.flatten().chain(indirect).filter_map(expanded).chain(settings);
+    let indirect: Vec<_> = config_files.iter().flat_map(|file| named_in(file)).collect();
+    let direct =
+        IN_HOME.map(in_home).into_iter().chain(VARIABLES.map(in_variable)).chain([gcloud, Some(PROJECTED.into())]);
+    let all = direct.flatten().chain(indirect).filter_map(expanded).chain(config_files);
     // Devices are left out, because people set a path to `/dev/null` to disable a file.
     all.filter(|path| !path.starts_with("/dev") || path.starts_with("/dev/shm")).collect()
 }
 
-/// The files that a file of settings names.
+/// Returns the credential files that a JSON or INI configuration file names, directly or in a credential command.
 fn named_in(file: &Path) -> Vec<PathBuf> {
     let Some(text) = file.to_str().and_then(|file| read_small_file(file).ok()) else { return Vec::new() };
     let mut settings = Vec::new();
@@ -74,6 +75,7 @@ fn named_in(file: &Path) -> Vec<PathBuf> {
             files.push(value.into());
         } else if COMMAND_SETTINGS.contains(&name.as_str()) {
             let words = shell_words::split(&value).unwrap_or_default();
+            // A word may be an option such as `--token-file=/path`.
             let paths = words.iter().filter_map(|word| word.rsplit('=').next()).map(PathBuf::from);
             let is_system = |path: &Path| SYSTEM.iter().any(|system| path.starts_with(system));
             files.extend(paths.filter(|path| path.is_absolute() && !path.is_dir() && !is_system(path)));

@@ -43,6 +43,7 @@ impl From<reqsign_google::Credential> for Credential {
     }
 }
 
+/// Finds the endpoint and the source of credentials for a location in Google Cloud Storage.
 pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
     settings.one_identity(&["credential", "token"])?;
     let host = &settings.host;
@@ -99,7 +100,7 @@ fn agent(host: &Host, scope: &'static str) -> Result<Provider, Failure> {
     let gcloud = host.var("CLOUDSDK_CONFIG");
     let login = format!("{}/application_default_credentials.json", gcloud.as_deref().unwrap_or("~/.config/gcloud"));
     let (name, path) = named.clone().map_or(("Google application default credentials", login), |path| (VARIABLE, path));
-    // The file's text is part of the cached identity, so that new work uses a new login at once.
+    // The file's text is part of the cached identity, so that new work uses a new login immediately.
     let text = host.read_if_present(&path).map_err(|failure| failure.of(name))?;
     if named.is_some() || text.is_some() {
         return Ok(Provider::new(name, (path, scope, text), |host, (path, scope, _)| async move {
@@ -164,10 +165,12 @@ async fn from_file(host: &Host, file: &Value, scope: &str) -> Result<Credential,
     impersonate(host, base, field(file, TARGET)?, file, scope).await.map_err(|failure| failure.of("impersonation"))
 }
 
+/// Posts an OAuth 2 grant to the token endpoint of the credential file, and returns the access token.
 async fn grant(host: &Host, file: &Value, form: String) -> Result<Credential, Failure> {
     Credential::from_oauth(&host.json(post_form(field(file, "token_uri").unwrap_or(TOKENS)), form).await?)
 }
 
+/// Signs a JWT with a service account's key, and exchanges it for an access token.
 async fn service_account(host: &Host, key: &Value, scope: &str) -> Result<Credential, Failure> {
     let now = Timestamp::now().as_second();
     let private = field(key, "private_key")?.to_owned();
@@ -255,6 +258,7 @@ async fn aws_proof(host: &Host, source: &Value, audience: &str) -> Result<String
                     Request::put(url).header("x-aws-ec2-metadata-token-ttl-seconds", 300).header("content-length", 0);
                 zone = zone.header("x-aws-ec2-metadata-token", host.text(session, String::new()).await?);
             }
+            // The region is the availability zone without its final letter.
             host.text(zone, String::new()).await?.trim().trim_end_matches(char::is_alphabetic).to_owned()
         }
     };

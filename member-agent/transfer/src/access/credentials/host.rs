@@ -42,6 +42,7 @@ pub(super) struct Host {
 }
 
 impl Host {
+    /// Returns the agent's environment, or fails if the location may not use it.
     fn lent(&self) -> Result<&Environment, Failure> {
         self.environment.as_ref().ok_or_else(|| Failure::refused("it needs the option `credentials=agent`"))
     }
@@ -113,7 +114,7 @@ impl Host {
         write().map_err(|error| Failure::refused(format!("cannot write {path}: {error}")))
     }
 
-    /// The output of a program that succeeds.
+    /// Runs a credential program with a time limit, and returns its standard output if it succeeds.
     pub(super) async fn run(&self, program: &str, arguments: &[&str]) -> Result<Vec<u8>, Failure> {
         let mut command = tokio::process::Command::new(program);
         if let Some(given) = self.lent()?.given() {
@@ -136,7 +137,8 @@ impl Host {
         }
     }
 
-    /// The body of a successful response. A redirect is a failure.
+    /// Sends a request to a token or metadata service, and returns the body of a successful response. A redirect is a
+    /// failure.
     pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Bytes, Failure> {
         let request = reqwest::Request::try_from(request).map_err(|_| unsendable())?;
         let server = request.url().origin().ascii_serialization();
@@ -177,7 +179,7 @@ impl Host {
         serde_json::from_str(&self.text(request, body).await?).map_err(|_| Failure::malformed("JSON"))
     }
 
-    /// Asks one of `reqsign`'s providers.
+    /// Obtains a credential from one of `reqsign`'s providers, which reaches the outside only through this host.
     pub(super) async fn ask<P>(&self, provider: P) -> Result<Credential, Failure>
     where
         P: ProvideCredential<Credential: Into<Credential>>,
@@ -203,6 +205,7 @@ impl Host {
                 Failure { kind: if is_unexpected { Kind::Transient } else { Kind::Refused }, why }
             }
         };
+        // The failure that the adapter recorded is more exact than `reqsign`'s error.
         Err(adapter.failure.locked().take().unwrap_or(failure))
     }
 }
@@ -222,6 +225,7 @@ pub(super) fn unsendable() -> Failure {
 
 /// Whether the URL has the well-known address of some cloud's metadata service.
 pub(super) fn is_metadata(url: &Url) -> bool {
+    // Alibaba Cloud's service is at 100.100.100.200, and AWS's IPv6 addresses are in fd00:ec2::/32.
     let is_known = |address: std::net::Ipv4Addr| address.is_link_local() || address.octets() == [100, 100, 100, 200];
     match url.host() {
         Some(url::Host::Domain(name)) => matches!(name.trim_end_matches('.'), "metadata" | "metadata.google.internal"),
@@ -260,6 +264,7 @@ struct Adapter {
 }
 
 impl Adapter {
+    /// Remembers the failure in `result`, or that there was none, and converts it into an error of `reqsign`.
     fn recorded<T>(&self, result: Result<T, Failure>) -> reqsign_core::Result<T> {
         *self.failure.locked() = result.as_ref().err().cloned();
         result.map_err(|failure| reqsign_core::Error::unexpected(failure.why))

@@ -50,6 +50,7 @@ pub(super) struct Settings<'a> {
 }
 
 impl<'a> Settings<'a> {
+    /// Reads the location's settings. They include the agent's environment only with the option `credentials=agent`.
     pub(super) fn of(location: &'a Location) -> Result<Self, TransferError> {
         // The hub checks who may use the option `credentials`, but does not look inside Secrets. So a Secret must not
         // be able to set it.
@@ -91,7 +92,7 @@ impl<'a> Settings<'a> {
         }
     }
 
-    /// The role that the options ask for, and the source that assumes it.
+    /// Returns the role that the options ask for, if any, together with the source whose credentials will assume it.
     pub(super) fn role(&self, source: Option<&Source>) -> Result<Option<(Source, Role)>, Failure> {
         match (self.option("role_arn"), self.option("role_session_name"), self.option("external_id")) {
             (Some(arn), session, external_id) => {

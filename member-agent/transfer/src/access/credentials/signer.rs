@@ -27,8 +27,8 @@ impl Protocol {
         Self::Aws(reqsign_aws_v4::RequestSigner::new(service, region).with_standard_session_token())
     }
 
-    /// Signs a request. `reqsign` is not told when the credential expires, because it would refuse to use the last 20
-    /// seconds.
+    /// Signs a request. The credential's expiry is not passed to `reqsign`, which would refuse to use the credential in
+    /// its last 20 seconds.
     pub(super) async fn sign(&self, request: &mut Parts, secret: &Secret) -> Result<(), Failure> {
         let signed = match (self, secret.clone()) {
             (Self::Aws(signer), Secret::Keys(keys)) => sign_aws(signer, request, keys).await,
@@ -140,7 +140,8 @@ impl Signer {
     /// Signs one attempt of a request that has all of its headers.
     ///
     /// # Errors
-    /// [`TransferError::Unreachable`] if an exchange failed and may succeed later, or [`TransferError::CredentialsRefused`].
+    /// [`TransferError::Unreachable`] if an exchange failed and may succeed later, or
+    /// [`TransferError::CredentialsRefused`].
     pub async fn sign(&self, op: &'static str, request: &mut Parts) -> Result<Signed, TransferError> {
         let secret = self.secret(op).await?;
         if let Some(secret) = &secret {

@@ -19,8 +19,8 @@ pub(super) fn vendor_domain(scheme: &str) -> Option<&'static str> {
 /// The region with which requests to Cloudflare R2 are signed.
 pub(crate) const R2_REGION: &str = "auto";
 
-/// AWS's partitions: how their regions begin, their domain, and the domain of their dual-stack endpoints. The first that
-/// fits applies. The source is `partitions.json` of AWS's SDKs.
+/// AWS's partitions: how their regions begin, their domain, and the domain of their dual-stack endpoints. The first
+/// that fits applies. The source is `partitions.json` of AWS's SDKs.
 const PARTITIONS: [(&str, &str, &str); 7] = [
     ("cn-", "amazonaws.com.cn", "api.amazonwebservices.com.cn"),
     ("eusc-", "amazonaws.eu", "api.amazonwebservices.eu"),

@@ -64,7 +64,8 @@ impl Profiles {
         self.setting("profile", &self.chosen, name)
     }
 
-    /// A setting that the variable `AWS_NAME` overrides.
+    /// Returns a setting of the chosen profile, unless its variable overrides it: `AWS_CA_BUNDLE` for `ca_bundle`, and
+    /// so on.
     pub(super) fn overridden(&self, host: &Host, name: &str) -> Option<String> {
         host.var(&format!("AWS_{}", name.to_ascii_uppercase())).or_else(|| self.get(name))
     }
@@ -113,8 +114,8 @@ impl Profiles {
     }
 
     /// Returns the provider of the chosen profile's credentials. The contents of the files are part of its identity in
-    /// the cache, so that new work sees a change at once. Each renewal reads the files again, so that running work gets
-    /// rotated keys.
+    /// the cache, so that new work sees a change immediately. Each renewal reads the files again, so that running work
+    /// gets rotated keys.
     pub(super) fn provider(&self, sts: Sts) -> Provider {
         Provider::new(format!("AWS profile {:?}", self.chosen), (self.clone(), sts), |host, (opened, sts)| async move {
             let current = Self::load(&host, Some(opened.chosen))?;
@@ -159,6 +160,7 @@ impl Profiles {
         Ok(Source::Renewed(providers::assumed_role(base, role, get("duration_seconds"), sts.clone())))
     }
 
+    /// Returns the source that a profile's setting `credential_source` names; `kind` is the setting's value.
     fn credential_source(&self, host: &Host, kind: &str) -> Result<Source, Failure> {
         let source = match kind {
             "Environment" => providers::variables(host)?,
@@ -176,7 +178,8 @@ impl Profiles {
         source.ok_or_else(|| Failure::refused(format!("the variables of `credential_source` {kind} are not set")))
     }
 
-    /// IAM Identity Center, with the token that `aws sso login` has left.
+    /// Returns the provider for a profile that uses IAM Identity Center, with the token that `aws sso login` has
+    /// cached.
     fn single_sign_on(&self, host: &Host, name: &str) -> Result<Provider, Failure> {
         let session = self.setting("profile", name, "sso_session");
         let need = |setting: &str| {

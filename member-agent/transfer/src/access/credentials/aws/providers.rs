@@ -63,11 +63,13 @@ impl Issued {
     }
 }
 
+/// Returns the keys in the standard AWS environment variables, if they are set.
 pub(in crate::access::credentials) fn variables(host: &Host) -> Result<Option<Source>, Failure> {
     let keys = Keys::find(["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"], |name| host.var(name));
     Ok(keys.map_err(Failure::refused)?.map(|keys| Source::Fixed(Secret::Keys(keys))))
 }
 
+/// Returns the provider that assumes `role` with the web identity token in `file`.
 pub(super) fn web_identity(file: String, role: Role, sts: Sts) -> Provider {
     let name = format!("AWS web identity for {}", role.arn);
     Provider::new(name, (file, role, sts), |host, (file, role, sts)| async move {
@@ -119,6 +121,7 @@ pub(super) fn console_login(profile: &str) -> Provider {
     program(format!("the session of `aws login`, through `{command}`"), command)
 }
 
+/// Returns a provider that runs `command` and reads keys from its output, in the format of `credential_process`.
 fn program(name: String, command: String) -> Provider {
     const WRONG: &str =
         "it must print JSON with `Version` 1, `AccessKeyId`, `SecretAccessKey` and any `Expiration` in RFC 3339";
@@ -153,6 +156,7 @@ pub(super) fn container(host: &Host) -> Result<Option<Provider>, Failure> {
     })))
 }
 
+/// Returns the provider that asks the metadata service at `url` for the keys of the EC2 instance's role.
 pub(in crate::access::credentials) fn instance(url: String) -> Provider {
     Provider::new("AWS instance role", url, |host, url| async move {
         if host.is_true(NO_METADATA) {

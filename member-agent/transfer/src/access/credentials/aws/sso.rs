@@ -1,7 +1,8 @@
-//! Keeps the session of `aws sso login` alive. Its access token lasts about an hour, and is renewed with the refresh token
-//! beside it (CreateToken, IAM Identity Center OIDC API Reference).
+//! Keeps the session of `aws sso login` alive. Its access token lasts about an hour, and is renewed with the refresh
+//! token beside it (CreateToken, IAM Identity Center OIDC API Reference).
 //!
-//! The new token is written back to the cache file, as AWS's tools do, because the service may replace the refresh token.
+//! The new token is written back to the cache file, as AWS's tools do, because the service may replace the refresh
+//! token.
 
 use std::time::Duration;
 
@@ -36,11 +37,13 @@ fn read(host: &Host, path: &str) -> Result<Value, Failure> {
     token.filter(Value::is_object).ok_or_else(|| Failure::refused(format!("{path} has no token; {LOG_IN}")))
 }
 
+/// Whether the cached access token will still be valid after `period`.
 fn lasts(token: &Value, period: Duration) -> bool {
     let end = token["expiresAt"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
     end.is_some_and(|end| end > Timestamp::now() + period)
 }
 
+/// Exchanges the refresh token for a new access token. `token` is the cache file's JSON, which is returned updated.
 async fn renewed(host: &Host, mut token: Value, oidc: &str) -> Result<Value, Failure> {
     let mut body = json!({ "grantType": "refresh_token" });
     for name in ["refreshToken", "clientId", "clientSecret"] {
