@@ -15,8 +15,8 @@
 //! and read-back is admitted by [`crate::flow`]. Listings and the journal are on disk, paged
 //! 1,000 entries at a time.
 //!
-//! Invariants: a new copy is never partially visible; each file is read at a single version; nothing counts as done until
-//! verified by a target-side checksum or a read-back.
+//! Invariants: a new copy is never partially visible; each file is read at a single version; nothing counts as done
+//! until verified by a target-side checksum or a read-back.
 
 mod attributes;
 mod discard;
@@ -106,21 +106,25 @@ async fn run(
     buffered: Buffered,
 ) -> Result<CopyReport, TransferError> {
     let _running = ctx.journal.lock(&job.id).lock_owned().await;
-    let shown = job.target.redacted();
+    let target_uri = job.target.redacted();
     // A failed job may have left its files at this target, for a later job to continue from.
-    let kept = if job.mode.is_in_place() { None } else { ctx.journal.kept_at(&shown)? };
+    let failed_job = if job.mode.is_in_place() { None } else { ctx.journal.kept_at(&target_uri)? };
     if job.dry_run {
-        let nothing_there = job.mode == Mode::Create && kept.is_none();
+        let nothing_there = job.mode == Mode::Create && failed_job.is_none();
         // Plan with the failed job's records, so that the files which it has written count as done.
-        job.id = kept.unwrap_or(job.id);
+        job.id = failed_job.unwrap_or(job.id);
         let _listings = listings::RemovedOnDrop { journal: ctx.journal.clone(), job: job.id.clone() };
         return pipeline::run(Run::new(job, ctx, sources, target, buffered), nothing_there).await;
     }
     if job.mode == Mode::Check {
         // One operation may check several copies. The journal entry therefore names the server too, so that a repair
         // skips only files that were read from this same copy.
-        let checked = format!("{shown} {}", job.server());
-        if ctx.journal.job(&job.id)?.is_none_or(|(at, root, _)| at != checked || root != job.source_root) {
+        let checked = format!("{target_uri} {}", job.server());
+        if ctx
+            .journal
+            .job(&job.id)?
+            .is_none_or(|(recorded_target, root, _)| recorded_target != checked || root != job.source_root)
+        {
             ctx.journal.forget(&job.id, false)?;
             ctx.journal.start(&job.id, &checked, job.source_root)?;
         }
@@ -133,12 +137,12 @@ async fn run(
     // This call also waits for writes that an abandoned run in this process has left unfinished.
     let state = target.target_state().await?;
     // Take over the unfinished copy in the journal first, or `resume::decide` would refuse a target that exists.
-    if (kept.is_some() || job.mode == Mode::Continue) && state == TargetState::Partial {
+    if (failed_job.is_some() || job.mode == Mode::Continue) && state == TargetState::Partial {
         if !ctx.journal.has_started(&job.id)? {
-            ctx.journal.start(&job.id, &shown, job.source_root)?;
+            ctx.journal.start(&job.id, &target_uri, job.source_root)?;
         }
-        if let Some(kept) = kept.filter(|kept| *kept != job.id) {
-            ctx.journal.hand_over(&kept, &job.id)?;
+        if let Some(failed_job) = failed_job.filter(|failed_job| *failed_job != job.id) {
+            ctx.journal.hand_over(&failed_job, &job.id)?;
         }
     }
     let recorded = ctx.journal.job(&job.id)?;
@@ -150,7 +154,7 @@ async fn run(
             ctx.journal.finish(&job.id, job.series.as_deref())?;
             return Ok(*report);
         }
-        Resume::Start => ctx.journal.start(&job.id, &shown, job.source_root)?,
+        Resume::Start => ctx.journal.start(&job.id, &target_uri, job.source_root)?,
         Resume::Restart => {
             ctx.journal.set_stage(&job.id, &Stage::Copying)?;
             // Unfinished uploads do not appear in a store's listing and may still exist, so only the finished files are

@@ -36,9 +36,11 @@ pub fn discard_from_shared<'a>(
     run(job, permit.target(), journal, true).boxed()
 }
 
+/// Aborts a job's uploads, removes what it has written, and forgets the job. With `is_shared`, other people's files in
+/// an unfinished target are kept.
 async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -> Result<(), TransferError> {
-    let Some((at, _, stage)) = journal.job(job)? else { return Ok(()) };
-    if at != target.redacted() {
+    let Some((recorded_target, _, stage)) = journal.job(job)? else { return Ok(()) };
+    if recorded_target != target.redacted() {
         return Err(TransferError::JobDiffers { job: job.to_owned(), what: "target" });
     }
     let backend = target.open_target()?;
@@ -57,7 +59,8 @@ async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -
         backend.abort(&upload.path, &upload.upload).await?;
     }
     let is_mixed = is_shared && state == TargetState::Partial;
-    match if is_mixed { own_files_among_others(job, &backend, journal).await? } else { None } {
+    let own_files = if is_mixed { own_files_among_others(job, &backend, journal).await? } else { None };
+    match own_files {
         Some(own) => {
             let removals = stream::iter(own).map(|path| {
                 let backend = backend.clone();

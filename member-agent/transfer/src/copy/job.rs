@@ -129,11 +129,11 @@ pub struct CopyJob {
     pub umask: u32,
     /// A mirror's entries are left alone if the filter for their part of the tree excludes them.
     pub filters: Vec<(RelativePath, SourceFilter)>,
-    /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of the
-    /// series are copied from it inside the store, not read from the sources.
+    /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of
+    /// the series are copied from it inside the store, not read from the sources.
     pub series: Option<String>,
-    /// The operation that runs the job. If its pass is interrupted, the report of its next run includes the work that was
-    /// done. Empty if each run reports only its own work.
+    /// The operation that runs the job. If its pass is interrupted, the report of its next run includes the work that
+    /// was done. Empty if each run reports only its own work.
     pub operation: String,
     /// What the job does to the target.
     pub mode: Mode,
@@ -210,10 +210,12 @@ impl CopyJob {
         matches!(self.mode, Mode::Mirror { .. }) && (self.verify == Verify::ReadBack || self.rereads_source)
     }
 
+    /// The target's option `endpoint`; empty if it has none.
     pub(crate) fn server(&self) -> String {
         self.target.options.get("endpoint").cloned().unwrap_or_default()
     }
 
+    /// Refuses a job whose parameters are missing, out of range or contradictory.
     pub(crate) fn check(&self) -> Result<(), TransferError> {
         let bad = |what: String| Err(TransferError::BadJob { what });
         if self.id.is_empty() {

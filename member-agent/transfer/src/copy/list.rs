@@ -35,7 +35,8 @@ pub(super) struct Listings {
     pub(super) duration: Duration,
 }
 
-/// Lists both ends, and gives `feed` what it finds meanwhile. `is_absent` says that the target is known not to exist.
+/// Lists the source and the target, and passes entries to `feed` as they are found. `is_absent` says that the target is
+/// known not to exist.
 pub(super) async fn list(run: &Run, is_absent: bool, feed: Feed) -> Result<Listings, TransferError> {
     let Run { job, ctx, sources, target, .. } = run;
     let began = Instant::now();
@@ -66,7 +67,8 @@ async fn take_last_pass(run: &Run) -> Result<Option<LastPass>, TransferError> {
     blocking(move || last_pass::take(&job, &ctx, &sources)).await
 }
 
-/// Returns the listings of the source and the target.
+/// Lists the whole source and the whole target concurrently, and returns the listings in that order. Listings that the
+/// `last` pass has kept are brought up to date.
 async fn list_in_full(
     run: &Run,
     is_absent: bool,
@@ -109,8 +111,8 @@ async fn ask_for_top_modes(Run { job, sources, target, flow, top_modes, .. }: &R
     if job.dry_run || matches!(job.mode, Mode::Check | Mode::Mirror { previous: Some(_), .. }) {
         return;
     }
-    let is_far_mirror = job.mode.is_in_place() && !target.capabilities().is_local;
-    let of_target = async { if is_far_mirror { top_modes.of_target(&**target).await } else { Ok(None) } };
+    let is_remote_mirror = job.mode.is_in_place() && !target.capabilities().is_local;
+    let of_target = async { if is_remote_mirror { top_modes.of_target(&**target).await } else { Ok(None) } };
     let _ =
         tokio::join!(flow.observe(Step::Source, top_modes.of_source(sources)), flow.observe(Step::Target, of_target));
 }

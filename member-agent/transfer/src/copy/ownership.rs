@@ -1,4 +1,4 @@
-//! Whether a pass may change its target: its way through the [`Gate`], and what it inherits from earlier copies there.
+//! Asks the [`Gate`] whether a pass may change its target, and finds what the pass inherits from earlier copies there.
 
 use super::job::CopyReport;
 use super::state::run::Run;
@@ -26,6 +26,7 @@ impl Ownership {
         self.succession.as_ref().is_some_and(|succession| succession.inherits())
     }
 
+    /// Takes over the files of an earlier copy at the target, if there is one to continue.
     pub(super) async fn inherit(&self, run: &mut Run) -> Result<(), TransferError> {
         match &self.succession {
             Some(succession) => Box::pin(succession.inherit(&mut run.job, &run.ctx.blocks)).await,

@@ -158,7 +158,8 @@ async fn write_and_remove(
     Ok(Applied { changes, restores, stopped_by, has_written, has_removals, has_failures: files.failed > 0 })
 }
 
-/// The tally, with the counts that only the plan has.
+/// Returns the changes that the pass has counted, completed with the counts that only the plan has and with a relay's
+/// traffic.
 fn changes_made(pass: &Pass, planned: Changes, stopped_by: Option<Limit>) -> Changes {
     let Changes { previous_files, vacuumed, doubtful, foreign_in_tables, stopped_tables, .. } = planned;
     let mut changes =

@@ -1,8 +1,8 @@
-//! The second stage of a pass: decides what to write and what to remove, and checks the limits. It changes no file of the
-//! target.
+//! The second stage of a pass: decides what to write and what to remove, and checks the limits. It changes no file of
+//! the target.
 //!
-//! The [`planner`] compares the listings and the journal without any request. Files are read only to find out whose they
-//! are ([`foreign`]), and whether removals from a table are routine ([`vacuum`]).
+//! The [`planner`] compares the listings and the journal without any request. Files are read only to find out whose
+//! they are ([`foreign`]), and whether removals from a table are routine ([`vacuum`]).
 
 pub(crate) mod foreign;
 pub(crate) mod foreign_in_tables;
@@ -34,6 +34,8 @@ pub(super) struct Plan {
     pub(super) intent: Intent,
 }
 
+/// Decides what the pass writes and removes, and stores those steps in the pass. Returns their sums, and the limit that
+/// they would exceed, if any.
 pub(super) async fn plan(pass: &Arc<Pass>) -> Result<Plan, TransferError> {
     let job = &pass.job;
     if job.options.keep_owners {
@@ -85,6 +87,7 @@ pub(super) async fn check_storage_class(pass: &Pass) -> Result<(), TransferError
     }
 }
 
+/// What the planned pass will do to its target, which determines the checks that the gate runs.
 fn intent(pass: &Pass, stopped_by: Option<Limit>) -> Result<Intent, TransferError> {
     let Pass { job, steps, .. } = pass;
     // A first pass is never idle, because it claims the target for the dataset even if the source is empty.

@@ -106,6 +106,7 @@ impl Meter {
         });
     }
 
+    /// Publishes what limits the rate. Outside the copying phase, no bottleneck is shown.
     pub(crate) fn limited_by(&self, bottleneck: Option<Bottleneck>) {
         self.sender.send_modify(|progress| {
             progress.bottleneck = if progress.phase == Phase::Copying { bottleneck } else { None }
@@ -116,6 +117,7 @@ impl Meter {
         self.sender.send_modify(|progress| progress.nodes = nodes);
     }
 
+    /// Publishes the one-line summary of the files that the plan has to leave out.
     pub(crate) fn found(&self, skipped: String) {
         self.sender.send_modify(|progress| progress.skipped = skipped);
     }
@@ -139,6 +141,7 @@ impl Meter {
         });
     }
 
+    /// Counts files and bytes as done that an earlier run or pass has copied.
     pub(crate) fn reused(&self, files: u64, bytes: u64) {
         self.reused.fetch_add(bytes, Ordering::Relaxed);
         self.add(files, bytes);
@@ -188,6 +191,7 @@ impl Meter {
         self.sender.send_modify(|progress| progress.bytes_done = progress.bytes_done.saturating_sub(bytes));
     }
 
+    /// Adds finished files and bytes to the progress, and updates the average rate and the remaining time.
     fn add(&self, files: u64, bytes: u64) {
         let rate = self.rate();
         self.sender.send_modify(|progress| {
@@ -203,7 +207,8 @@ impl Meter {
         });
     }
 
-    /// The rate since the last sample and its weight, when enough time has passed.
+    /// Takes a sample if enough time has passed since the last one. Returns the bytes per second since then, and the
+    /// sample's weight in the moving average.
     fn rate(&self) -> Option<(f64, f64)> {
         let now = (self.clock)();
         let copied = self.copied.load(Ordering::Relaxed);

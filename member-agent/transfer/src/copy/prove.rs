@@ -1,5 +1,5 @@
-//! The fifth stage of a pass: lists the target again, compares it with the journal and the source's listing ([`verify`]),
-//! and puts every entry of both ends into one class ([`account`]).
+//! The fifth stage of a pass: lists the target again, compares it with the journal and the source's listing
+//! ([`verify`]), and puts every entry of both ends into one class ([`account`]).
 
 pub(crate) mod account;
 mod verify;

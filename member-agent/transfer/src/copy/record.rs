@@ -58,7 +58,8 @@ pub(super) async fn check(pass: &Arc<Pass>, changes: Changes) -> Result<CopyRepo
     Box::pin(check_kept(pass, pass.job.source_root, &mut report)).await.map(|()| report)
 }
 
-/// Records a proven pass, and accounts for it together with the `earlier` work of its interrupted runs.
+/// Ends a verified pass: sets object locks, completes the report, commits, and keeps the listings for the next pass.
+/// The report includes the `earlier` work of interrupted runs.
 pub(super) async fn record(
     pass: &Arc<Pass>,
     last_pass: Option<Manifests>,
@@ -99,6 +100,7 @@ pub(super) async fn record(
     Ok(report)
 }
 
+/// Logs a failure to keep the listings for the next pass. It only makes that pass slower, so it is not an error.
 fn warn_unless_kept(kept: Result<(), TransferError>) {
     if let Err(error) = kept {
         tracing::warn!(
@@ -130,6 +132,8 @@ async fn check_kept(pass: &Pass, root: Option<Root>, report: &mut CopyReport) ->
     Ok(())
 }
 
+/// Builds the report of a pass from its counters and its listing. `manifest` is the target's manifest with the root
+/// that a scan would find; without it, the report has an empty manifest.
 fn report(
     pass: &Pass,
     manifest: Option<(Built, Root)>,
@@ -177,6 +181,8 @@ fn report(
     })
 }
 
+/// Whether a file of the mirror has got new contents since the previous version, while its size and time stayed the
+/// same. Also true if the two manifests cannot be compared.
 fn has_rewrites(pass: &Pass, root: Root) -> bool {
     let Mode::Mirror { previous: Some(previous), .. } = pass.job.mode else { return false };
     // A pass that reads all files, or copies a known version, gives files their digests without replacing them.

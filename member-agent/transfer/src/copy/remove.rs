@@ -1,5 +1,5 @@
-//! The fourth stage of a pass: removes from the target what has left the source, as long as it is still what Fluvial wrote
-//! or the mirror is exact. The write stage uses it too, for what is in the way of a write.
+//! The fourth stage of a pass: removes from the target what has left the source, as long as it is still what Fluvial
+//! wrote or the mirror is exact. The write stage uses it too, for what is in the way of a write.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -39,19 +39,19 @@ pub(super) async fn remove(pass: &Arc<Pass>, permit: &Permit, early: bool) -> Re
         let mut files = Vec::new();
         let mut directories = Vec::new();
         for PlannedRemoval { path, is_renamed } in page {
-            let Some(there) = pass.at_target.get(&path)? else { continue };
-            if there.entry.is_directory() {
-                directories.push(there)
+            let Some(target_row) = pass.at_target.get(&path)? else { continue };
+            if target_row.entry.is_directory() {
+                directories.push(target_row)
             } else {
-                files.push(remove_one(pass, there, is_renamed))
+                files.push(remove_one(pass, target_row, is_renamed))
             }
         }
         let removed_before = pass.tally().removed;
         let mut gone: Vec<_> = stream::iter(files).buffer_unordered(pass.job.streams).try_collect().await?;
         let work = Changes { removed: pass.tally().removed - removed_before, ..Changes::default() };
         pass.journal.add_work(&pass.job.id, &pass.job.operation, &work)?;
-        for there in directories {
-            gone.push(remove_one(pass, there, false).await?);
+        for target_row in directories {
+            gone.push(remove_one(pass, target_row, false).await?);
         }
         forget(pass, gone.into_iter().flatten().collect()).await?;
     }
@@ -68,6 +68,7 @@ async fn remove_unlisted(pass: &Arc<Pass>, early: bool) -> Result<(), TransferEr
     Ok(())
 }
 
+/// Removes one entry that no listing can hold, and reports the outcome. Only a transient error fails the pass.
 async fn remove_one_unlisted(pass: &Pass, entry: &ReportedFile) -> Result<(), TransferError> {
     let (reason, message) = match pass.target.remove_unlisted(entry).await {
         Ok(()) => {
@@ -110,6 +111,7 @@ pub(super) async fn take_back_outdated(pass: &Arc<Pass>, _: &Permit) -> Result<(
     }
 }
 
+/// Deletes the journal's records of entries that were removed from the target.
 async fn forget(pass: &Arc<Pass>, gone: Vec<RelativePath>) -> Result<(), TransferError> {
     // Sync before forgetting the files. Otherwise a power failure could bring back a file that the journal no longer
     // knows as Fluvial's.
@@ -121,7 +123,7 @@ async fn forget(pass: &Arc<Pass>, gone: Vec<RelativePath>) -> Result<(), Transfe
     pass.blocking(forget).await
 }
 
-/// Calls `each` with the files of the `early` removals, or of the others.
+/// Calls `each` with every file whose removal is planned before the writes (`early`), or after them.
 pub(super) fn for_files(
     pass: &Pass,
     early: bool,
@@ -130,7 +132,10 @@ pub(super) fn for_files(
     let mut page = pass.steps.removals(early, None)?;
     while let Some(last) = page.last() {
         for PlannedRemoval { path, .. } in &page {
-            pass.at_target.get(path)?.filter(|there| !there.entry.is_directory()).map_or(Ok(()), &mut each)?;
+            pass.at_target
+                .get(path)?
+                .filter(|target_row| !target_row.entry.is_directory())
+                .map_or(Ok(()), &mut each)?;
         }
         page = pass.steps.removals(early, Some(&last.path))?;
     }
@@ -143,8 +148,8 @@ pub(super) fn advance(pass: &Pass) -> Result<(), TransferError> {
     if pass.tables.is_empty() {
         return Ok(());
     }
-    for_files(pass, true, |there| {
-        pass.tables.versioned_around(&there.path).map_or(Ok(()), |_| pass.steps.remove_late(&there.path))
+    for_files(pass, true, |target_row| {
+        pass.tables.versioned_around(&target_row.path).map_or(Ok(()), |_| pass.steps.remove_late(&target_row.path))
     })
 }
 
@@ -160,18 +165,19 @@ pub(super) enum Which {
 /// Orders the commit files among some removals into groups that are removed one after the other.
 fn commit_waves(pass: &Pass, which: Which) -> Result<Waves, TransferError> {
     let mut commits = Vec::new();
-    let mut begun = Vec::new();
-    for_files(pass, which == Which::Early, |there| {
-        match pass.tables.commit(&there) {
-            _ if which == Which::Foreign && pass.steps.owner(&there.path)? != Owner::Other => {}
-            Some(commit) => commits.push((there.path, commit)),
-            None if [".requested", ".inflight"].iter().any(|end| there.path.as_str().ends_with(end)) => {
-                begun.push(there.path);
+    let mut hudi_state_files = Vec::new();
+    for_files(pass, which == Which::Early, |target_row| {
+        match pass.tables.commit(&target_row) {
+            _ if which == Which::Foreign && pass.steps.owner(&target_row.path)? != Owner::Other => {}
+            Some(commit) => commits.push((target_row.path, commit)),
+            None if [".requested", ".inflight"].iter().any(|end| target_row.path.as_str().ends_with(end)) => {
+                hudi_state_files.push(target_row.path);
             }
             None => {}
         }
         Ok(())
     })?;
+    // For each table that loses a log file, find the newest version that the source still has.
     let mut newest = HashMap::new();
     for (path, commit) in commits.iter().filter(|(_, commit)| matches!(commit.role, Role::Log(_))) {
         if !newest.contains_key(&commit.table) {
@@ -191,37 +197,37 @@ fn commit_waves(pass: &Pass, which: Which) -> Result<Waves, TransferError> {
         .iter()
         .filter(|(_, commit)| commit.format.name == HUDI && commit.role.version() < newest(&commit.table));
     let archived: HashSet<_> = archived.map(|(path, _)| hudi_request(path)).collect();
-    begun.retain(|path| archived.contains(&hudi_request(path)));
-    Ok([vec![begun], order::to_remove(commits, |commit| newest(&commit.table))].concat())
+    hudi_state_files.retain(|path| archived.contains(&hudi_request(path)));
+    Ok([vec![hudi_state_files], order::to_remove(commits, |commit| newest(&commit.table))].concat())
 }
 
 /// Removes the commit files among the planned removals. If a table keeps one of them, it keeps all its other files too.
 pub(super) async fn remove_commits(pass: &Arc<Pass>, permit: &Permit, which: Which) -> Result<(), TransferError> {
-    let mut kept = HashSet::new();
+    let mut blocked_tables = HashSet::new();
     let early = which == Which::Early;
     for wave in pass.blocking(move |pass| commit_waves(pass, which)).await? {
         for page in wave.chunks(PAGE) {
             let mut files = Vec::new();
             for path in page {
-                if !pass.tables.around(path).any(|table| kept.contains(table)) {
+                if !pass.tables.around(path).any(|table| blocked_tables.contains(table)) {
                     files.extend(pass.at_target.get(path)?);
                 }
             }
             withdraw(pass, permit, &files).await?;
-            for there in files {
-                if pass.listing.reported(&there.path)? == Some(FileReason::Refused) {
-                    kept.extend(pass.tables.around(&there.path).next().cloned());
+            for target_row in files {
+                if pass.listing.reported(&target_row.path)? == Some(FileReason::Refused) {
+                    blocked_tables.extend(pass.tables.around(&target_row.path).next().cloned());
                 }
             }
         }
     }
-    if kept.is_empty() {
+    if blocked_tables.is_empty() {
         return Ok(());
     }
     let hold_back = move |pass: &Pass| {
-        for_files(pass, early, |there| {
-            if pass.tables.around(&there.path).any(|table| kept.contains(table)) {
-                pass.steps.keep(&there.path)?;
+        for_files(pass, early, |target_row| {
+            if pass.tables.around(&target_row.path).any(|table| blocked_tables.contains(table)) {
+                pass.steps.keep(&target_row.path)?;
                 pass.tally().held_back += 1;
             }
             Ok(())
@@ -233,8 +239,8 @@ pub(super) async fn remove_commits(pass: &Arc<Pass>, permit: &Permit, which: Whi
 /// Removes files earlier than planned. They also leave the target's listing, so that later steps do not expect them.
 pub(super) async fn withdraw(pass: &Arc<Pass>, _: &Permit, files: &[Listed]) -> Result<(), TransferError> {
     let mut removals = Vec::new();
-    for there in files {
-        removals.push(remove_one(pass, there.clone(), !pass.steps.loses(&there.path)?));
+    for target_row in files {
+        removals.push(remove_one(pass, target_row.clone(), !pass.steps.loses(&target_row.path)?));
     }
     let gone: Vec<_> = stream::iter(removals).buffer_unordered(pass.job.streams).try_collect().await?;
     let gone: Vec<_> = gone.into_iter().flatten().collect();
@@ -252,37 +258,45 @@ pub(super) async fn remove_leftovers(pass: &Pass) -> Result<(), TransferError> {
         return Ok(());
     }
     for upload in journal.uploads(&job.id)? {
-        // The call also tells the backend that the upload is in use.
+        // The call also marks the upload as in use, so that the backend does not remove it as a leftover.
         target.can_continue(&upload.path, &upload.upload).await?;
     }
     target.remove_leftovers().await
 }
 
 /// Removes one entry. Returns its path if the journal should forget the entry.
-async fn remove_one(pass: &Arc<Pass>, there: Listed, is_renamed: bool) -> Result<Option<RelativePath>, TransferError> {
-    let path = there.path.clone();
-    if there.entry.is_directory() {
+async fn remove_one(
+    pass: &Arc<Pass>,
+    target_row: Listed,
+    is_renamed: bool,
+) -> Result<Option<RelativePath>, TransferError> {
+    let path = target_row.path.clone();
+    if target_row.entry.is_directory() {
         // If a file in the directory is left to a later pass, keep the directory and its record in the journal, so that
         // the later pass can remove both.
         if pass.steps.keeps_below(&path)? {
             return Ok(None);
         }
-        if there.tag.0.is_empty() || verbatim::handles_marker(pass, &path)? {
+        if target_row.tag.0.is_empty() || verbatim::handles_marker(pass, &path)? {
             return Ok(Some(path));
         }
-    } else if !pass.job.mode.is_exact() && !is_as_written(pass, &there).await? {
+    } else if !pass.job.mode.is_exact() && !is_as_written(pass, &target_row).await? {
         pass.report(&path, FileReason::Foreign, EDITED)?;
         return Ok(Some(path));
     }
     let removal = async {
         pass.set_aside(&path, None, Method::Link).await?;
-        if there.entry.is_directory() { pass.target.remove(&path).await } else { pass.target.remove_file(&path).await }
+        if target_row.entry.is_directory() {
+            pass.target.remove(&path).await
+        } else {
+            pass.target.remove_file(&path).await
+        }
     };
     if let Err(error) = removal.await {
         pass.steps.keep(&path)?;
         return pass.report_refusal(&path, error).await.map(|()| None);
     }
-    if there.entry.is_directory() || is_renamed {
+    if target_row.entry.is_directory() || is_renamed {
         return Ok(Some(path));
     }
     if pass.steps.owner(&path)? == Owner::Other {
@@ -300,20 +314,21 @@ async fn remove_one(pass: &Arc<Pass>, there: Listed, is_renamed: bool) -> Result
 }
 
 /// Whether a file at the target still has the contents that the journal records.
-pub(super) async fn is_as_written(pass: &Arc<Pass>, there: &Listed) -> Result<bool, TransferError> {
+pub(super) async fn is_as_written(pass: &Arc<Pass>, target_row: &Listed) -> Result<bool, TransferError> {
     let Pass { job, journal, target, .. } = &**pass;
-    let done = journal.done_file(&job.id, &there.path)?;
-    let Some(done) = done.filter(|done| job.mode.is_in_place() && done.target_tag != there.tag) else {
+    let done = journal.done_file(&job.id, &target_row.path)?;
+    let Some(done) = done.filter(|done| job.mode.is_in_place() && done.target_tag != target_row.tag) else {
         return Ok(true);
     };
-    if journal.has_intent(&job.id, &there.path)? {
+    if journal.has_intent(&job.id, &target_row.path)? {
         return Ok(true);
     }
-    let compared = match (&done.entry, &there.entry) {
-        (Entry::File(file), Entry::File(found)) if file.size == found.size => {
-            pass.digest_at(target, &there.path, &there.tag, file.size).await.map(|digest| digest == file.digest)
-        }
-        (Entry::Symlink { .. }, _) => target.stat(&there.path).await.map(|found| found.entry == done.entry),
+    let compared = match (&done.entry, &target_row.entry) {
+        (Entry::File(file), Entry::File(found)) if file.size == found.size => pass
+            .digest_at(target, &target_row.path, &target_row.tag, file.size)
+            .await
+            .map(|digest| digest == file.digest),
+        (Entry::Symlink { .. }, _) => target.stat(&target_row.path).await.map(|found| found.entry == done.entry),
         _ => Ok(false),
     };
     match compared {

@@ -13,10 +13,12 @@ pub struct Restored(Arc<(RandomState, Mutex<HashSet<u64>>)>);
 
 impl Restored {
     pub(crate) fn has(&self, path: &RelativePath) -> bool {
-        self.0.1.locked().contains(&self.0.0.hash_one(path))
+        let (hasher, hashes) = &*self.0;
+        hashes.locked().contains(&hasher.hash_one(path))
     }
 
     pub(crate) fn add(&self, path: &RelativePath) {
-        self.0.1.locked().insert(self.0.0.hash_one(path));
+        let (hasher, hashes) = &*self.0;
+        hashes.locked().insert(hasher.hash_one(path));
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn decide(
     let stage = match recorded {
         None if target == TargetState::Absent => return Ok(Resume::Start),
         None => return Err(exists()),
-        Some((at, _, _)) if at != job.target.redacted() => return differs("target"),
+        Some((recorded_target, _, _)) if recorded_target != job.target.redacted() => return differs("target"),
         Some((_, root, _)) if root != job.source_root => return differs("source root"),
         Some((_, _, stage)) => stage,
     };

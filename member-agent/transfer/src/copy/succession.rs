@@ -3,8 +3,9 @@
 //! The files of the earlier copy are entered into the job's journal. They come from another job of this agent, from the
 //! record that each pass publishes beside the claim, or else from the manifest in the copy's description.
 //!
-//! Invariants: nothing is inherited unless the claim lets the pass write; an inherited file is removed only while it has
-//! the recorded tag or digest; an earlier job loses its files only to a pass that has passed the gate and its limits.
+//! Invariants: nothing is inherited unless the claim lets the pass write; an inherited file is removed only while it
+//! has the recorded tag or digest; an earlier job loses its files only to a pass that has passed the gate and its
+//! limits.
 
 use fluvial_base::claim::Claim;
 use fluvial_base::manifest::{Root, walk};
@@ -59,39 +60,39 @@ impl Succession {
         own.is_published =
             earlier_jobs.contains(&own) && stored.as_ref().is_some_and(|stored| token.has_source_in(stored));
 
-        let is_same =
+        let is_same_copy =
             |mirror: &Mirror| mirror.copy == own.copy || (token.claim.is_plain() && mirror.source == own.source);
         // Whether the pass inherits the files of every source that has written here, rather than only those of its own.
         // Without a claim, that needs a take-over, or a source that was itself fetched from this target.
         let replaces = match &stored {
-            Some(found) => token.replaces(found),
+            Some(stored_claim) => token.replaces(stored_claim),
             None => {
                 token.take_over
                     || (token.location.is_some_and(|location| location.fetched_time.is_some())
-                        && !earlier_jobs.iter().any(is_same))
+                        && !earlier_jobs.iter().any(is_same_copy))
             }
         };
         // After a take-over, the job's rows in the journal still describe the source that it had before.
         let former_source =
             earlier_jobs.iter().find(|earlier| earlier.job == job.id).map(|earlier| earlier.source.clone());
-        earlier_jobs.retain(|earlier| earlier.job != job.id && (replaces || is_same(earlier)));
+        earlier_jobs.retain(|earlier| earlier.job != job.id && (replaces || is_same_copy(earlier)));
 
         let mut earlier_sources = Vec::new();
         let mut described = None;
-        if let Some(found) = stored {
+        if let Some(stored_claim) = stored {
             // The journal's records of a source are current unless another fleet has written here since, so the
             // Storage's record of such a source need not be read.
             let is_known = |source: &String| {
                 let is_own = *source == own.source || former_source.as_ref() == Some(source);
-                found.fleet == token.claim.fleet
+                stored_claim.fleet == token.claim.fleet
                     && ((is_own && !is_new) || earlier_jobs.iter().any(|earlier| earlier.source == *source))
             };
             let is_inherited =
                 |source: &String| (replaces || (token.claim.is_plain() && *source == own.source)) && !is_known(source);
-            earlier_sources.extend(found.sources().filter(|source| is_inherited(source)).cloned());
+            earlier_sources.extend(stored_claim.sources().filter(|source| is_inherited(source)).cloned());
             // The claim lists the most recent source first, but its files must be entered last to take priority.
             earlier_sources.reverse();
-            described = (!token.is_own(&found) && is_inherited(&found.source)).then_some(found);
+            described = (!token.is_own(&stored_claim) && is_inherited(&stored_claim.source)).then_some(stored_claim);
         }
         Ok(Some(Self {
             records: records.clone(),
@@ -104,7 +105,7 @@ impl Succession {
         }))
     }
 
-    /// Runs a call that may take long in a large journal.
+    /// Runs a call on the journal on a blocking thread, because it may take long in a large journal.
     async fn in_journal(
         &self,
         job: &str,
@@ -119,6 +120,8 @@ impl Succession {
         self.in_journal(job, |journal, job| journal.forget(job, false)).await
     }
 
+    /// Copies the journal's records of files from the job `from` to the job `to`. `source` is the source that those
+    /// files were copied from.
     async fn copy_files(&self, from: &str, to: &str, source: &str) -> Result<(), TransferError> {
         let from = from.to_owned();
         let is_same_source = !source.is_empty() && source == self.own.source;
@@ -165,18 +168,21 @@ impl Succession {
         format!("plan {}", self.own.job)
     }
 
+    /// The location in the Storage at which the list of the files that came from `source` is published.
     fn record_of(&self, source: &str) -> Location {
         description::files_of(&self.records.storage, &self.records.token.claim.path, source)
     }
 
+    /// Enters the files that are published for `source` into the job's journal, and returns whether there is such a
+    /// record. They are read into a scratch job first, so a damaged record adds nothing.
     async fn inherit_published(&self, job: &str, source: &str) -> Result<bool, TransferError> {
         let scratch = format!("inherited {job}");
         self.forget(&scratch).await?;
-        let found = self.journal.read_published(&scratch, &self.record_of(source)).await;
-        if found.is_ok() {
+        let read_result = self.journal.read_published(&scratch, &self.record_of(source)).await;
+        if read_result.is_ok() {
             self.copy_files(&scratch, job, source).await?;
         }
-        self.forget(&scratch).await.and(found)
+        self.forget(&scratch).await.and(read_result)
     }
 
     /// Inherits the files of the manifest in the copy's description. Their rows get no tags, so each file is read

@@ -118,6 +118,7 @@ fn unread(error: TransferError) -> Outcome {
     }
 }
 
+/// The outcome of a failed task. If its upload or part is lost, the task is declined, so that the pass handles it.
 fn failed(error: TransferError) -> Outcome {
     if error.lost_part() { Outcome::Declined } else { Outcome::Failed(chain(&error)) }
 }
@@ -188,7 +189,8 @@ impl Worker {
         done.unwrap_or_else(|outcome| outcome)
     }
 
-    /// Runs the steps before a write, unless the node stops first.
+    /// Runs the steps that precede a write. The task is returned unwritten if the node stops meanwhile, or if its lease
+    /// has ended.
     async fn before_writing<T>(&self, steps: impl Future<Output = Result<T, Outcome>>) -> Result<T, Outcome> {
         let done = self.stopping.run_until_cancelled(steps).await.ok_or(Outcome::Returned)??;
         if Instant::now() < self.lease_ends() { Ok(done) } else { Err(Outcome::Returned) }
@@ -206,6 +208,8 @@ impl Worker {
         if data.len() as u64 == length { Ok(data) } else { Err(Outcome::Declined) }
     }
 
+    /// Reads a single-part file from its source, with its metadata and attributes. Declines an object that turns out to
+    /// be a link.
     async fn read_whole(&self, task: &FileTask) -> Result<(File, Attributes, Bytes), Outcome> {
         let FileTask { source, is_described, .. } = task;
         let listed = File::from(task.listed);
@@ -223,6 +227,7 @@ impl Worker {
         }
     }
 
+    /// Reads, hashes, writes and verifies a single-part file. `Err` holds the outcome of a task that has ended early.
     async fn copy_file(&self, task: FileTask) -> Result<Outcome, Outcome> {
         let target = &self.job.target;
         let path = &task.source.path;
@@ -240,8 +245,8 @@ impl Worker {
             let Written { tag, checked } = target.put(path, &file, &attributes, data).await?;
             if !checked || self.job.settings.reads_back {
                 // Ask for one byte more than the size, which shows whether the file has trailing data.
-                let back = target.read(path, Some(&tag), 0, file.size + 1).await?;
-                if Some(hash(back, Digest::of).await?) != file.digest {
+                let read_back = target.read(path, Some(&tag), 0, file.size + 1).await?;
+                if Some(hash(read_back, Digest::of).await?) != file.digest {
                     let backend = target.name().to_owned();
                     let path = path.to_string();
                     return Err(TransferError::DigestMismatch { backend, path });
@@ -253,6 +258,7 @@ impl Worker {
         Ok(Outcome::File(CopiedFile { file: file.into(), target_tag, dropped: target.dropped_attributes(&attributes) }))
     }
 
+    /// Reads, hashes and uploads one part. `Err` holds the outcome of a task that has ended early.
     async fn copy_part(&self, task: PartTask) -> Result<Outcome, Outcome> {
         let PartTask { source, upload, number, offset, length } = task;
         let read = async {

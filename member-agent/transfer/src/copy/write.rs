@@ -1,8 +1,9 @@
-//! The third stage of a pass: brings the planned files to the target, each of them verified and recorded in the journal.
+//! The third stage of a pass: brings the planned files to the target, each of them verified and recorded in the
+//! journal.
 //!
-//! [`mod@file`] copies one file, whole or in [`parts`], unless it can [`reuse`] what the target has. The [`recorder`] makes
-//! progress durable. Large copies are [`leased`] to other nodes. The [`commits`] of tables come after their data. A first
-//! pass begins [`ahead`] of its plan.
+//! [`mod@file`] copies one file, whole or in [`parts`], unless it can [`reuse`] what the target has. The [`recorder`]
+//! makes progress durable. Large copies are [`leased`] to other nodes. The [`commits`] of tables come after their data.
+//! A first pass begins [`ahead`] of its plan.
 
 pub(crate) mod ahead;
 pub(crate) mod archived;
@@ -56,6 +57,7 @@ pub(super) async fn write(
     let commits = pass.blocking(Commits::plan).await?;
     Box::pin(commits.withdraw(pass, permit)).await?;
 
+    // Nodes are invited only for the work that the writes during the listing have left.
     let mut work = plan.traffic.written;
     work.bytes = work.bytes.saturating_sub(pass.tally().bytes);
     work.requests = work.requests.saturating_sub(pass.tally().added);
@@ -85,6 +87,7 @@ async fn record_start(pass: &Arc<Pass>, Plan { changes: planned, .. }: &Plan) ->
 async fn write_data(writer: &Arc<Writer>, permit: &Permit, top_modes: Option<&TopModes>) -> Result<(), TransferError> {
     let pass = &writer.pass;
     let Pass { job, journal, .. } = &**pass;
+    // Abort the unfinished uploads of files that are no longer to be written in that version.
     for upload in journal.uploads(&job.id)? {
         if pass.steps.writes.get(&upload.path)?.is_none_or(|row| row.tag != upload.source_tag) {
             writer.give_up_failed(&upload.path).await?;
@@ -121,6 +124,7 @@ async fn write_data(writer: &Arc<Writer>, permit: &Permit, top_modes: Option<&To
     if removes_first || !pass.steps.has_obstacles()? {
         Box::pin(write_rows(writer, None)).await?;
     } else {
+        // Write the unobstructed files first. The obstacles are removed only if no file has failed by then.
         Box::pin(write_rows(writer, Some(false))).await?;
         Box::pin(obstacles::probe(pass)).await?;
         if obstacles::has_failures(pass).await? {

@@ -2,9 +2,9 @@
 //!
 //! A lock can change while an object's ETag and time do not, so each pass asks about every object of the source.
 //!
-//! Invariants: a lock is set only on the version that the journal records as verified, because a retention in compliance
-//! mode cannot be undone; a lock counts only once the target shows it; no lock is ever removed or shortened. Locks that the
-//! copy has beyond those of the source are reported, and so are locked old versions, which no copy has.
+//! Invariants: a lock is set only on the version that the journal records as verified, because a retention in
+//! compliance mode cannot be undone; a lock counts only once the target shows it; no lock is ever removed or shortened.
+//! Locks that the copy has beyond those of the source are reported, and so are locked old versions, which no copy has.
 
 use std::sync::Arc;
 
@@ -22,9 +22,11 @@ use crate::copy::state::pass::Pass;
 use crate::flow::Step;
 use crate::records::listing::{Listed, OpenMount, Rows, tag_in};
 
-/// How many objects are worked on at once, at most. Flow control decides how many of them have a request in flight.
+/// How many objects are worked on at the same time, at most. Flow control decides how many of them have a request in
+/// flight.
 const CONCURRENT_OBJECTS: usize = 256;
 
+/// Returns the bucket behind a backend. Fails for any other kind of backend, which cannot have object locks.
 fn bucket(backend: &dyn Reader) -> Result<&Objects, TransferError> {
     let what = || format!("locks cannot be kept, because {} is not a bucket that this agent reaches", backend.name());
     Objects::behind(backend).ok_or_else(|| TransferError::BadJob { what: what() })
@@ -101,6 +103,7 @@ async fn report_old_versions(pass: &Pass) -> Result<(), TransferError> {
     Ok(())
 }
 
+/// Reports an old object version that is locked, or whose locks cannot be read, as not copied.
 async fn report_if_locked(pass: &Pass, mount: &OpenMount, old: &OldVersion) -> Result<(), TransferError> {
     let locks = Box::pin(bucket(&*mount.backend)?.locks_of(old));
     let why = match pass.flow.request(Step::Source, locks).await {
@@ -121,6 +124,7 @@ async fn report_if_locked(pass: &Pass, mount: &OpenMount, old: &OldVersion) -> R
     ))
 }
 
+/// Returns the first listed entry of the source with the index `mount` that is not a directory.
 fn first_file(pass: &Pass, mount: usize) -> Result<Option<Listed>, TransferError> {
     let mut rows = Rows::of(&pass.listing);
     while let Some(row) = rows.next()? {
@@ -131,7 +135,8 @@ fn first_file(pass: &Pass, mount: usize) -> Result<Option<Listed>, TransferError
     Ok(None)
 }
 
-/// Returns how many objects got a lock. An object whose locks could not be kept is reported as a failure.
+/// Copies the locks of all listed objects to the target, and returns how many objects got a lock. An object whose locks
+/// could not be kept is reported as a failure.
 pub(crate) async fn apply(pass: &Arc<Pass>) -> Result<u64, TransferError> {
     Box::pin(report_old_versions(pass)).await?;
     let may_be_locked = bucket(&*pass.target)?.has_object_lock().await != Some(false);
@@ -148,6 +153,8 @@ pub(crate) async fn apply(pass: &Arc<Pass>) -> Result<u64, TransferError> {
     }
 }
 
+/// Copies an object's locks, and returns whether it got one. An error that concerns only this object goes into the
+/// report instead of failing the pass.
 async fn lock_or_report(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, TransferError> {
     let (reason, why) = match Box::pin(lock(pass, row, may_be_locked)).await {
         Ok(is_locked) => return Ok(is_locked),
@@ -170,7 +177,8 @@ fn report_difference(pass: &Pass, path: &RelativePath, why: &str) -> Result<(), 
     pass.report(path, reason, &format!("{}; {why}", earlier.message))
 }
 
-/// Returns whether the object got a lock. `may_be_locked` says whether the target's bucket can have locks.
+/// Sets the locks of a source object that its verified copy lacks, and reports other differences. Returns whether it
+/// set any. `may_be_locked` says whether the target's bucket can have locks.
 async fn lock(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, TransferError> {
     let Some(done) = pass.journal.done_file(&pass.job.id, &row.path)? else { return Ok(false) };
     let (backend, path) = pass.source(row);
@@ -178,23 +186,23 @@ async fn lock(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, Tr
     let target = bucket(&*pass.target)?;
     let changed = |end: &Objects| TransferError::Changed { backend: end.name().to_owned(), path: row.path.to_string() };
 
-    let wanted = pass.flow.request(Step::Source, source.current_version(&path)).await?;
-    let lacks = |present: &Locks| wanted.locks.missing_in(present, Timestamp::now());
-    let wanted_class = wanted.storage_class.as_ref().filter(|_| target.keeps_classes());
+    let at_source = pass.flow.request(Step::Source, source.current_version(&path)).await?;
+    let missing_from = |present: &Locks| at_source.locks.missing_in(present, Timestamp::now());
+    let wanted_class = at_source.storage_class.as_ref().filter(|_| target.keeps_classes());
     let report_surplus = |present: &Locks| {
-        let Some(surplus) = present.missing_in(&wanted.locks, Timestamp::now()).describe(Timestamp::now()) else {
+        let Some(surplus) = present.missing_in(&at_source.locks, Timestamp::now()).describe(Timestamp::now()) else {
             return Ok(());
         };
         let why = format!("unlike the source, its copy has {surplus}, and Fluvial weakens no lock");
         report_difference(pass, &row.path, &why)
     };
-    if lacks(&Locks::default()).is_empty() && wanted_class.is_none() {
+    if missing_from(&Locks::default()).is_empty() && wanted_class.is_none() {
         if may_be_locked {
             report_surplus(&pass.flow.request(Step::Target, target.current_version(&row.path)).await?.locks)?;
         }
         return Ok(false);
     }
-    if wanted.tag.0 != tag_in(&done.source_tag) {
+    if at_source.tag.0 != tag_in(&done.source_tag) {
         return Err(changed(source));
     }
     let present = pass.flow.request(Step::Target, target.current_version(&row.path)).await?;
@@ -208,15 +216,15 @@ async fn lock(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, Tr
         let why = format!("its copy does not have the storage class {class}, and is not written again for that");
         report_difference(pass, &row.path, &why)?;
     }
-    let missing = lacks(&present.locks);
+    let missing = missing_from(&present.locks);
     if missing.is_empty() {
         return report_surplus(&present.locks).map(|()| false);
     }
     pass.flow.request(Step::Target, target.lock(&row.path, &present, &missing)).await?;
-    let shown = pass.flow.request(Step::Target, target.current_version(&row.path)).await?;
-    if !lacks(&shown.locks).is_empty() {
+    let after_locking = pass.flow.request(Step::Target, target.current_version(&row.path)).await?;
+    if !missing_from(&after_locking.locks).is_empty() {
         let why = "the store took its locks but does not show them, or the credentials may not read them".to_owned();
         return Err(TransferError::BadEntry { backend: target.name().to_owned(), name: row.path.to_string(), why });
     }
-    report_surplus(&shown.locks).map(|()| true)
+    report_surplus(&after_locking.locks).map(|()| true)
 }

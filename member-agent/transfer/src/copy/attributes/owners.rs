@@ -25,7 +25,7 @@ fn has_no_owners(backend: &dyn Reader) -> TransferError {
     TransferError::BadJob { what }
 }
 
-/// The calls that set the target's owners; `None` for an object store.
+/// Returns the interface that sets owners at the target, or `None` if the target is an object store.
 fn setter(pass: &Pass) -> Result<Option<&dyn SetOwners>, TransferError> {
     if !pass.target.capabilities().has_directories() {
         return Ok(None);
@@ -55,11 +55,12 @@ pub(crate) async fn collect(pass: &Arc<Pass>) -> Result<(), TransferError> {
     Ok(())
 }
 
+/// Reads the owners of `paths` from a source that has directories, and stores them in the listing's database.
 async fn look_up(pass: &Arc<Pass>, mount: &OpenMount, paths: Vec<RelativePath>) -> Result<(), TransferError> {
     let source = mount.backend.as_owners().ok_or_else(|| has_no_owners(&*mount.backend))?;
     let below: Vec<_> = paths.iter().map(|path| mount.below(path)).collect();
-    let found = source.owners(&below).await?;
-    let rows: Vec<_> = paths.into_iter().zip(found).filter_map(|(path, found)| Some((path, found?))).collect();
+    let owners = source.owners(&below).await?;
+    let rows: Vec<_> = paths.into_iter().zip(owners).filter_map(|(path, owner)| Some((path, owner?))).collect();
     pass.blocking(move |pass| collected::put(&pass.listing, &rows)).await
 }
 
@@ -110,7 +111,7 @@ fn wanted(pass: &Pass, row: &Listed) -> Result<Option<(DoneFile, Ownership)>, Tr
     }
 }
 
-/// Gives the copied entries their owners, or writes the table.
+/// Sets the owners of the copied entries. If the target is an object store, writes its table of owners instead.
 pub(crate) async fn apply(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let root = RelativePath::root();
     let top = collected::get(&pass.listing, &root)?.filter(|top| top.mode & S_IFMT == S_IFDIR);

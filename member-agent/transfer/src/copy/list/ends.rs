@@ -26,7 +26,8 @@ const ENTRIES_PER_LOOKUP: u64 = 100;
 pub(crate) const MAX_LOOKUPS: usize = 10_000;
 const CONCURRENT_LOOKUPS: usize = 64;
 
-/// Lists the sources into the file `which`, or brings a `known` listing up to date.
+/// Lists the sources into the listing file named `which`, or brings a `known` listing up to date. If the job copies a
+/// certain version, the result is the listing of that version.
 pub(crate) async fn list_source(
     job: &CopyJob,
     ctx: &CopyContext,
@@ -92,7 +93,8 @@ pub(crate) async fn list_target(
     }
 }
 
-/// Brings the listings of source and target up to date, if the job knows where the source has changed since the last pass.
+/// Brings the listings of source and target up to date, if the job knows where the source has changed since the last
+/// pass.
 pub(crate) async fn list_changes(
     job: &CopyJob,
     ctx: &CopyContext,

@@ -28,6 +28,7 @@ pub(crate) struct LastPass {
     pub(crate) is_complete: bool,
 }
 
+/// The files in which a job's listings of the source and the target are kept between passes.
 fn files(job: &CopyJob, blocks: &BlockStore) -> Result<[PathBuf; 2], TransferError> {
     let file = |end| blocks.scan_listing(&format!("{} {end}", job.id));
     Ok([file("source")?, file("target")?])
@@ -40,6 +41,7 @@ fn name(root: Root, sources: &[OpenMount]) -> String {
     format!("{root} {:?}{keys}", Vec::from_iter(sources.iter().map(view)))
 }
 
+/// Whether the job is a mirror of the sources' current contents, whose listings stay valid for its next pass.
 fn lists_sources(job: &CopyJob, sources: &[OpenMount]) -> bool {
     // Setting owners changes the tags at the target after it was listed.
     job.mode.rules().is_some() && !job.options.keep_owners && job.source_root.is_none() && !sources.is_empty()
@@ -49,7 +51,7 @@ fn lists_sources(job: &CopyJob, sources: &[OpenMount]) -> bool {
 pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> Result<Option<LastPass>, TransferError> {
     let Mode::Mirror { previous, .. } = job.mode else { return Ok(None) };
     let journal = &ctx.journal;
-    let kept = files(job, &ctx.blocks)?;
+    let kept_files = files(job, &ctx.blocks)?;
     let is_usable = lists_sources(job, sources)
         && !job.rereads()
         && journal.has_progress(&job.id)?
@@ -58,8 +60,8 @@ pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> R
         if !is_usable {
             return None;
         }
-        let source = Listing::open_kept(&kept[0])?;
-        let target = Listing::open_kept(&kept[1])?;
+        let source = Listing::open_kept(&kept_files[0])?;
+        let target = Listing::open_kept(&kept_files[1])?;
         let name = name(root, sources);
         Some(LastPass {
             manifests: source.kept_as(&name).filter(|manifests| target.kept_as(&name) == Some(*manifests))?,
@@ -69,7 +71,7 @@ pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> R
         })
     });
     if !job.dry_run {
-        for file in &kept {
+        for file in &kept_files {
             let _ = std::fs::remove_file(file);
         }
     }
@@ -122,6 +124,7 @@ pub(crate) fn put_back(pass: &Pass, last_pass: Option<Manifests>, is_complete: b
     }
 }
 
+/// Saves the listings of the source and the target for the next pass, labelled with the version that they describe.
 fn store(pass: &Pass, at_target: &Listing, manifests: Manifests, is_complete: bool) -> Result<(), TransferError> {
     let [source, target] = files(&pass.job, &pass.blocks)?;
     let mut names = vec![name(manifests.root, &pass.sources)];

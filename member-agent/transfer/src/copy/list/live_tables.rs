@@ -113,6 +113,8 @@ struct Live {
 }
 
 impl Live {
+    /// Returns the outermost tables in which a file has not been copied at its current revision, or in which a copied
+    /// file has left the source.
     fn find_changed(
         &self,
         journal: &Journal,
@@ -120,28 +122,29 @@ impl Live {
         sources: &[OpenMount],
     ) -> Result<Vec<RelativePath>, TransferError> {
         let mut changed = BTreeSet::new();
-        let mut note = |path: &RelativePath| changed.extend(self.tables.around(path).last().cloned());
+        let mut mark_table_changed = |path: &RelativePath| changed.extend(self.tables.around(path).last().cloned());
         let scope = Scope::of(&self.listing, &self.at_target)?;
         let mut rows = scope.rows(&self.listing);
         let mut at_target = scope.rows(&self.at_target);
         let mut recorded = journal.done_files(job, &scope);
         while let Some(row) = rows.next()? {
-            let there = at_target.seek_past(&row.path, |there| {
-                recorded.seek(&there.path).map(|done| done.iter().for_each(|done| note(&done.path)))
+            let target_row = at_target.seek_past(&row.path, |target_row| {
+                recorded.seek(&target_row.path).map(|done| done.iter().for_each(|done| mark_table_changed(&done.path)))
             })?;
             let revision = row.revision(sources[row.mount].backend.source_detail());
             let is_copied =
-                there.is_some() && recorded.seek(&row.path)?.is_some_and(|done| done.source_tag == revision);
+                target_row.is_some() && recorded.seek(&row.path)?.is_some_and(|done| done.source_tag == revision);
             if !is_copied && !row.entry.is_directory() {
-                note(&row.path);
+                mark_table_changed(&row.path);
             }
         }
-        while let Some(there) = at_target.next()? {
-            recorded.seek(&there.path)?.iter().for_each(|done| note(&done.path));
+        while let Some(target_row) = at_target.next()? {
+            recorded.seek(&target_row.path)?.iter().for_each(|done| mark_table_changed(&done.path));
         }
         Ok(changed.into_iter().collect())
     }
 
+    /// Calls `each` for every commit file that `listing` has in the changed tables.
     fn for_commits(
         &self,
         listing: &Listing,
@@ -152,6 +155,7 @@ impl Live {
         })
     }
 
+    /// Returns the pointer files of the changed tables, as many as fit into `PINNED_BYTES`.
     fn pointers(&self) -> Result<Vec<Listed>, TransferError> {
         let mut pointers = Vec::new();
         let mut room = PINNED_BYTES;
@@ -184,6 +188,7 @@ impl Live {
         self.tables.add(&fresh).map(|()| fresh)
     }
 
+    /// Whether the first and the `second` listing show exactly the same commit files in the changed tables.
     fn has_same_commits(&self, second: &Listing) -> Result<bool, TransferError> {
         let mut is_same = true;
         for (one, other) in [(&self.listing, second), (second, &self.listing)] {

@@ -1,8 +1,9 @@
 //! Decides what becomes of the [`raw_keys`] of the bucket from which a pass reads a version.
 //!
-//! No version holds such keys. But a copy that is made from another copy, as a rule makes all but its first, must not lack
-//! them. So a key goes along with the version if Fluvial has copied it into that bucket, unless the bucket has moved on to
-//! a later version. All keys go along if the bucket is the dataset's own source. Any other key is reported as left out.
+//! No version holds such keys. But a copy that is made from another copy, as a rule makes all but its first, must not
+//! lack them. So a key goes along with the version if Fluvial has copied it into that bucket, unless the bucket has
+//! moved on to a later version. All keys go along if the bucket is the dataset's own source. Any other key is reported
+//! as left out.
 
 use std::sync::Arc;
 
@@ -29,7 +30,9 @@ fn buckets(Run { job, sources, target, .. }: &Run) -> Option<(&Arc<dyn Reader>, 
     let source = KeptVersion::behind(&*only.backend).map_or(&only.backend, KeptVersion::shared_copy);
     let is_wanted =
         job.source_root.is_some() && job.mode != Mode::Check && !job.options.keep_owners && only.path.is_root();
-    Objects::behind(&**source).filter(|_| is_wanted).and(Objects::behind(&**target)).map(|target| (source, target))
+    let source_bucket = Objects::behind(&**source);
+    let target_bucket = Objects::behind(&**target)?;
+    (is_wanted && source_bucket.is_some()).then_some((source, target_bucket))
 }
 
 /// Makes the source list its raw keys, and the target too if it has got some from earlier passes.
@@ -69,6 +72,8 @@ pub(crate) async fn select(run: &Run, version: &Listing) -> Result<bool, Transfe
     Ok(is_first)
 }
 
+/// Decides whether one raw key is copied with the version. If not, removes it from the version's listing, or reports it
+/// there as left out.
 async fn keep_or_leave_out(
     run: &Run,
     source: &dyn Reader,

@@ -51,11 +51,12 @@ impl Connection {
         answer.await.ok()
     }
 
-    /// Returns whether the node still takes orders.
+    /// Queues an order for the node. Returns `false` if the queue is full or closed.
     pub(super) fn send(&self, order: Order) -> bool {
         self.orders.try_send(order).is_ok()
     }
 
+    /// Delivers the node's answer to the caller that waits for the task with this number.
     pub(super) fn answer(&self, number: u64, outcome: Outcome) {
         if let Some((sender, _call)) = self.waiting().as_mut().and_then(|waiting| waiting.remove(&number)) {
             // The send fails if the pass has given up on the task's file, which is no error.

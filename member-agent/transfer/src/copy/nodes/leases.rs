@@ -32,6 +32,7 @@ const MIN_LEASES: usize = 2;
 /// allowance again.
 const QUICK: Duration = Duration::from_millis(750);
 
+/// The amount of work in bytes, with a fixed surcharge for each request.
 fn cost(work: Payload) -> u64 {
     work.bytes.saturating_add(work.requests.saturating_mul(REQUEST_COST))
 }
@@ -66,7 +67,7 @@ impl Machine {
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     work: u64,
-    /// How many parts a single machine would copy at once at the start.
+    /// How many parts a single machine would copy concurrently at the start.
     streams: usize,
     /// How many machines are expected to take part. Work is reserved for those that have not joined yet.
     pub(super) expected: usize,
@@ -93,6 +94,8 @@ impl Leases {
         self.machines.len().max(self.expected).max(1)
     }
 
+    /// Whether a machine may take one more transfer of this cost. A machine that works alone is limited only by the
+    /// count `most_alone`; otherwise its allowance and its memory apply.
     fn has_room(&self, machine: &Machine, load: Load, cost: u64, most_alone: usize) -> bool {
         let held = machine.held[load as usize];
         let shares = self.shares();
@@ -103,6 +106,7 @@ impl Leases {
             return true;
         }
         let allowance = MIN_ALLOWANCE.max(self.work / shares as u64 / ROUNDS) + held.earned;
+        // Parts may exceed the allowance until the machine has its share of the streams.
         let is_allowed =
             held.cost + cost <= allowance || (load == Load::Part && held.count < self.streams.div_ceil(shares));
         is_allowed && held.count < MAX_LEASES / 2 && machine.cost() + cost <= machine.memory
@@ -114,13 +118,14 @@ impl Leases {
     pub(super) fn begin(&mut self, load: Load, bytes: u64, most_alone: usize) -> Option<u64> {
         let cost = cost(Payload { bytes, requests: 1 });
         let free = self.machines.iter().filter(|(_, machine)| self.has_room(machine, load, cost, most_alone));
-        let chosen = *free.min_by_key(|(_, machine)| machine.cost())?.0;
+        let (&chosen, _) = free.min_by_key(|(_, machine)| machine.cost())?;
         let held = &mut self.machines.get_mut(&chosen)?.held[load as usize];
         held.count += 1;
         held.cost += cost;
         Some(chosen)
     }
 
+    /// Ends the lease of a transfer. The machine's allowance grows if the transfer was quick, and shrinks otherwise.
     pub(super) fn end(&mut self, machine: u64, load: Load, bytes: u64, took: Duration) {
         let Some(Machine { memory, held }) = self.machines.get_mut(&machine) else { return };
         let held = &mut held[load as usize];

@@ -54,6 +54,7 @@ impl Pool {
         self.state.locked()
     }
 
+    /// Changes the state, and wakes the transfers that wait for a machine.
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.state());
         self.changed.notify_waiters();
@@ -113,6 +114,7 @@ impl Pool {
         Some(Lease { node, pool: self.clone(), machine, load, bytes, began: Instant::now() })
     }
 
+    /// Records that a node may still write this file, because its task was lost or has failed.
     pub fn doubt(&self, path: &RelativePath) {
         self.state().in_doubt.insert(path.clone());
     }

@@ -25,7 +25,7 @@ use crate::access::context::TransferContext;
 const START_LIMIT: Duration = Duration::from_secs(40);
 /// If a node is silent for this long, its work goes to the other nodes. Its lease has ended by then.
 const SILENCE: Duration = LEASE.saturating_add(Duration::from_secs(2));
-/// How long a node that is told to stop may take to hang up.
+/// How long a node that is ordered to stop may take to hang up.
 const HANG_UP_LIMIT: Duration = Duration::from_secs(45);
 /// A node is left out when this many of its tasks fail in a row.
 const MAX_FAILURES: u32 = 3;
@@ -110,7 +110,8 @@ impl Context {
         }
     }
 
-    /// Returns the replies and the memory of a node that is ready.
+    /// Connects to a node and waits until it is ready. Returns its further replies, and its memory for this copy in
+    /// bytes.
     async fn start(&self, node: &str, orders: mpsc::Receiver<Order>) -> Result<(Replies, u64), String> {
         let start = async {
             let mut replies = self.pool.cluster.connect(node, self.settings, orders).await?;
@@ -125,21 +126,29 @@ impl Context {
     }
 
     /// Keeps a node in the pool until the pass stops, or returns why it was left out.
-    async fn take_part(&self, node: &str, to: Connection, mut replies: Replies, memory: u64) -> Result<(), String> {
+    async fn take_part(
+        &self,
+        node: &str,
+        connection: Connection,
+        mut replies: Replies,
+        memory: u64,
+    ) -> Result<(), String> {
         tracing::info!(node, to = self.target, "a node takes part in a copy");
-        let to = Arc::new(to);
-        let machine = self.pool.join(to.clone(), memory);
+        let connection = Arc::new(connection);
+        let machine = self.pool.join(connection.clone(), memory);
         let mut tally = Tally::default();
-        let ended = tally.follow(&to, &mut replies, &self.stop).await;
+        let ended = tally.follow(&connection, &mut replies, &self.stop).await;
         self.pool.leave(machine);
-        if !matches!(ended, End::Lost(_)) && to.send(Order::Stop) {
+        if !matches!(ended, End::Lost(_)) && connection.send(Order::Stop) {
+            // Go on taking answers until the node hangs up, because only then have its writes ended.
             let never = CancellationToken::new();
-            let hung_up = async { while !matches!(tally.follow(&to, &mut replies, &never).await, End::Lost(_)) {} };
+            let hung_up =
+                async { while !matches!(tally.follow(&connection, &mut replies, &never).await, End::Lost(_)) {} };
             if timeout(HANG_UP_LIMIT, hung_up).await.is_err() {
                 tracing::warn!(node, to = self.target, "a node did not stop in time, and may still write");
             }
         }
-        to.close();
+        connection.close();
         let Tally { files, parts, .. } = tally;
         tracing::info!(node, to = self.target, files, parts, "a node has ended its part in a copy");
         match ended {
@@ -166,7 +175,7 @@ struct Tally {
 
 impl Tally {
     /// Forwards a node's answers to the waiting tasks, and renews the node's lease.
-    async fn follow(&mut self, to: &Connection, replies: &mut Replies, stop: &CancellationToken) -> End {
+    async fn follow(&mut self, connection: &Connection, replies: &mut Replies, stop: &CancellationToken) -> End {
         loop {
             let reply = tokio::select! {
                 biased;
@@ -179,13 +188,13 @@ impl Tally {
             match reply {
                 Some(Ok(Reply::Answer(number, outcome))) => {
                     let failure = self.count(&outcome);
-                    to.answer(number, outcome);
+                    connection.answer(number, outcome);
                     if let Some(why) = failure {
                         return End::Failing(why);
                     }
                 }
                 // A node that has stopped reading orders may still have answers on their way.
-                Some(Ok(Reply::Ping(time))) => _ = to.send(Order::Pong(time)),
+                Some(Ok(Reply::Ping(time))) => _ = connection.send(Order::Pong(time)),
                 Some(Ok(Reply::Ready(_))) => {}
                 Some(Ok(Reply::Unable(why)) | Err(why)) => return End::Lost(why),
                 None => return End::Lost("it has hung up".to_owned()),

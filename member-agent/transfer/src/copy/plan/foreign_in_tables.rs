@@ -77,30 +77,34 @@ impl<'a> ForeignInTables<'a> {
         Ok(Self { pass, rules, clears_volume, tables, filters, is_relocated, commits })
     }
 
-    fn is_left_out(&self, there: &Listed) -> bool {
+    /// Whether an entry of the target is one of Fluvial's own records, or may exist at the source although a filter
+    /// keeps it out of the listing.
+    fn is_left_out(&self, target_row: &Listed) -> bool {
         let skips = |(top, patterns): &(RelativePath, Matcher)| {
             // A directory always counts as left out, because it may hold files that the patterns exclude.
-            there
+            target_row
                 .path
                 .strip_prefix(top)
-                .is_some_and(|below| there.entry.is_directory() || patterns.skips(below.as_str(), false))
+                .is_some_and(|below| target_row.entry.is_directory() || patterns.skips(below.as_str(), false))
         };
-        is_own_record(there.path.as_str()) || self.filters.iter().any(skips)
+        is_own_record(target_row.path.as_str()) || self.filters.iter().any(skips)
     }
 
     /// Whether an entry stays even in an exact mirror. A filter does not protect a directory that is `in_the_way` of a
     /// file, only the entries inside it.
-    pub(crate) fn is_exempt(&self, there: &Listed, in_the_way: bool) -> bool {
-        let key = raw_keys::key_of(&there.path);
-        let name = key.as_deref().unwrap_or(there.path.as_str());
-        self.exempts(name, there.entry.is_directory() || name.ends_with('/'), in_the_way)
+    pub(crate) fn is_exempt(&self, target_row: &Listed, in_the_way: bool) -> bool {
+        let key = raw_keys::key_of(&target_row.path);
+        let name = key.as_deref().unwrap_or(target_row.path.as_str());
+        self.exempts(name, target_row.entry.is_directory() || name.ends_with('/'), in_the_way)
     }
 
-    /// [`Self::is_exempt`] for a name that need not be a valid path.
+    /// Whether the entry with this key stays even in an exact mirror. The key need not be a valid path.
     pub(crate) fn exempts_key(&self, key: &str) -> bool {
         self.exempts(key, key.ends_with('/'), false)
     }
 
+    /// Whether the entry with this name stays even in an exact mirror: it is one of Fluvial's own records, or a filter
+    /// excludes it. A directory that is `in_the_way` of a file is not protected by filters.
     fn exempts(&self, name: &str, is_directory: bool, in_the_way: bool) -> bool {
         let excludes = |(top, patterns): &(RelativePath, Matcher)| {
             let below = raw_keys::key_below(top, name).map(|below| below.trim_end_matches('/'));
@@ -114,67 +118,74 @@ impl<'a> ForeignInTables<'a> {
     fn is_relocated(&mut self, table: &RelativePath) -> Result<bool, TransferError> {
         if !self.tables.has_format(table, ICEBERG) {
             return Ok(false);
-        } else if let Some(known) = self.is_relocated.get(table) {
-            return Ok(*known);
+        } else if let Some(cached) = self.is_relocated.get(table) {
+            return Ok(*cached);
         }
-        let mut found = false;
+        let mut has_relocated_files = false;
         for directory in [table.join("metadata"), Ok(table.clone())] {
             let Ok(start) = directory.and_then(|directory| directory.join(RELOCATED_PREFIX)) else { continue };
             let next = self.pass.at_target.path_after(&start)?;
-            found |= next.is_some_and(|path| path.as_str().starts_with(start.as_str()));
+            has_relocated_files |= next.is_some_and(|path| path.as_str().starts_with(start.as_str()));
         }
-        self.is_relocated.insert(table.clone(), found);
-        Ok(found)
+        self.is_relocated.insert(table.clone(), has_relocated_files);
+        Ok(has_relocated_files)
     }
 
     /// Plans the removal of an entry. One that is `in_the_way` of a write is removed first.
-    pub(crate) fn remove(&self, there: &Listed, in_the_way: bool, changes: &mut Changes) -> Result<(), TransferError> {
-        self.pass.steps.remove(there, None, in_the_way)?;
-        self.count_removal(there, changes)
+    pub(crate) fn remove(
+        &self,
+        target_row: &Listed,
+        in_the_way: bool,
+        changes: &mut Changes,
+    ) -> Result<(), TransferError> {
+        self.pass.steps.remove(target_row, None, in_the_way)?;
+        self.count_removal(target_row, changes)
     }
 
     /// Counts a planned removal as that of somebody else's entry.
-    pub(crate) fn count_removal(&self, there: &Listed, changes: &mut Changes) -> Result<(), TransferError> {
-        let is_file = !there.entry.is_directory();
-        self.pass.steps.set_owner(&there.path, Owner::Other)?;
+    pub(crate) fn count_removal(&self, target_row: &Listed, changes: &mut Changes) -> Result<(), TransferError> {
+        let is_file = !target_row.entry.is_directory();
+        self.pass.steps.set_owner(&target_row.path, Owner::Other)?;
         changes.removed_foreign += u64::from(is_file);
         if is_file && self.pass.job.dry_run {
-            self.pass.report(&there.path, FileReason::Removed, REMOVED)?;
+            self.pass.report(&target_row.path, FileReason::Removed, REMOVED)?;
         }
         Ok(())
     }
 
-    /// Counts an entry, or plans its removal.
-    pub(crate) fn add(&mut self, there: &Listed, changes: &mut Changes) -> Result<Fate, TransferError> {
-        let path = &there.path;
-        let is_file = !there.entry.is_directory();
+    /// Decides what happens to an entry of the target that the source lacks and that Fluvial did not write. Plans its
+    /// removal, or counts it if it stays inside a table.
+    pub(crate) fn add(&mut self, target_row: &Listed, changes: &mut Changes) -> Result<Fate, TransferError> {
+        let path = &target_row.path;
+        let is_file = !target_row.entry.is_directory();
         if self.clears_volume {
-            return self.remove(there, false, changes).map(|()| Fate::Removed);
+            return self.remove(target_row, false, changes).map(|()| Fate::Removed);
         }
         let Some(table) = self.tables.around(path).next().cloned() else { return Ok(Fate::OutsideTables) };
-        if self.is_left_out(there) {
+        if self.is_left_out(target_row) {
             return Ok(Fate::OutsideTables);
         }
         if self.rules.delete_foreign {
-            return self.remove(there, false, changes).map(|()| Fate::Removed);
+            return self.remove(target_row, false, changes).map(|()| Fate::Removed);
         }
         if is_temporary(&path.as_str()[table.as_str().len()..]) || self.is_relocated(&table)? {
             return Ok(Fate::OutsideTables);
         }
         changes.foreign_in_tables += u64::from(is_file);
-        if let Some(commit) = self.tables.commit(there).filter(|commit| commit.role != Role::Marker) {
+        if let Some(commit) = self.tables.commit(target_row).filter(|commit| commit.role != Role::Marker) {
             self.commits.entry(commit.table).or_insert_with(|| path.clone());
         }
         Ok(Fate::Stays)
     }
 
-    /// Notes that a write would replace somebody else's file with other contents.
-    pub(crate) fn add_replaced(&mut self, there: &Listed) -> Result<(), TransferError> {
-        if let Some(commit) = self.tables.commit(there).filter(|commit| commit.role.version().is_some())
+    /// Handles a write that would replace somebody else's file with other contents. If that file is a table's commit,
+    /// it is recorded as a foreign commit, which stops all writes into the table.
+    pub(crate) fn add_replaced(&mut self, target_row: &Listed) -> Result<(), TransferError> {
+        if let Some(commit) = self.tables.commit(target_row).filter(|commit| commit.role.version().is_some())
             && !self.rules.delete_foreign
             && !self.is_relocated(&commit.table)?
         {
-            self.commits.entry(commit.table).or_insert_with(|| there.path.clone());
+            self.commits.entry(commit.table).or_insert_with(|| target_row.path.clone());
         }
         Ok(())
     }

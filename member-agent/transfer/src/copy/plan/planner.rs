@@ -39,7 +39,8 @@ fn is_key_in_refused_directory(pass: &Pass, path: &RelativePath) -> Result<bool,
     Ok(false)
 }
 
-/// Fills [`Pass::steps`] and returns their sums.
+/// Compares the listings with the journal, and stores the removals and writes in [`Pass::steps`]. Returns their counts
+/// and the estimated traffic.
 pub(crate) fn plan(pass: &Pass, source_tables: &Tables) -> Result<(Changes, Traffic), TransferError> {
     if let Mode::Mirror { previous: Some(root), .. } = pass.job.mode {
         record_manifest(pass, root)?;
@@ -85,8 +86,8 @@ fn record_manifest(pass: &Pass, root: Root) -> Result<(), TransferError> {
     let mut page = Vec::new();
     for entry in walk(root, pass.blocks.getter()) {
         let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "read a copy's manifest", source })?;
-        let is_same_kind = |there: &Listed| there.entry.is_directory() == entry.is_directory();
-        let Some(there) = at_target.seek(&path)?.filter(is_same_kind) else { continue };
+        let is_same_kind = |target_row: &Listed| target_row.entry.is_directory() == entry.is_directory();
+        let Some(target_row) = at_target.seek(&path)?.filter(is_same_kind) else { continue };
         // The journal may also be ahead of the manifest, if the result of a pass was lost.
         match journal.done_file(job, &path)? {
             _ if journal.has_intent(job, &path)? => {}
@@ -95,7 +96,7 @@ fn record_manifest(pass: &Pass, root: Root) -> Result<(), TransferError> {
             Some(done) if entry.digest().is_some() && done.entry == entry.without_digest() => {
                 page.push(Done::File(DoneFile { entry, ..done }));
             }
-            Some(done) if done.entry == entry || done.target_tag == there.tag => {}
+            Some(done) if done.entry == entry || done.target_tag == target_row.tag => {}
             _ => {
                 let source_tag = Tag(String::new());
                 let target_tag = Tag(String::new());
@@ -146,9 +147,8 @@ impl Planner<'_> {
     fn removals(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let pass @ Pass { job, journal, .. } = self.pass;
         let mut at_target = scope.rows(&pass.at_target);
-        let mut wanted = scope.rows(&pass.listing);
-        // Entries come in path order, so each of the next three variables holds a path while the loop is at or below
-        // it.
+        let mut source_rows = scope.rows(&pass.listing);
+        // Entries come in path order. Each of the next three variables is set while the loop is at or below its path.
         // A path that is a file at one end and a directory at the other.
         let mut conflict = None;
         // A path that has been reported as somebody else's, so that its contents need no rows in the report.
@@ -157,19 +157,19 @@ impl Planner<'_> {
         let mut unknown = None;
         let has_report = pass.listing.has_report()?;
         let mut retained = Retained::new(pass)?;
-        while let Some(there) = at_target.next()? {
-            let path = &there.path;
-            let is_directory = there.entry.is_directory();
+        while let Some(target_row) = at_target.next()? {
+            let path = &target_row.path;
+            let is_directory = target_row.entry.is_directory();
             [&mut conflict, &mut foreign, &mut unknown].into_iter().for_each(|top| leave(top, path));
-            let row = wanted.seek(path)?;
+            let row = source_rows.seek(path)?;
             let reported = if has_report && unknown.is_none() { pass.listing.reported(path)? } else { None };
             if reported.is_some_and(|reason| reason.is_failure() || (row.is_none() && job.mode.is_in_place())) {
                 unknown = Some(path.clone());
             }
             match row {
                 Some(row) if row.entry.is_directory() == is_directory => continue,
-                _ if verbatim::stays(pass, &there)? => {
-                    retained.add(&there)?;
+                _ if verbatim::stays(pass, &target_row)? => {
+                    retained.add(&target_row)?;
                     continue;
                 }
                 Some(_) => conflict = Some(path.clone()),
@@ -178,7 +178,7 @@ impl Planner<'_> {
             }
             // An entry that the source could not list may still exist there, so it is not removed.
             if unknown.is_some() || (job.is_volume && path.components().next() == Some(LOST_AND_FOUND)) {
-                retained.add(&there)?;
+                retained.add(&target_row)?;
                 continue;
             }
             let done = journal.done_file(&job.id, path)?;
@@ -186,16 +186,16 @@ impl Planner<'_> {
             let is_ours = done.as_ref().is_some_and(|done| done.entry.is_directory() == is_directory)
                 || !(job.mode.is_in_place() || job.shares_target)
                 || journal.has_intent(&job.id, path)?
-                || verbatim::is_own_marker(pass, &there)?;
+                || verbatim::is_own_marker(pass, &target_row)?;
             // A filter does not protect a directory that is in the way of a file, only the files inside it.
-            let is_excluded = !(is_directory && conflict.is_some()) && retained.is_excluded(&there);
+            let is_excluded = !(is_directory && conflict.is_some()) && retained.is_excluded(&target_row);
             if is_excluded || (is_ours && job.mode.removes_nothing()) {
-                retained.add(&there)?;
+                retained.add(&target_row)?;
                 conflict.iter().try_for_each(|top| pass.report(top, FileReason::Refused, NOT_REMOVED))?;
             } else if is_ours {
-                self.remove_own(&there, done.as_ref(), conflict.is_some(), &mut retained)?;
-            } else if job.mode.is_exact() && !self.in_tables.is_exempt(&there, conflict.is_some()) {
-                self.in_tables.remove(&there, conflict.is_some(), &mut self.changes)?;
+                self.remove_own(&target_row, done.as_ref(), conflict.is_some(), &mut retained)?;
+            } else if job.mode.is_exact() && !self.in_tables.is_exempt(&target_row, conflict.is_some()) {
+                self.in_tables.remove(&target_row, conflict.is_some(), &mut self.changes)?;
                 if is_directory {
                     self.note_directory_removal(path, conflict.is_some(), &mut retained)?;
                 }
@@ -203,13 +203,13 @@ impl Planner<'_> {
                 pass.report(top, FileReason::Refused, OBSTRUCTED)?;
             } else if job.mode.is_in_place() {
                 if job.mode.is_exact() {
-                    retained.add(&there)?;
+                    retained.add(&target_row)?;
                 }
-                let fate = self.in_tables.add(&there, &mut self.changes)?;
+                let fate = self.in_tables.add(&target_row, &mut self.changes)?;
                 if fate != Fate::Removed && foreign.is_none() {
                     let why = if fate == Fate::Stays { foreign_in_tables::STAYS } else { FOREIGN };
                     pass.report(path, FileReason::Foreign, why)?;
-                    foreign = Some(there.path);
+                    foreign = Some(target_row.path);
                 }
             }
         }
@@ -220,26 +220,26 @@ impl Planner<'_> {
     /// `in_the_way` says that it must go before an entry of the source can be written.
     fn remove_own(
         &mut self,
-        there: &Listed,
+        target_row: &Listed,
         done: Option<&DoneFile>,
         in_the_way: bool,
         retained: &mut Retained<'_>,
     ) -> Result<(), TransferError> {
         let pass = self.pass;
-        let intact = done.filter(|done| done.target_tag == there.tag);
-        pass.steps.remove(there, intact, in_the_way)?;
-        if there.entry.is_directory() {
-            return self.note_directory_removal(&there.path, in_the_way, retained);
+        let intact = done.filter(|done| done.target_tag == target_row.tag);
+        pass.steps.remove(target_row, intact, in_the_way)?;
+        if target_row.entry.is_directory() {
+            return self.note_directory_removal(&target_row.path, in_the_way, retained);
         }
         self.changes.previous_files += 1;
-        let is_edited = foreign::owner(pass, there, done)? == Owner::Other;
+        let is_edited = foreign::owner(pass, target_row, done)? == Owner::Other;
         if is_edited && pass.job.mode.is_exact() {
-            self.in_tables.count_removal(there, &mut self.changes)
+            self.in_tables.count_removal(target_row, &mut self.changes)
         } else if is_edited && !in_the_way {
             // A file that somebody has visibly changed stays. Its planned removal only makes the journal forget it.
-            pass.report(&there.path, FileReason::Foreign, EDITED)
+            pass.report(&target_row.path, FileReason::Foreign, EDITED)
         } else {
-            self.count(there, FileReason::Removed, "")
+            self.count(target_row, FileReason::Removed, "")
         }
     }
 
@@ -254,7 +254,8 @@ impl Planner<'_> {
         if in_the_way { Ok(()) } else { self.name_if_empty(&self.pass.at_target, directory, FileReason::Removed) }
     }
 
-    /// Plans what happens to each entry of the source.
+    /// Decides for each entry of the source whether it must be written, and stores those steps. Entries that the target
+    /// cannot take are reported instead.
     fn writes(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let pass = self.pass;
         let mut rows = scope.rows(&pass.listing);
@@ -284,24 +285,24 @@ impl Planner<'_> {
                 obstructed.get_or_insert(row.path);
                 continue;
             }
-            let there = listed.filter(|there| there.entry.is_directory() == is_directory);
-            let done = if there.is_some() { recorded.seek(&row.path)? } else { None };
-            let refusal = if there.is_none() { pass.target.refuses_name(&row.path) } else { None };
-            let is_step = match refusal {
+            let target_row = listed.filter(|target_row| target_row.entry.is_directory() == is_directory);
+            let done = if target_row.is_some() { recorded.seek(&row.path)? } else { None };
+            let refusal = if target_row.is_none() { pass.target.refuses_name(&row.path) } else { None };
+            let needs_write = match refusal {
                 // An object store needs no object for a directory that has contents, so its name is not refused here.
                 // The names of its contents are checked later.
                 Some(why) if !is_directory || !pass.listing.has_children(&row.path)? => {
                     pass.report(&row.path, FileReason::Refused, &why).map(|()| false)?
                 }
                 _ if is_directory => {
-                    if there.is_none() && reported.is_none() {
+                    if target_row.is_none() && reported.is_none() {
                         self.name_if_empty(&pass.listing, &row.path, FileReason::Added)?;
                     }
-                    self.directory(&row, there, done)?
+                    self.directory(&row, target_row, done)?
                 }
-                _ => self.file(&row, there, done, reported.is_some_and(FileReason::is_failure))?,
+                _ => self.file(&row, target_row, done, reported.is_some_and(FileReason::is_failure))?,
             };
-            if is_step {
+            if needs_write {
                 page.push(row);
             }
             if page.len() == PAGE {
@@ -311,36 +312,43 @@ impl Planner<'_> {
         pass.steps.writes.put(&page)
     }
 
-    /// Whether a directory has to be made, or given its mode.
-    fn directory(&self, row: &Listed, there: Option<Listed>, done: Option<DoneFile>) -> Result<bool, TransferError> {
+    /// Whether a directory of the source has to be created at the target, or to have its mode set. `target_row` is the
+    /// target's directory at its path, and `done` the journal's record of it.
+    fn directory(
+        &self,
+        row: &Listed,
+        target_row: Option<Listed>,
+        done: Option<DoneFile>,
+    ) -> Result<bool, TransferError> {
         let pass = self.pass;
-        verbatim::report_marker(pass, row, there.as_ref())?;
+        verbatim::report_marker(pass, row, target_row.as_ref())?;
         let is_empty = || pass.listing.has_children(&row.path).map(|has| !has);
-        match (pass.job.mode, there, done) {
+        match (pass.job.mode, target_row, done) {
             (Mode::Check, None, _) if pass.job.is_read_only() && is_empty()? => {
                 pass.report(&row.path, FileReason::Missing, "the directory is missing").map(|()| false)
             }
-            (Mode::Check, there, _) => Ok(there.is_none() && !pass.job.is_read_only()),
-            (Mode::Mirror { .. }, Some(there), Some(done @ DoneFile { entry: Entry::Directory { mode }, .. })) => {
+            (Mode::Check, target_row, _) => Ok(target_row.is_none() && !pass.job.is_read_only()),
+            (Mode::Mirror { .. }, Some(target_row), Some(done @ DoneFile { entry: Entry::Directory { mode }, .. })) => {
                 Ok(!pass.is_unchanged(row, &done)
                     || match pass.target.verify_detail() {
                         Detail::Full if pass.may_be_default_mode(row, mode) => false,
-                        Detail::Full => there.entry != Entry::Directory { mode: final_mode(pass, mode) },
+                        Detail::Full => target_row.entry != Entry::Directory { mode: final_mode(pass, mode) },
                         // In an object store, an empty directory exists only as a marker object. So write one if it has
                         // none.
-                        Detail::Tags => there.tag.0.is_empty() && is_empty()?,
+                        Detail::Tags => target_row.tag.0.is_empty() && is_empty()?,
                     })
             }
             _ => Ok(true),
         }
     }
 
-    /// Counts a file or link of the source, and returns whether it needs any work. `there` is the target's entry at its
-    /// path, and `done` the journal's record of that entry. `has_failed` says that the listing reports it as failed.
+    /// Counts a file or link of the source, and returns whether it needs any work. `target_row` is the target's entry
+    /// at its path, and `done` the journal's record of that entry. `has_failed` says that the listing reports it as
+    /// failed.
     fn file(
         &mut self,
         row: &Listed,
-        there: Option<Listed>,
+        target_row: Option<Listed>,
         done: Option<DoneFile>,
         has_failed: bool,
     ) -> Result<bool, TransferError> {
@@ -349,20 +357,21 @@ impl Planner<'_> {
         self.in_previous += u64::from(previous.is_some());
         // A recorded intent to write the path also makes the file Fluvial's, because the process may have been killed
         // between writing the file and recording it.
-        let is_ours = done.is_some() || (there.is_some() && pass.journal.has_intent(&pass.job.id, &row.path)?);
+        let is_ours = done.is_some() || (target_row.is_some() && pass.journal.has_intent(&pass.job.id, &row.path)?);
         self.changes.previous_files += u64::from(is_ours);
-        let is_intact = |done: &DoneFile| there.as_ref().is_some_and(|there| there.tag == done.target_tag);
+        let is_intact =
+            |done: &DoneFile| target_row.as_ref().is_some_and(|target_row| target_row.tag == done.target_tag);
         let is_unchanged = |done: &DoneFile| pass.is_unchanged(row, done);
-        let same_size = there.as_ref().filter(|there| there.size() == row.size());
+        let same_size = target_row.as_ref().filter(|target_row| target_row.size() == row.size());
         let is_copied = done.as_ref().is_some_and(|done| is_unchanged(done) && is_intact(done));
         let is_in_previous = !pass.job.mode.is_in_place() && previous.as_ref().is_some_and(is_unchanged);
         if has_failed && !(is_copied || is_in_previous) {
             if pass.listing.reported(&row.path)? == Some(FileReason::Archived) {
-                self.archived(row, there.is_some())?;
+                self.archived(row, target_row.is_some())?;
             }
             // The failed file may have been renamed at the source. Its old name at the target would then be the only
             // readable copy, so that stays.
-            if there.is_none() && self.pair(row)?.is_some() && pass.steps.keep_old_name(&row.path)? {
+            if target_row.is_none() && self.pair(row)?.is_some() && pass.steps.keep_old_name(&row.path)? {
                 pass.tally().held_back += 1;
             }
             return Ok(false);
@@ -388,17 +397,25 @@ impl Planner<'_> {
                 self.changes.unchanged += 1;
                 self.estimate.take_from_previous(row);
             }
-            Some(there) if is_copied || !done.as_ref().is_some_and(is_intact) => {
-                self.count_comparison(row, there, done.as_ref())?;
+            Some(target_row) if is_copied || !done.as_ref().is_some_and(is_intact) => {
+                self.count_comparison(row, target_row, done.as_ref())?;
             }
-            _ if there.is_some() || previous.is_some() => self.count(row, FileReason::Changed, "")?,
+            _ if target_row.is_some() || previous.is_some() => self.count(row, FileReason::Changed, "")?,
             _ => self.count_new_path(row)?,
         }
-        there.map_or(Ok(()), |there| self.overwrite(row, &there, done.as_ref())).map(|()| true)
+        if let Some(target_row) = target_row {
+            self.overwrite(row, &target_row, done.as_ref())?;
+        }
+        Ok(true)
     }
 
-    /// Counts a file that the target may have already as `there`, and estimates the cost of finding that out.
-    fn count_comparison(&mut self, row: &Listed, there: &Listed, done: Option<&DoneFile>) -> Result<(), TransferError> {
+    /// Counts a file that the target may have already as `target_row`, and estimates the cost of finding that out.
+    fn count_comparison(
+        &mut self,
+        row: &Listed,
+        target_row: &Listed,
+        done: Option<&DoneFile>,
+    ) -> Result<(), TransferError> {
         let pass = self.pass;
         if pass.proving_store(row).is_some() {
             self.estimate.transfer(row);
@@ -406,7 +423,7 @@ impl Planner<'_> {
             let is_known =
                 done.is_some_and(|done| tag_in(&done.source_tag) == row.tag.0) || row.entry.digest().is_some();
             // The source need not be read if its contents are known, or if both ends list the same checksum.
-            if pass.job.rereads_source || (!is_known && !pass.has_same_checksum(row, there)) {
+            if pass.job.rereads_source || (!is_known && !pass.has_same_checksum(row, target_row)) {
                 self.changes.compared_bytes += row.size();
                 self.estimate.read(row);
             }
@@ -434,7 +451,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Counts an archived object. One that is to be restored counts as a transfer too, so that prices and limits cover it.
+    /// Counts an archived object. One that is to be restored counts as a transfer too, so that prices and limits cover
+    /// it.
     fn archived(&mut self, row: &Listed, replaces: bool) -> Result<(), TransferError> {
         self.estimate.archived(row);
         if self.pass.job.options.restore_archived.is_none() {
@@ -448,24 +466,26 @@ impl Planner<'_> {
     }
 
     /// Records who owns the target's file that a step replaces or takes over.
-    fn overwrite(&mut self, row: &Listed, there: &Listed, done: Option<&DoneFile>) -> Result<(), TransferError> {
-        let owner = foreign::owner(self.pass, there, done)?;
+    fn overwrite(&mut self, row: &Listed, target_row: &Listed, done: Option<&DoneFile>) -> Result<(), TransferError> {
+        let owner = foreign::owner(self.pass, target_row, done)?;
         match owner {
             Owner::Fluvial => return Ok(()),
-            Owner::Other if there.size() == row.size() => self.changes.taken_over += 1,
+            Owner::Other if target_row.size() == row.size() => self.changes.taken_over += 1,
             Owner::Other => {
                 self.changes.replaced_foreign += 1;
-                self.in_tables.add_replaced(there)?;
+                self.in_tables.add_replaced(target_row)?;
             }
             Owner::Unknown => {}
         }
         self.pass.steps.set_owner(&row.path, owner)?;
-        foreign::report_planned(self.pass, row, there, done, owner)
+        foreign::report_planned(self.pass, row, target_row, done, owner)
     }
 
-    /// Looks among the planned removals for a file that the source may have renamed to `row`.
+    /// Looks among the planned removals for a file that the source may have renamed to `row`. If there is one, plans a
+    /// rename in place of that removal, and returns the old name.
     fn pair(&mut self, row: &Listed) -> Result<Option<OldName>, TransferError> {
         let pass = self.pass;
+        // Only a mirror's regular files are renamed, and only while a planned removal is left to match.
         let (Entry::File(file), 1.., Mode::Mirror { rules, .. }) = (&row.entry, self.changes.removed, pass.job.mode)
         else {
             return Ok(None);
@@ -474,7 +494,7 @@ impl Planner<'_> {
             return Ok(None);
         }
         let has_checksum = pass.sources[row.mount].backend.tag_identifies_contents(&row.tag);
-        let likes = match (file.digest, pass.detail(row)) {
+        let resemblances = match (file.digest, pass.detail(row)) {
             (Some(digest), _) => [Some(Resemblance::Digest(digest)), None],
             (None, detail) => [
                 has_checksum.then_some(Resemblance::SourceTag(&row.tag.0)),
@@ -487,13 +507,13 @@ impl Planner<'_> {
                 },
             ],
         };
-        for like in likes.into_iter().flatten() {
-            if pass.steps.plan_rename(&row.path, like)?
+        for resemblance in resemblances.into_iter().flatten() {
+            if pass.steps.plan_rename(&row.path, resemblance)?
                 && let Some(old) = pass.steps.old_name(&row.path)?
             {
                 self.changes.removed -= 1;
                 pass.listing.clear_report(&old)?;
-                return Ok(Some(OldName { path: old, is_likely: !matches!(like, Resemblance::Size(_)) }));
+                return Ok(Some(OldName { path: old, is_likely: !matches!(resemblance, Resemblance::Size(_)) }));
             }
         }
         Ok(None)
@@ -522,13 +542,14 @@ impl Planner<'_> {
     /// Counts a step, and names it in the report of a dry run.
     fn count(&mut self, row: &Listed, reason: FileReason, message: &str) -> Result<(), TransferError> {
         let changes = &mut self.changes;
-        *match reason {
+        let counter = match reason {
             FileReason::Added => &mut changes.added,
             FileReason::Changed => &mut changes.changed,
             FileReason::Renamed => &mut changes.renamed,
             FileReason::Removed => &mut changes.removed,
             _ => &mut changes.compared,
-        } += 1;
+        };
+        *counter += 1;
         if matches!(reason, FileReason::Added | FileReason::Changed) {
             changes.bytes += row.entry.totals().bytes;
             changes.server_side += self.pass.proving_store(row).map_or(0, |_| row.size());

@@ -1,8 +1,8 @@
 //! Entries that a pass leaves at the target although the source's listing lacks them: those that a filter excludes or
 //! the source leaves out, and all of them if the pass must not delete.
 //!
-//! They leave the mirror's manifest, which remains that of the source. They stay in the journal, so that a later pass can
-//! remove them, or need not transfer them again.
+//! They leave the mirror's manifest, which remains that of the source. They stay in the journal, so that a later pass
+//! can remove them, or need not transfer them again.
 
 use std::sync::Arc;
 
@@ -41,19 +41,19 @@ impl<'a> Retained<'a> {
     }
 
     /// Whether the filter of the innermost source around an entry would keep it out of the listing.
-    pub(crate) fn is_excluded(&self, there: &Listed) -> bool {
-        if let Some(key) = raw_keys::key_of(&there.path) {
+    pub(crate) fn is_excluded(&self, target_row: &Listed) -> bool {
+        if let Some(key) = raw_keys::key_of(&target_row.path) {
             return self.excludes_key(&key);
         }
-        let is_directory = there.entry.is_directory();
-        let source = self.filters.iter().find_map(|(top, matcher)| Some((there.path.strip_prefix(top)?, matcher)));
+        let is_directory = target_row.entry.is_directory();
+        let source = self.filters.iter().find_map(|(top, matcher)| Some((target_row.path.strip_prefix(top)?, matcher)));
         source.is_some_and(|(path, matcher)| {
             matcher.skips(path.as_str(), is_directory) || !matcher.includes(path.as_str(), is_directory)
         })
     }
 
-    /// [`Self::is_excluded`] for a name that need not be a valid path. The name of a directory marker ends with a
-    /// slash.
+    /// Whether the filter of the innermost source around a key excludes it. The key need not be a valid path; that of a
+    /// directory marker ends with a slash.
     pub(crate) fn excludes_key(&self, key: &str) -> bool {
         let is_marker = key.ends_with('/');
         let source = self.filters.iter().find_map(|(top, matcher)| Some((raw_keys::key_below(top, key)?, matcher)));
@@ -70,16 +70,17 @@ impl<'a> Retained<'a> {
     }
 
     /// Leaves an entry where it is, with the directories above it.
-    pub(crate) fn add(&mut self, there: &Listed) -> Result<(), TransferError> {
+    pub(crate) fn add(&mut self, target_row: &Listed) -> Result<(), TransferError> {
         let Pass { job, steps, blocks, .. } = self.pass;
-        for above in self.leaving.drain(..).filter(|above| there.path.strip_prefix(above).is_some()) {
+        for above in self.leaving.drain(..).filter(|above| target_row.path.strip_prefix(above).is_some()) {
             steps.cancel_removal(&above)?;
         }
+        // A file of the previous version leaves the manifest now, so it must be saved for the kept versions.
         if let Mode::Mirror { previous: Some(root), .. } = job.mode
             && job.keep.is_some()
-            && !matches!(lookup(root, &there.path, &blocks.getter()), Ok(None))
+            && !matches!(lookup(root, &target_row.path, &blocks.getter()), Ok(None))
         {
-            steps.retain(&there.path)?;
+            steps.retain(&target_row.path)?;
         }
         Ok(())
     }

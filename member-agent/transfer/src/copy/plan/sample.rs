@@ -31,20 +31,24 @@ fn shape(total_bytes: u64) -> (u64, u64) {
     ((budget / length).min(MAX_SLICES), length)
 }
 
-/// What a relay would send, in per cent. `None` if the job takes no sample, or none of it could be read.
+/// Estimates from a sample what percentage of the planned bytes a relay would send. Returns `None` if the job takes no
+/// sample, or if none of it could be read.
 pub(crate) async fn relayed_percent(pass: &Arc<Pass>) -> Result<Option<u64>, TransferError> {
     let Some(sampler) = pass.job.sampler else { return Ok(None) };
     let slices = pass.blocking(choose).await?;
     let reads = slices.iter().map(|slice| pass.read(&slice.file, slice.offset, slice.length));
     let results = join_all(reads).await.into_iter().zip(&slices);
-    let read: Vec<_> = results.filter_map(|(data, slice)| Some((data.ok()?, slice.weight))).collect();
+    // Slices that cannot be read are left out of the weighted mean.
+    let samples: Vec<_> = results.filter_map(|(data, slice)| Some((data.ok()?, slice.weight))).collect();
     blocking(move || {
-        let percents = read.iter().map(|(data, weight)| weight * sampler(data.clone()) * 100 / data.len() as u64);
-        Ok(percents.sum::<u64>().checked_div(read.iter().map(|(_, weight)| weight).sum()))
+        let percents = samples.iter().map(|(data, weight)| weight * sampler(data.clone()) * 100 / data.len() as u64);
+        let total_weight: u64 = samples.iter().map(|(_, weight)| weight).sum();
+        Ok(percents.sum::<u64>().checked_div(total_weight))
     })
     .await
 }
 
+/// Chooses the slices to sample, at evenly spaced positions in the bytes of all planned writes.
 fn choose(pass: &Pass) -> Result<Vec<Slice>, TransferError> {
     let total_bytes = pass.steps.writes.sums()?.bytes;
     let (count, length) = shape(total_bytes);

@@ -32,11 +32,12 @@ impl<'a> Estimate<'a> {
         Traffic { has_classes: buckets.any(Objects::has_listed_classes), ..self.traffic }
     }
 
+    /// The bytes and requests that it takes to transfer a file in parts.
     fn in_parts(&self, row: &Listed) -> Payload {
         Payload::of_file(row.size(), self.pass.part_size(row.size()))
     }
 
-    /// The file is read at the source.
+    /// Counts a file that is read at the source.
     pub(crate) fn read(&mut self, row: &Listed) {
         let file = self.in_parts(row);
         if let Some(source) = self.traffic.read.get_mut(row.mount) {
@@ -44,7 +45,7 @@ impl<'a> Estimate<'a> {
         }
     }
 
-    /// The source must restore the file before it can be read.
+    /// Counts a file that the source must restore from an archive class before it can be read.
     pub(crate) fn archived(&mut self, row: &Listed) {
         self.traffic.archived.resize(self.pass.sources.len(), Payload::default());
         if let Some(source) = self.traffic.archived.get_mut(row.mount) {
@@ -52,12 +53,12 @@ impl<'a> Estimate<'a> {
         }
     }
 
-    /// The target's file is read.
+    /// Counts a file that is read at the target, to compare it with the source's.
     pub(crate) fn compare(&mut self, row: &Listed) {
         self.traffic.compared += Payload { bytes: row.size(), requests: row.size().div_ceil(self.pass.job.part_size) };
     }
 
-    /// The target has the contents under another name.
+    /// Counts a file whose contents the target already has under another name.
     pub(crate) fn reuse(&mut self, row: &Listed) {
         self.traffic.reused += Payload { bytes: row.size(), requests: 1 };
     }
@@ -73,7 +74,8 @@ impl<'a> Estimate<'a> {
         }
     }
 
-    /// The file goes from the source to the target.
+    /// Counts a file that goes from the source to the target: as a server-side copy where that is possible, and
+    /// otherwise as a read and a write.
     pub(crate) fn transfer(&mut self, row: &Listed) {
         let Pass { job, sources, target, .. } = self.pass;
         let file = self.in_parts(row);

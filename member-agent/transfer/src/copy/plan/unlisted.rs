@@ -1,5 +1,5 @@
-//! Entries of the target that no listing can hold: special files, names that are not UTF-8, and odd keys in a pass without
-//! raw keys. Only the report of the target's listing names them.
+//! Entries of the target that no listing can hold: special files, names that are not UTF-8, and odd keys in a pass
+//! without raw keys. Only the report of the target's listing names them.
 //!
 //! An exact mirror loses those that the source lacks, like any other file. Invariant: nothing is removed that may hold
 //! other entries, because no limit could count those.
@@ -90,6 +90,8 @@ fn is_removable(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Resu
     Ok(true)
 }
 
+/// Plans the removal of an entry that no listing can hold, before the writes if it blocks one. `row` is the source's
+/// directory of the same name, if there is one.
 fn plan_removal(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Result<(), TransferError> {
     let mut is_in_the_way = false;
     // Only in a folder can the entry be in the way. In a bucket, no key prevents another from being written.

@@ -55,19 +55,19 @@ pub(crate) async fn excuse(
     let mut doubtful = Vec::new();
     for table in pass.blocking(move |pass| losing_tables(pass, &source_tables)).await? {
         let evidence = if rules.max_delete.is_none() { Some(evidence(pass, &table).await?) } else { None };
-        for there in table.removals {
+        for target_row in table.removals {
             match &evidence {
-                _ if pass.steps.owner(&there.path)? == Owner::Other => {}
-                Some(evidence) if evidence.is_routine(&there.path) => planned.vacuumed += 1,
-                _ => doubtful.push(there.path),
+                _ if pass.steps.owner(&target_row.path)? == Owner::Other => {}
+                Some(evidence) if evidence.is_routine(&target_row.path) => planned.vacuumed += 1,
+                _ => doubtful.push(target_row.path),
             }
         }
     }
     let count = doubtful.len() as u64;
-    let without = Changes { removed: planned.removed.saturating_sub(count), doubtful: count, ..*planned };
-    if rules.defers_doubtful && removes_too_many(planned) && !removes_too_many(&without) {
+    let without_doubtful = Changes { removed: planned.removed.saturating_sub(count), doubtful: count, ..*planned };
+    if rules.defers_doubtful && removes_too_many(planned) && !removes_too_many(&without_doubtful) {
         pass.blocking(move |pass| doubtful.iter().try_for_each(|path| defer(pass, path))).await?;
-        *planned = without;
+        *planned = without_doubtful;
     }
     Ok(())
 }
@@ -77,15 +77,16 @@ pub(crate) async fn excuse(
 fn foreign_in_tables(pass: &Pass, source_tables: &Tables) -> Result<u64, TransferError> {
     let mut count = 0;
     for early in [true, false] {
-        remove::for_files(pass, early, |there| {
-            let is_in_table = source_tables.around(&there.path).next().is_some();
-            count += u64::from(is_in_table && pass.steps.owner(&there.path)? == Owner::Other);
+        remove::for_files(pass, early, |target_row| {
+            let is_in_table = source_tables.around(&target_row.path).next().is_some();
+            count += u64::from(is_in_table && pass.steps.owner(&target_row.path)? == Owner::Other);
             Ok(())
         })?;
     }
     Ok(count)
 }
 
+/// Cancels the planned removal of a file, which leaves it to a later pass.
 fn defer(pass: &Pass, path: &RelativePath) -> Result<(), TransferError> {
     if pass.listing.reported(path)? == Some(FileReason::Removed) {
         pass.listing.clear_report(path)?;
@@ -100,11 +101,11 @@ fn losing_tables(pass: &Pass, tables: &Tables) -> Result<Vec<Losing>, TransferEr
     if tables.is_empty() {
         return Ok(Vec::new());
     }
-    remove::for_files(pass, false, |there| {
-        if let Some(table) = tables.versioned_around(&there.path)
-            && pass.steps.is_counted_loss(&there.path)?
+    remove::for_files(pass, false, |target_row| {
+        if let Some(table) = tables.versioned_around(&target_row.path)
+            && pass.steps.is_counted_loss(&target_row.path)?
         {
-            removals.entry(table.clone()).or_default().push(there);
+            removals.entry(table.clone()).or_default().push(target_row);
         }
         Ok(())
     })?;
@@ -112,17 +113,13 @@ fn losing_tables(pass: &Pass, tables: &Tables) -> Result<Vec<Losing>, TransferEr
     for (table, removals) in removals {
         let mut commits = Vec::new();
         for_rows_below(&pass.listing, std::slice::from_ref(&table), |row| {
-            commits.extend(
-                tables
-                    .commit(&row)
-                    .filter(|commit| commit.table == table && commit.role != Role::Marker)
-                    .map(|commit| (row, commit)),
-            );
+            let commit = tables.commit(&row).filter(|commit| commit.table == table && commit.role != Role::Marker);
+            commits.extend(commit.map(|commit| (row, commit)));
             Ok(())
         })?;
         commits.sort_by_key(|(_, commit)| std::cmp::Reverse(commit.role.version()));
-        let lost = removals.iter().filter_map(|there| tables.commit(there)?.role.version()).max();
-        if commits.first().is_some_and(|(_, newest)| newest.role.version() >= lost) {
+        let newest_removed = removals.iter().filter_map(|target_row| tables.commit(target_row)?.role.version()).max();
+        if commits.first().is_some_and(|(_, newest)| newest.role.version() >= newest_removed) {
             losing.push(Losing { removals, commits });
         }
     }
@@ -149,6 +146,8 @@ fn name(path: &str) -> &str {
 }
 
 impl Evidence {
+    /// Whether removing this file is routine maintenance: it is a summary, a commit older than the newest snapshot, or
+    /// a data file that the commits no longer need.
     fn is_routine(&self, path: &RelativePath) -> bool {
         match (Commit::at(path).map(|commit| commit.role), &self.data) {
             (Some(role), _) => {
@@ -161,9 +160,12 @@ impl Evidence {
     }
 }
 
+/// Reads a table's newest commits, to find out which of its files are no longer needed. Data files can be judged only
+/// for Delta Lake and Lance.
 async fn evidence(pass: &Pass, table: &Losing) -> Result<Evidence, TransferError> {
     let snapshot = table.commits.iter().find(|(_, commit)| matches!(commit.role, Role::Snapshot(_)));
-    let data = match (table.commits[0].1.format.name, snapshot) {
+    let (_, newest) = &table.commits[0];
+    let data = match (newest.format.name, snapshot) {
         (DELTA, _) => {
             let logs =
                 table.commits.iter().filter(|(_, commit)| matches!(commit.role, Role::Log(_))).map(|(row, _)| row);
@@ -228,10 +230,11 @@ fn named_in(manifest: &[u8], files: &[Listed]) -> HashSet<String> {
     let names: HashSet<&str> = files.iter().map(|file| name(file.path.as_str())).collect();
     let lengths: HashSet<usize> = names.iter().map(|name| name.len()).collect();
     let ends = manifest.windows(SUFFIX.len()).enumerate().filter(|(_, window)| *window == SUFFIX.as_bytes());
-    let found = ends.flat_map(|(at, _)| {
+    // Each occurrence of the suffix may end a name, so try every length that one of the names has.
+    let candidates = ends.flat_map(|(at, _)| {
         let end = at + SUFFIX.len();
         lengths.iter().filter_map(move |length| str::from_utf8(&manifest[end.checked_sub(*length)?..end]).ok())
     });
     let unknown = names.iter().copied().filter(|name| !name.ends_with(SUFFIX) && !name.ends_with(".txn"));
-    found.filter(|name| names.contains(name)).chain(unknown).map(str::to_owned).collect()
+    candidates.filter(|name| names.contains(name)).chain(unknown).map(str::to_owned).collect()
 }

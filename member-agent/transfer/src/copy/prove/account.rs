@@ -1,8 +1,10 @@
-//! Makes the [`Account`] of a pass from the source's listing, the target's listing after the pass, the journal and the report.
+//! Makes the [`Account`] of a pass from the source's listing, the target's listing after the pass, the journal and the
+//! report.
 //!
-//! [`begin`] classifies what only the target has, and completes the report, so that every difference has a row. A row for a
-//! directory covers the entries below it that have no row of their own. [`finish`] classifies the source's entries once
-//! the report is final. The totals of both ends come from the listings, so a mistake shows as an account that does not add up.
+//! [`begin`] classifies what only the target has, and completes the report, so that every difference has a row. A row
+//! for a directory covers the entries below it that have no row of their own. [`finish`] classifies the source's
+//! entries once the report is final. The totals of both ends come from the listings, so a mistake shows as an account
+//! that does not add up.
 
 use fluvial_base::account::{Account, Class};
 use fluvial_base::file_report::{FileReason, ReportedFile};
@@ -26,17 +28,17 @@ pub(crate) fn begin(pass: &Pass, at_target: &Listing, unsettled: &[RelativePath]
     let account = Account { target: at_target.sums()?.files, ..Account::default() };
     let mut extras = Extras { pass, at_target, filters: Retained::new(pass)?, enclosing: Vec::new(), account };
     let scope = Scope::around(unsettled);
-    let mut wanted = scope.rows(&pass.listing);
-    let mut found = scope.rows(at_target);
-    while let Some(there) = found.next()? {
-        let row = wanted.seek(&there.path)?;
-        extras.add(&there, row.as_ref())?;
+    let mut source_rows = scope.rows(&pass.listing);
+    let mut target_entries = scope.rows(at_target);
+    while let Some(target_row) = target_entries.next()? {
+        let row = source_rows.seek(&target_row.path)?;
+        extras.add(&target_row, row.as_ref())?;
     }
     at_target.for_each_reported(|file| extras.add_unlisted(&file))?;
     Ok(extras.account)
 }
 
-/// Counts the source's entries, and gives the report its account.
+/// Counts the source's entries by class, which completes the account, and returns the report with that account.
 pub(crate) fn finish(
     pass: &Pass,
     at_target: &Listing,
@@ -51,8 +53,8 @@ pub(crate) fn finish(
             return Ok(());
         }
         let row = pass.listing.entry_named(&file.path)?;
-        let there = at_target.entry_named(&file.path)?;
-        if is_refused_removal(file.reason, row.as_ref(), there.as_ref()) {
+        let target_row = at_target.entry_named(&file.path)?;
+        if is_refused_removal(file.reason, row.as_ref(), target_row.as_ref()) {
             return Ok(());
         }
         // A listed file has been counted as equal, which is now corrected. An entry that the listing has left out, or
@@ -68,7 +70,7 @@ pub(crate) fn finish(
         // look for it there too, as for a failed file that is a raw key only at the target.
         let may_be_key = file.reason == FileReason::Unsupported || (is_listed && file.reason.is_failure());
         let has_key = may_be_key && at_target.get_raw(&file.path)?.is_some();
-        let has_entry = has_key || there.is_some_and(|there| !there.entry.is_directory());
+        let has_entry = has_key || target_row.is_some_and(|target_row| !target_row.entry.is_directory());
         let has_unlisted = at_target.reason_of(&file.path)? == Some(FileReason::Unsupported);
         account.outdated += u64::from(has_entry || has_unlisted);
         Ok(())
@@ -105,8 +107,8 @@ pub(crate) fn report_losses(pass: &Pass) -> Result<(), TransferError> {
 
 /// Whether a failure is the target's refusal to remove an entry that only the target has. It then concerns no entry of
 /// the source.
-fn is_refused_removal(reason: FileReason, row: Option<&Listed>, there: Option<&Listed>) -> bool {
-    reason == FileReason::Refused && row.is_none() && there.is_some()
+fn is_refused_removal(reason: FileReason, row: Option<&Listed>, target_row: Option<&Listed>) -> bool {
+    reason == FileReason::Refused && row.is_none() && target_row.is_some()
 }
 
 /// Classifies the entries that only the target has. It must be given them in path order.
@@ -121,14 +123,14 @@ struct Extras<'a> {
 
 impl Extras<'_> {
     /// Counts an entry of the target unless it is accounted for at the source, which has `row` at its path.
-    fn add(&mut self, there: &Listed, row: Option<&Listed>) -> Result<(), TransferError> {
+    fn add(&mut self, target_row: &Listed, row: Option<&Listed>) -> Result<(), TransferError> {
         let Pass { job, listing, .. } = self.pass;
-        let path = &there.path;
-        let is_directory = there.entry.is_directory();
+        let path = &target_row.path;
+        let is_directory = target_row.entry.is_directory();
         self.enclosing.retain(|(directory, _)| path.strip_prefix(directory).is_some());
         let own_row = listing.reported(path)?;
         let is_lacking = own_row
-            .is_some_and(|reason| Class::of(reason).is_lacking() && !is_refused_removal(reason, row, Some(there)))
+            .is_some_and(|reason| Class::of(reason).is_lacking() && !is_refused_removal(reason, row, Some(target_row)))
             || (row.is_none() && raw_keys::is_raw(path) && listing.has_left_out(path)?)
             || verbatim::is_copy_of_failed_file(self.pass, path)?;
         if is_lacking || row.is_some_and(|row| row.entry.is_directory() == is_directory) {
@@ -142,12 +144,12 @@ impl Extras<'_> {
         if is_directory && job.is_volume && path.as_str() == LOST_AND_FOUND {
             return Ok(());
         }
-        if verbatim::stands_for_directory(self.pass, path)? && !self.filters.is_excluded(there) {
+        if verbatim::stands_for_directory(self.pass, path)? && !self.filters.is_excluded(target_row) {
             self.account.target -= 1;
             return Ok(());
         }
 
-        let (reason, message) = self.classify(there, own_row)?;
+        let (reason, message) = self.classify(target_row, own_row)?;
         let has_children = is_directory && self.at_target.has_children(path)?;
         if !is_directory {
             self.account.add(Class::of(reason), 1);
@@ -182,26 +184,27 @@ impl Extras<'_> {
     /// Why an entry that the source lacks is at the target. `own_row` is what the report says about it already.
     fn classify(
         &self,
-        there: &Listed,
+        target_row: &Listed,
         own_row: Option<FileReason>,
     ) -> Result<(FileReason, &'static str), TransferError> {
         let Pass { job, journal, .. } = self.pass;
         if own_row == Some(FileReason::Foreign) {
             return Ok((FileReason::Foreign, FOREIGN));
         }
-        if self.filters.is_excluded(there) {
+        if self.filters.is_excluded(target_row) {
             return Ok((FileReason::Excluded, EXCLUDED));
         }
-        let is_recorded = journal.done_file(&job.id, &there.path)?.is_some()
-            || journal.has_intent(&job.id, &there.path)?
-            || verbatim::is_own_marker(self.pass, there)?;
+        let is_recorded = journal.done_file(&job.id, &target_row.path)?.is_some()
+            || journal.has_intent(&job.id, &target_row.path)?
+            || verbatim::is_own_marker(self.pass, target_row)?;
         Ok(if is_recorded { (FileReason::Retained, RETAINED) } else { (FileReason::Foreign, FOREIGN) })
     }
 
     /// Counts a row of the target's own report if it is an entry that listings cannot hold, such as a special file.
     fn add_unlisted(&mut self, file: &ReportedFile) -> Result<(), TransferError> {
         // The row may be out of date, because this pass may have written a file in the entry's place.
-        let is_replaced = self.at_target.entry_named(&file.path)?.is_some_and(|there| !there.entry.is_directory());
+        let is_replaced =
+            self.at_target.entry_named(&file.path)?.is_some_and(|target_row| !target_row.entry.is_directory());
         let is_volumes_own = self.pass.job.is_volume && file.path == LOST_AND_FOUND;
         if file.reason != FileReason::Unsupported || is_replaced || is_volumes_own {
             return Ok(());

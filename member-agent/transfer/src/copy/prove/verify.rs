@@ -36,6 +36,7 @@ pub(crate) fn manifest(
 ) -> Result<Verified, TransferError> {
     let blocks = &pass.blocks;
     let scope = Scope::of(&pass.listing, at_target)?;
+    // If only some paths have changed, try to patch the last pass's manifests instead of building new ones.
     if let (Some(last), Scope::Only(paths)) = (last_pass, &scope) {
         let mut edits: Vec<Edit> = paths.iter().map(|path| (path.clone(), None)).collect();
         let mut listed_edits = edits.clone();
@@ -71,24 +72,24 @@ fn has_mode(
     pass: &Pass,
     at_target: &Listing,
     row: &Listed,
-    there: &Listed,
+    target_row: &Listed,
     wanted: &Entry,
 ) -> Result<bool, TransferError> {
     let (&Entry::Directory { mode }, true) = (wanted, pass.target.capabilities().has_directories()) else {
         return Ok(true);
     };
     let entry = Entry::Directory { mode: final_mode(pass, mode) };
-    if there.entry != entry
-        && there.entry == (Entry::Directory { mode: mode | OWNER })
-        && pass.steps.writes.get(&there.path)?.is_some()
+    if target_row.entry != entry
+        && target_row.entry == (Entry::Directory { mode: mode | OWNER })
+        && pass.steps.writes.get(&target_row.path)?.is_some()
     {
-        return at_target.put(&[Listed { entry, ..there.clone() }]).map(|()| true);
+        return at_target.put(&[Listed { entry, ..target_row.clone() }]).map(|()| true);
     }
-    Ok(there.entry == entry || pass.may_be_default_mode(row, mode))
+    Ok(target_row.entry == entry || pass.may_be_default_mode(row, mode))
 }
 
-/// Calls `verified` with each entry of the manifest, and with the entry that a scan would find for it. Returns the
-/// unsettled paths.
+/// Compares the target with the journal and the source, and returns the paths to check again in the next pass.
+/// `verified` receives each entry of the manifest, and the entry that a scan would find.
 fn compare(
     pass: &Pass,
     at_target: &Listing,
@@ -109,11 +110,10 @@ fn compare(
     let mut different = Vec::new();
     // Handles a difference that the report does not explain yet. A new copy collects it, and fails at the end. A target
     // that is in use gets a row in the report instead, because others may write to it.
-    let note = |paths: &mut Vec<RelativePath>, path: RelativePath, reason: FileReason| {
-        if listing
-            .reported(&path)?
-            .is_some_and(|known| known.is_failure() || matches!(known, FileReason::Vanished | FileReason::Busy))
-        {
+    let note_difference = |paths: &mut Vec<RelativePath>, path: RelativePath, reason: FileReason| {
+        if listing.reported(&path)?.is_some_and(|reported| {
+            reported.is_failure() || matches!(reported, FileReason::Vanished | FileReason::Busy)
+        }) {
             return Ok(());
         }
         if !job.mode.is_in_place() {
@@ -131,38 +131,42 @@ fn compare(
     let mut not_found = |row: Listed| {
         check_again(&row.path);
         // In an object store, a directory does not exist if all of its files were left out.
-        if listing.has_children(&row.path)? { Ok(()) } else { note(&mut missing, row.path, FileReason::Missing) }
+        if listing.has_children(&row.path)? {
+            Ok(())
+        } else {
+            note_difference(&mut missing, row.path, FileReason::Missing)
+        }
     };
     // The target's listing, the source's listing and the journal are all in path order, and are read side by side.
-    let mut found = scope.rows(at_target);
-    let mut wanted = scope.rows(listing);
+    let mut target_entries = scope.rows(at_target);
+    let mut source_rows = scope.rows(listing);
     let mut recorded = journal.done_files(&job.id, scope);
-    while let Some(there) = found.next()? {
-        let row = wanted.seek_past(&there.path, &mut not_found)?;
+    while let Some(target_row) = target_entries.next()? {
+        let row = source_rows.seek_past(&target_row.path, &mut not_found)?;
         // A record counts only while the target still has the entry that was written.
-        let done = recorded.seek(&there.path)?.filter(|done| {
-            if done.entry.is_directory() { there.entry.is_directory() } else { done.target_tag == there.tag }
+        let done = recorded.seek(&target_row.path)?.filter(|done| {
+            if done.entry.is_directory() { target_row.entry.is_directory() } else { done.target_tag == target_row.tag }
         });
         match (&row, &done) {
             (Some(row), Some(done))
-                if pass.is_unchanged(row, done) && has_mode(pass, at_target, row, &there, &done.entry)? => {}
-            _ => check_again(&there.path),
+                if pass.is_unchanged(row, done) && has_mode(pass, at_target, row, &target_row, &done.entry)? => {}
+            _ => check_again(&target_row.path),
         }
         match done {
             // Manifests hold no raw keys. A marker that the source lacks is no difference either, because it may stand
             // for one of the source's directories.
-            Some(_) if raw_keys::is_raw(&there.path) => {}
-            None if row.is_none() && raw_keys::marked_directory(&there.path).is_some() => {}
+            Some(_) if raw_keys::is_raw(&target_row.path) => {}
+            None if row.is_none() && raw_keys::marked_directory(&target_row.path).is_some() => {}
             Some(done) if row.is_some() || !is_complete => {
                 let as_listed = row.filter(|row| pass.has_listed_metadata(row)).map(|row| row.entry);
                 let as_listed = as_listed.unwrap_or_else(|| done.entry.without_digest());
-                verified(&there.path, done.entry, as_listed)?;
+                verified(&target_row.path, done.entry, as_listed)?;
             }
-            _ if row.is_some() => note(&mut different, there.path, FileReason::Different)?,
-            _ => note(&mut extra, there.path, FileReason::Foreign)?,
+            _ if row.is_some() => note_difference(&mut different, target_row.path, FileReason::Different)?,
+            _ => note_difference(&mut extra, target_row.path, FileReason::Foreign)?,
         }
     }
-    while let Some(row) = wanted.next()? {
+    while let Some(row) = source_rows.next()? {
         not_found(row)?;
     }
     if !(missing.is_empty() && extra.is_empty() && different.is_empty()) {

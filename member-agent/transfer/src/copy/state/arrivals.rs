@@ -1,7 +1,7 @@
 //! Hands the pages of a source's listing to the write stage as they arrive.
 //!
-//! The listing never waits for the writes. A page that finds the queue full is not handed over, and its files are written
-//! after the plan. The streams are busy in that case anyway.
+//! The listing never waits for the writes. A page that finds the queue full is not handed over, and its files are
+//! written after the plan. The streams are busy in that case anyway.
 
 use fluvial_base::manifest::Totals;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -47,6 +47,7 @@ pub(crate) fn channel() -> (Feed, Arrivals) {
 }
 
 impl SourceFeed {
+    /// Adds newly listed rows to the totals, and passes them to the write stage if its queue has room.
     pub(crate) fn offer(&self, listing: &Listing, rows: Vec<Listed>) {
         self.totals.send_modify(|totals| *totals = rows.iter().fold(*totals, |sum, row| sum.plus(row.entry.totals())));
         // An error is ignored. It means that the queue is full, or that the pass writes nothing before its plan.

@@ -98,17 +98,18 @@ pub(crate) async fn deliver<T, F>(meter: &Meter, write: impl Fn() -> F) -> Resul
 where
     F: Future<Output = Result<T, TransferError>>,
 {
-    let mut since = None;
+    let mut outage_start = None;
     loop {
         match write().await {
             Err(error)
-                if outage(&error).is_some() && since.get_or_insert_with(Instant::now).elapsed() < OUTAGE_LIMIT =>
+                if outage(&error).is_some()
+                    && outage_start.get_or_insert_with(Instant::now).elapsed() < OUTAGE_LIMIT =>
             {
                 meter.outage(Some(chain(&error)));
                 sleep(PAUSE).await;
             }
             done => {
-                if since.is_some() && done.is_ok() {
+                if outage_start.is_some() && done.is_ok() {
                     meter.outage(None);
                 }
                 return done;

@@ -1,7 +1,7 @@
 //! Lets a pass go on after an error that concerns only one file.
 //!
-//! If an error leaves that open, the store that gave it is tried with another request. The file is reported if that
-//! request succeeds. Otherwise the pass ends, so that it does not read a whole source for a target that takes nothing.
+//! If an error might concern the whole store, that store is probed with another request. The file is reported if the
+//! probe succeeds. Otherwise the pass ends, so that it does not read a whole source for a target that takes nothing.
 
 use std::time::Instant;
 
@@ -64,7 +64,8 @@ impl Pass {
             && self.job.target.option("storage_class").is_some_and(|class| class != CLASS_OF_SOURCE)
     }
 
-    /// Whether the target accepts a new file, even if it lets nothing be deleted. Files that fail together share a probe.
+    /// Whether the target accepts a new file, even if it lets nothing be deleted. Files that fail together share a
+    /// probe.
     async fn target_takes_writes(&self) -> bool {
         let failed = Instant::now();
         let mut probed = self.target_probed.lock().await;
@@ -77,8 +78,9 @@ impl Pass {
         takes_writes
     }
 
-    /// Runs a read of a source's file. In a sync, the error is [`TransferError::Unreadable`] if the store keeps answering
-    /// with an internal error while it serves other files. A sync can report such a file, and its next pass tries again.
+    /// Runs a read of a source's file. In a sync, the error is [`TransferError::Unreadable`] if the store keeps
+    /// answering with an internal error while it serves other files. A sync can report such a file, and its next pass
+    /// tries again.
     pub(crate) async fn read_source<T, F>(
         &self,
         row: &Listed,

@@ -1,7 +1,8 @@
-//! The modes that entries get in a folder if their source states none, as for objects of other tools and files of web servers.
+//! The modes that entries get in a folder if their source states none, as for objects of other tools and files of web
+//! servers.
 //!
-//! A version records a default mode for such an entry, and so does the journal. In a folder that is updated in place, an
-//! existing entry keeps its own mode instead, and a new one obeys the umask.
+//! A version records a default mode for such an entry, and so does the journal. In a folder that is updated in place,
+//! an existing entry keeps its own mode instead, and a new one obeys the umask.
 
 use fluvial_base::backends::{self, Authority, Backend, Writes};
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File};
@@ -20,8 +21,8 @@ pub(crate) const OWNER: u32 = 0o700;
 /// passes need that. On a remote server the owner also keeps the right to write, because the mode cannot be relaxed
 /// there for a single call.
 pub(crate) fn final_mode(pass: &Pass, mode: u32) -> u32 {
-    let kept = if pass.target.capabilities().is_local { 0o500 } else { OWNER };
-    if matches!(pass.job.mode, Mode::Mirror { .. }) { mode | kept } else { mode }
+    let owner_bits = if pass.target.capabilities().is_local { 0o500 } else { OWNER };
+    if matches!(pass.job.mode, Mode::Mirror { .. }) { mode | owner_bits } else { mode }
 }
 
 /// Which entries of a source have a mode of their own.
@@ -58,8 +59,8 @@ impl Pass {
         mode == DIRECTORY_MODE && self.stated_modes(row) != Stated::All
     }
 
-    /// A source's file with the mode that it gets at the target. `existing` is the file that it replaces or takes over. The
-    /// source is asked only if the answer matters and `attributes` do not have it.
+    /// Returns a source's file with the mode that it gets at the target. `existing` is the file that it replaces or
+    /// takes over. The source is asked only if the answer matters and `attributes` lack it.
     pub(crate) async fn to_write(
         &self,
         row: &Listed,
@@ -68,7 +69,7 @@ impl Pass {
         existing: Option<&Listed>,
     ) -> Result<File, TransferError> {
         let existing =
-            existing.and_then(|there| if let Entry::File(old) = there.entry { Some(old.mode) } else { None });
+            existing.and_then(|target_row| if let Entry::File(old) = target_row.entry { Some(old.mode) } else { None });
         let mode = modes::unstated(FILE_MODE, existing, self.job.umask);
         if file.mode != FILE_MODE || mode == FILE_MODE {
             return Ok(*file);

@@ -195,10 +195,10 @@ impl Pass {
     }
 
     /// Whether both stores list the same checksum for a file.
-    pub(crate) fn has_same_checksum(&self, row: &Listed, there: &Listed) -> bool {
-        row.tag == there.tag
+    pub(crate) fn has_same_checksum(&self, row: &Listed, target_row: &Listed) -> bool {
+        row.tag == target_row.tag
             && self.sources.get(row.mount).is_some_and(|mount| mount.backend.tag_identifies_contents(&row.tag))
-            && <dyn Reader>::tag_identifies_contents(&*self.target, &there.tag)
+            && <dyn Reader>::tag_identifies_contents(&*self.target, &target_row.tag)
     }
 
     /// Returns the target if its store is expected to copy and verify this file server-side. It makes no request, so
@@ -228,6 +228,7 @@ impl Pass {
         }
     }
 
+    /// Reads a range of the listed version of a source's file. A short read means that the file has changed.
     pub(crate) async fn read(&self, row: &Listed, offset: u64, length: u64) -> Result<Bytes, FileError> {
         let (backend, path) = self.source(row);
         let read = || backend.read(&path, version(&row.tag), offset, length);
@@ -250,6 +251,7 @@ impl Pass {
         if self.job.names_changes { self.listing.name_change(path, reason, message) } else { Ok(()) }
     }
 
+    /// Returns the journal's record of this file in the previous copy of the series, if there is one.
     pub(crate) fn in_previous(&self, path: &RelativePath) -> Result<Option<DoneFile>, TransferError> {
         let Some(previous) = &self.previous else { return Ok(None) };
         Ok(self.journal.done_file(&previous.job, path)?.filter(|done| !done.entry.is_directory()))
@@ -264,7 +266,7 @@ impl Pass {
         method: Method,
     ) -> Result<(), TransferError> {
         let Some(keeper) = &self.keeper else { return Ok(()) };
-        if !self.at_target.get(path)?.is_some_and(|there| matches!(there.entry, Entry::File(_))) {
+        if !self.at_target.get(path)?.is_some_and(|target_row| matches!(target_row.entry, Entry::File(_))) {
             return Ok(());
         }
         let recorded = (self.journal.done_file(&self.job.id, path)?, !self.job.rereads());
@@ -273,7 +275,7 @@ impl Pass {
 
     /// Runs a read of a file that the target had when the pass began. If the read keeps failing, a few other files are
     /// tried, to distinguish a damaged file from an outage.
-    pub(crate) async fn read_there<T, F>(
+    pub(crate) async fn read_at_target<T, F>(
         &self,
         path: &RelativePath,
         read: impl Fn() -> F + Send + Sync,
@@ -294,7 +296,7 @@ impl Pass {
         TransferError::DigestMismatch { backend: self.target.name().to_owned(), path: path.to_string() }
     }
 
-    /// Whether the read-back of written data can be skipped.
+    /// Whether written data need not be read back. `checked` says that the target has verified its checksum.
     pub(crate) fn trusts(&self, checked: bool) -> bool {
         checked && self.job.verify == Verify::Checksum
     }
@@ -314,7 +316,8 @@ impl Pass {
         self.job.part_size.max(limits.smallest.next_power_of_two()).max(size.div_ceil(limits.most).next_power_of_two())
     }
 
-    /// The digest of a file at the source or the target; `None` if it is shorter than it should be.
+    /// Reads a file at the source or the target, in parallel parts if it is large, and returns its digest. Returns
+    /// `None` if the file is shorter than `size`.
     pub(crate) async fn digest_at(
         self: &Arc<Self>,
         backend: &Arc<impl Reader + ?Sized>,
@@ -328,8 +331,8 @@ impl Pass {
         }
         if size <= self.job.part_size {
             let slot = self.flow.admit(Load::File, size).await?;
-            let back = slot.run(end, backend.read(path, version(tag), 0, size)).await?;
-            return if back.len() as u64 == size { hash(back, Digest::of).await.map(Some) } else { Ok(None) };
+            let bytes = slot.run(end, backend.read(path, version(tag), 0, size)).await?;
+            return if bytes.len() as u64 == size { hash(bytes, Digest::of).await.map(Some) } else { Ok(None) };
         }
         let part_size = self.job.part_size;
         let count = usize::try_from(size.div_ceil(part_size)).unwrap_or(usize::MAX);
@@ -343,12 +346,11 @@ impl Pass {
                 let length = part_length(size, part_size, number);
                 async move {
                     let slot = flow.admit(Load::Part, length).await?;
-                    let back = slot.run(end, backend.read(&path, version(&tag), offset, length)).await?;
-                    let whole = back.len() as u64 == length;
-                    Ok::<_, TransferError>((
-                        number,
-                        if whole { Some(hash(back, move |data| part_value(offset, data)).await?) } else { None },
-                    ))
+                    let bytes = slot.run(end, backend.read(&path, version(&tag), offset, length)).await?;
+                    let is_whole = bytes.len() as u64 == length;
+                    let value =
+                        if is_whole { Some(hash(bytes, move |data| part_value(offset, data)).await?) } else { None };
+                    Ok::<_, TransferError>((number, value))
                 }
             })
             .await?;
@@ -358,8 +360,8 @@ impl Pass {
         Ok(values.map(|values| merge(size, part_size, &values)))
     }
 
-    /// Runs `step` for the given parts, as many at once as there are streams. `turn` is released when the last part has
-    /// begun.
+    /// Runs `step` for the given parts, as many concurrently as there are streams. `turn` is released when the last
+    /// part has begun.
     pub(crate) async fn for_parts<T: Send + 'static, E: From<TransferError> + Send + 'static, F>(
         &self,
         numbers: Vec<usize>,
@@ -397,6 +399,7 @@ pub(crate) fn version(tag: &Tag) -> Option<&Tag> {
     (!tag.0.is_empty()).then_some(tag)
 }
 
+/// Calls a hash function on the data: inline if the data is short, and otherwise on a blocking thread.
 pub(crate) async fn hash<T: Send + 'static>(
     data: Bytes,
     call: impl FnOnce(&[u8]) -> T + Send + 'static,

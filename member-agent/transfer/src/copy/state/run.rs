@@ -47,6 +47,7 @@ impl Run {
     }
 }
 
+/// The kind of the sources as a whole, for flow control. If they differ, the kind that comes last in `End` counts.
 fn end_of(sources: &[OpenMount]) -> End {
     sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local)
 }

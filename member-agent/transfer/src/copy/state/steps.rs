@@ -65,6 +65,7 @@ impl Steps {
         self.writes.with("write plan", |connection| connection.prepare_cached(sql)?.execute(values))
     }
 
+    /// Runs a query on the plan, and returns the path in the first column of its first row, if there is a row.
     fn path(&self, sql: &str, values: &[&dyn ToSql]) -> Result<Option<RelativePath>, TransferError> {
         self.writes.with("read plan", |connection| {
             connection.prepare_cached(sql)?.query_row(values, |row| path_at(row, 0)).optional()
@@ -89,12 +90,13 @@ impl Steps {
         })
     }
 
-    /// Leaves a file to the planned writes after all.
+    /// Drops the record that a file is written during the listing, so that the planned writes handle it after all.
     pub(crate) fn hand_back(&self, path: &RelativePath) -> Result<(), TransferError> {
         self.execute("DELETE FROM ahead WHERE key = ?1", params![path.sort_key()]).map(drop)
     }
 
-    /// The paths that were written ahead, from the first to the last row of a sorted page.
+    /// Returns the paths that were written during the listing and that lie between the first and the last row of a
+    /// sorted page.
     pub(crate) fn written_ahead_among(&self, page: &[Listed]) -> Result<HashSet<RelativePath>, TransferError> {
         let Some((first, last)) = page.first().zip(page.last()) else { return Ok(HashSet::new()) };
         self.writes.with("read plan", |connection| {
@@ -103,7 +105,8 @@ impl Steps {
         })
     }
 
-    /// Up to a page of the files that were written ahead, but that the plan does not write in that version.
+    /// Returns up to a page of the files that were written during the listing, but that the plan does not write in that
+    /// version.
     pub(crate) fn outdated_ahead(&self) -> Result<Vec<RelativePath>, TransferError> {
         let sql = "SELECT ahead.path FROM ahead LEFT JOIN entries USING (key)
                    WHERE entries.tag IS NOT ahead.tag OR entries.mtime <> ahead.mtime OR entries.kind = ?1 LIMIT ?2";
@@ -116,28 +119,28 @@ impl Steps {
     /// Any other entry with an `intact` record may be renamed instead.
     pub(crate) fn remove(
         &self,
-        there: &Listed,
+        target_row: &Listed,
         intact: Option<&DoneFile>,
         in_the_way: bool,
     ) -> Result<(), TransferError> {
         let file = intact.and_then(|done| match done.entry {
-            Entry::File(file) if !in_the_way && !raw_keys::is_raw(&there.path) => {
+            Entry::File(file) if !in_the_way && !raw_keys::is_raw(&target_row.path) => {
                 Some((file, tag_in(&done.source_tag)))
             }
             _ => None,
         });
         let values = params![
-            there.path.sort_key(),
-            there.path.as_str(),
+            target_row.path.sort_key(),
+            target_row.path.as_str(),
             in_the_way,
-            there.entry.is_directory(),
+            target_row.entry.is_directory(),
             file.map(|(file, _)| file.size.cast_signed()),
             file.map(|(file, _)| file.mtime_ns),
             file.map(|(_, tag)| tag),
             file.and_then(|(file, _)| file.digest).map(|digest| *digest.as_bytes()),
         ];
         if in_the_way {
-            self.add_obstacle(&there.path)?;
+            self.add_obstacle(&target_row.path)?;
         }
         self.execute("INSERT INTO removals VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, NULL, 0)", values).map(drop)
     }
@@ -178,6 +181,7 @@ impl Steps {
     /// Whether a path can be written only after a removal at or above it.
     pub(crate) fn is_obstructed(&self, path: &RelativePath) -> Result<bool, TransferError> {
         let key = path.sort_key();
+        // A sort key separates its components with zero bytes, so these prefixes are the path and its ancestors.
         for end in (0..=key.len()).filter(|at| key.get(*at).is_none_or(|byte| *byte == 0)) {
             if self.path("SELECT path FROM obstacles WHERE key = ?1", params![&key[..end]])?.is_some() {
                 return Ok(true);
@@ -226,6 +230,7 @@ impl Steps {
         self.execute("REPLACE INTO moved VALUES (?1)", params![old.sort_key()]).map(drop)
     }
 
+    /// Records who wrote the target's file at a path. Fluvial is the default, and is stored as no row.
     pub(crate) fn set_owner(&self, path: &RelativePath, owner: Owner) -> Result<(), TransferError> {
         let key = path.sort_key();
         match owner {
@@ -236,6 +241,7 @@ impl Steps {
         .map(drop)
     }
 
+    /// Returns who wrote the target's file at a path, as far as the plan has recorded; by default Fluvial.
     pub(crate) fn owner(&self, path: &RelativePath) -> Result<Owner, TransferError> {
         let is_foreign: Option<bool> = self.writes.with("read plan", |connection| {
             let mut statement = connection.prepare_cached("SELECT is_foreign FROM owners WHERE key = ?1")?;
@@ -260,8 +266,13 @@ impl Steps {
         })
     }
 
-    /// Pairs a new file with one that is to be removed. Returns whether there is such a file.
-    pub(crate) fn plan_rename(&self, to: &RelativePath, like: Resemblance<'_>) -> Result<bool, TransferError> {
+    /// Marks a planned removal that has this resemblance as the old name of the file `new_path`. Returns whether there
+    /// is such a removal.
+    pub(crate) fn plan_rename(
+        &self,
+        new_path: &RelativePath,
+        resemblance: Resemblance<'_>,
+    ) -> Result<bool, TransferError> {
         let pair = |condition: &str, values: &[&dyn ToSql]| {
             let sql = format!(
                 "UPDATE removals SET planned_for = ?1
@@ -269,15 +280,17 @@ impl Steps {
             );
             Ok(self.execute(&sql, values)? > 0)
         };
-        let to = to.as_str();
-        match like {
+        let new_path = new_path.as_str();
+        match resemblance {
             // The `+` stops SQLite from using an index for `planned_for`, so that it uses the index of digests.
-            Resemblance::Digest(digest) => pair("+planned_for IS NULL AND digest = ?2", params![to, digest.as_bytes()]),
-            Resemblance::SourceTag(tag) => pair("planned_for IS NULL AND source_tag = ?2", params![to, tag]),
-            Resemblance::SizeAndTime(size, time) => {
-                pair("planned_for IS NULL AND size = ?2 AND mtime = ?3", params![to, size.cast_signed(), time])
+            Resemblance::Digest(digest) => {
+                pair("+planned_for IS NULL AND digest = ?2", params![new_path, digest.as_bytes()])
             }
-            Resemblance::Size(size) => pair("planned_for IS NULL AND size = ?2", params![to, size.cast_signed()]),
+            Resemblance::SourceTag(tag) => pair("planned_for IS NULL AND source_tag = ?2", params![new_path, tag]),
+            Resemblance::SizeAndTime(size, time) => {
+                pair("planned_for IS NULL AND size = ?2 AND mtime = ?3", params![new_path, size.cast_signed(), time])
+            }
+            Resemblance::Size(size) => pair("planned_for IS NULL AND size = ?2", params![new_path, size.cast_signed()]),
         }
     }
 
@@ -328,6 +341,7 @@ impl Steps {
         })
     }
 
+    /// Whether the removal of any entry below a directory has been left to a later pass.
     pub(crate) fn keeps_below(&self, directory: &RelativePath) -> Result<bool, TransferError> {
         let next =
             self.path("SELECT path FROM kept WHERE key > ?1 ORDER BY key LIMIT 1", params![directory.sort_key()])?;
@@ -343,14 +357,15 @@ impl Steps {
         })
     }
 
-    /// How many files the plan took for renamed that have turned out not to be.
+    /// How many of the renames that the plan assumed have not taken place, so that those files count as removed.
     pub(crate) fn wrong_pairs(&self) -> Result<u64, TransferError> {
         let sql = "SELECT MAX(0, COUNT(planned_for) - COALESCE(SUM(renamed), 0)) FROM removals";
         self.writes
             .with("read plan", |connection| connection.query_row(sql, [], |row| row.get(0).map(i64::cast_unsigned)))
     }
 
-    /// Returns a page of the early or of the late removals, in descending order from `before`, so children precede their parents.
+    /// Returns a page of the early or of the late removals, in descending order from `before`, so that children precede
+    /// their parents.
     pub(crate) fn removals(
         &self,
         early: bool,
@@ -358,6 +373,7 @@ impl Steps {
     ) -> Result<Vec<PlannedRemoval>, TransferError> {
         self.writes.with("read plan", |connection| {
             let sql = "SELECT path, renamed FROM removals WHERE key < ?1 AND is_early = ?2 ORDER BY key DESC LIMIT ?3";
+            // No UTF-8 text has the byte 0xff, so it sorts after every key.
             let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
             let mut statement = connection.prepare_cached(sql)?;
             let rows = statement.query_map(params![key, early, PAGE as i64], |row| {

@@ -42,6 +42,7 @@ impl Tables {
         self.formats.get(table).is_some_and(|formats| formats.iter().any(|name| name == format))
     }
 
+    /// Whether a table has a format with commits, and is not merely a directory with a marker such as `_SUCCESS`.
     fn is_versioned(&self, table: &RelativePath) -> bool {
         self.formats[table].iter().any(|name| name != MARKED)
     }
@@ -70,6 +71,7 @@ impl Tables {
         self.formats.is_empty()
     }
 
+    /// Returns the commit that a row is, if its path has the form of a commit file of a known table.
     pub(crate) fn commit(&self, row: &Listed) -> Option<Commit> {
         if self.is_empty() || row.entry.is_directory() {
             return None;
@@ -100,10 +102,10 @@ pub(crate) fn for_rows_below(
 ) -> Result<(), TransferError> {
     let mut rows = Rows::after(listing, directories.first().cloned());
     while let Some(row) = rows.next()? {
-        let before = &directories[..directories.partition_point(|directory| *directory < row.path)];
-        if before.last().is_some_and(|directory| row.path.strip_prefix(directory).is_some()) {
+        let earlier_directories = &directories[..directories.partition_point(|directory| *directory < row.path)];
+        if earlier_directories.last().is_some_and(|directory| row.path.strip_prefix(directory).is_some()) {
             each(row)?;
-        } else if before.len() == directories.len() {
+        } else if earlier_directories.len() == directories.len() {
             break;
         }
     }

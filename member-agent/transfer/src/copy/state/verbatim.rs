@@ -49,7 +49,8 @@ fn bucket(pass: &Pass) -> Option<&Objects> {
     Objects::behind(&*pass.target).filter(|bucket| bucket.has_raw_keys())
 }
 
-/// Prepares the listings and the journal for the plan.
+/// Prepares the raw keys for the plan: forgets those that neither end has any more, leaves out those that the target
+/// cannot hold, and recognizes those that Fluvial wrote.
 pub(crate) async fn prepare(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let Some(target) = bucket(pass) else {
         if pass.target.keeps_attributes() {
@@ -90,6 +91,7 @@ fn forget_if_gone(pass: &Pass, paths: Vec<RelativePath>) -> Result<(), TransferE
     if gone.is_empty() || pass.job.dry_run { Ok(()) } else { pass.journal.forget_files(&pass.job.id, &gone) }
 }
 
+/// Removes from the journal all raw keys that neither the source nor the target has any more.
 fn forget_all_gone(pass: &Pass) -> Result<(), TransferError> {
     let mut recorded = pass.journal.done_files_after(&pass.job.id, RelativePath::parse(RAW_KEYS).ok());
     let mut page = Vec::new();
@@ -102,7 +104,8 @@ fn forget_all_gone(pass: &Pass) -> Result<(), TransferError> {
     forget_if_gone(pass, page)
 }
 
-/// Leaves out the keys among `rows` that the target lacks and cannot have.
+/// Checks whether the target can hold each raw key among `rows` that it lacks so far, and takes those that it cannot
+/// hold out of the source's listing.
 async fn admit(pass: &Arc<Pass>, target: &Objects, rows: Vec<Listed>) -> Result<(), TransferError> {
     let absent = pass.blocking(move |pass| {
         let if_absent = |row: Listed| Ok(pass.at_target.get(&row.path)?.is_none().then_some(row));
@@ -153,8 +156,10 @@ pub(crate) fn leave_out_if_refused(
 fn follow_shadowed(pass: &Pass, path: &RelativePath) -> Result<(), TransferError> {
     let Pass { job, journal, at_target, .. } = pass;
     let Some(name) = raw_keys::shadowed_path(path) else { return Ok(()) };
-    let Some(there) = at_target.get(&name)?.filter(|there| !there.entry.is_directory()) else { return Ok(()) };
-    at_target.put(&[Listed { path: path.clone(), ..there }])?;
+    let Some(target_row) = at_target.get(&name)?.filter(|target_row| !target_row.entry.is_directory()) else {
+        return Ok(());
+    };
+    at_target.put(&[Listed { path: path.clone(), ..target_row }])?;
     if let Some(done) = journal.done_file(&job.id, &name)?.filter(|done| !done.entry.is_directory()) {
         journal.record(&job.id, &[Done::File(DoneFile { path: path.clone(), ..done })])?;
     }
@@ -173,7 +178,7 @@ async fn recognize_own(pass: &Arc<Pass>) -> Result<(), TransferError> {
     }
     let mut page = pass.at_target.raw_page(None)?;
     while let Some(last) = page.last() {
-        let lookups: Vec<_> = page.iter().map(|there| if_unrecorded_own(pass, &there.path)).collect();
+        let lookups: Vec<_> = page.iter().map(|target_row| if_unrecorded_own(pass, &target_row.path)).collect();
         let own: Vec<_> = stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect().await?;
         let own: Vec<_> = own.into_iter().flatten().collect();
         pass.blocking(move |pass| pass.journal.record_intents(&pass.job.id, &own)).await?;
@@ -182,6 +187,7 @@ async fn recognize_own(pass: &Arc<Pass>) -> Result<(), TransferError> {
     Ok(())
 }
 
+/// Returns the path if the target's object has Fluvial's metadata, but no record in the journal.
 async fn if_unrecorded_own(pass: &Pass, path: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
     if pass.journal.done_file(&pass.job.id, path)?.is_some() {
         return Ok(None);
@@ -193,30 +199,30 @@ async fn if_unrecorded_own(pass: &Pass, path: &RelativePath) -> Result<Option<Re
 }
 
 /// Whether an entry of the target that the source's listing lacks, or has as another kind, is to be left alone.
-pub(crate) fn stays(pass: &Pass, there: &Listed) -> Result<bool, TransferError> {
+pub(crate) fn stays(pass: &Pass, target_row: &Listed) -> Result<bool, TransferError> {
     let Pass { job, journal, listing, .. } = pass;
-    if bucket(pass).is_none() || there.entry.is_directory() {
+    if bucket(pass).is_none() || target_row.entry.is_directory() {
         return Ok(false);
     }
-    if !raw_keys::is_raw(&there.path) {
-        return Ok(listing.get_raw(there.path.as_str())?.is_some());
+    if !raw_keys::is_raw(&target_row.path) {
+        return Ok(listing.get_raw(target_row.path.as_str())?.is_some());
     }
-    if listing.has_left_out(&there.path)? {
+    if listing.has_left_out(&target_row.path)? {
         return Ok(true);
     }
-    if let Some(name) = raw_keys::shadowed_path(&there.path) {
+    if let Some(name) = raw_keys::shadowed_path(&target_row.path) {
         // If the source has this name as an ordinary file again, the key stays. The file is written over it once the
         // directory of that name has gone.
         return has_file(pass, &name);
     }
-    let Some(directory) = raw_keys::marked_directory(&there.path) else { return Ok(false) };
+    let Some(directory) = raw_keys::marked_directory(&target_row.path) else { return Ok(false) };
     match listing.get(&directory)? {
-        Some(_) => stands_for_directory(pass, &there.path),
+        Some(_) => stands_for_directory(pass, &target_row.path),
         // The marker of somebody else's directory stays, because that directory is reported as a whole.
         None => Ok(job.mode.rules().is_some_and(|rules| !rules.delete_foreign)
             && journal.done_file(&job.id, &directory)?.is_none()
-            && journal.done_file(&job.id, &there.path)?.is_none()
-            && !journal.has_intent(&job.id, &there.path)?),
+            && journal.done_file(&job.id, &target_row.path)?.is_none()
+            && !journal.has_intent(&job.id, &target_row.path)?),
     }
 }
 
@@ -231,7 +237,7 @@ pub(crate) fn unshadowed(pass: &Pass, removed: &[RelativePath]) -> Result<Vec<Re
     let mut keys = Vec::new();
     for name in removed.iter().filter(|_| bucket(pass).is_some()) {
         if has_file(pass, name)? {
-            keys.extend(pass.at_target.get_raw(name.as_str())?.map(|there| there.path));
+            keys.extend(pass.at_target.get_raw(name.as_str())?.map(|target_row| target_row.path));
         }
     }
     Ok(keys)
@@ -243,7 +249,8 @@ pub(crate) fn is_copy_of_failed_file(pass: &Pass, path: &RelativePath) -> Result
     Ok(has_file(pass, &name)? && pass.listing.reported(&name)?.is_some_and(FileReason::is_failure))
 }
 
-/// Whether a marker of the target stands for a directory that the source keeps in another way, such as a real directory.
+/// Whether a marker of the target stands for a directory that the source keeps in another way, such as a real
+/// directory.
 pub(crate) fn stands_for_directory(pass: &Pass, marker: &RelativePath) -> Result<bool, TransferError> {
     let Some(directory) = raw_keys::marked_directory(marker) else { return Ok(false) };
     let Some(row) = pass.listing.get(&directory)?.filter(|row| row.entry.is_directory()) else { return Ok(false) };
@@ -260,13 +267,13 @@ pub(crate) fn obstructed_file(pass: &Pass, marker: &RelativePath) -> Result<Opti
     Ok(None)
 }
 
-/// Whether an empty marker that the journal does not know as a raw key belongs to the copy all the same: the source
-/// has it too, or a pass without raw keys has written it for a directory of the copy.
-pub(crate) fn is_own_marker(pass: &Pass, there: &Listed) -> Result<bool, TransferError> {
-    let Some(directory) = raw_keys::marked_directory(&there.path).filter(|_| there.size() == 0) else {
+/// Whether an empty directory marker belongs to the copy although the journal does not have it as a raw key: the source
+/// has it too, or a pass without raw keys wrote it for a directory.
+pub(crate) fn is_own_marker(pass: &Pass, target_row: &Listed) -> Result<bool, TransferError> {
+    let Some(directory) = raw_keys::marked_directory(&target_row.path).filter(|_| target_row.size() == 0) else {
         return Ok(false);
     };
-    if pass.listing.get(&there.path)?.is_some() {
+    if pass.listing.get(&target_row.path)?.is_some() {
         return Ok(true);
     }
     let done = pass.journal.done_file(&pass.job.id, &directory)?;
@@ -299,12 +306,12 @@ fn loses_marker(pass: &Pass, row: &Listed) -> bool {
         && (bucket(pass).is_none() || pass.job.source_root.is_some())
 }
 
-/// Reports the marker of a source's directory that will be missing in a bucket.
-pub(crate) fn report_marker(pass: &Pass, row: &Listed, there: Option<&Listed>) -> Result<(), TransferError> {
+/// Reports the marker object of a source's directory as left out, if the target bucket will not have one.
+pub(crate) fn report_marker(pass: &Pass, row: &Listed, target_row: Option<&Listed>) -> Result<(), TransferError> {
     if !loses_marker(pass, row)
         || pass.listing.has_marker(&row.path)?
         || row.entry != Entry::DIRECTORY
-        || there.is_some_and(|there| !there.tag.0.is_empty())
+        || target_row.is_some_and(|target_row| !target_row.tag.0.is_empty())
         || !pass.listing.has_children(&row.path)?
     {
         return Ok(());
@@ -320,7 +327,10 @@ pub(crate) fn keeps_marker(pass: &Pass, directory: &RelativePath, mode: u32) -> 
         return Ok(true);
     }
     let exists = pass.target.keeps_attributes()
-        && pass.at_target.get(directory)?.is_some_and(|there| there.entry.is_directory() && !there.tag.0.is_empty());
+        && pass
+            .at_target
+            .get(directory)?
+            .is_some_and(|target_row| target_row.entry.is_directory() && !target_row.tag.0.is_empty());
     let Some(marker) = raw_keys::marker_of(directory).filter(|_| exists) else { return Ok(false) };
     match pass.journal.done_file(&pass.job.id, &marker)? {
         Some(DoneFile { entry: Entry::File(file), .. }) if file.mode == mode => Ok(true),
@@ -350,29 +360,29 @@ pub(crate) fn without_markers_if_refused(pass: &Pass, planned: Changes) -> Resul
     let Some(rules) = pass.job.mode.rules().filter(|_| planned.removed > 0 && bucket(pass).is_some()) else {
         return Ok(planned);
     };
-    let mut files = planned;
-    let mut staying = pass.listing.count_raw_in("entries", raw_keys::MARKER_END)?;
-    let removed = pass.steps.writes.count_raw_in(OWN_REMOVALS, raw_keys::MARKER_END)?;
-    let mut known = staying + removed;
+    let mut without_markers = planned;
+    let mut staying_markers = pass.listing.count_raw_in("entries", raw_keys::MARKER_END)?;
+    let removed_markers = pass.steps.writes.count_raw_in(OWN_REMOVALS, raw_keys::MARKER_END)?;
+    let mut recorded_markers = staying_markers + removed_markers;
     let mut page = pass.steps.writes.raw_page(None)?;
     while let Some(last) = page.last() {
         for row in page.iter().filter(|row| row.path.as_str().ends_with(raw_keys::MARKER_END)) {
-            let is_there = pass.at_target.get(&row.path)?.is_some();
-            known -= u64::from(!is_there || pass.journal.done_file(&pass.job.id, &row.path)?.is_none());
-            if !is_there {
-                files.added = files.added.saturating_sub(1);
-                staying -= 1;
+            let is_at_target = pass.at_target.get(&row.path)?.is_some();
+            recorded_markers -= u64::from(!is_at_target || pass.journal.done_file(&pass.job.id, &row.path)?.is_none());
+            if !is_at_target {
+                without_markers.added = without_markers.added.saturating_sub(1);
+                staying_markers -= 1;
             }
         }
         page = pass.steps.writes.raw_page(Some(&last.path))?;
     }
-    for count in [&mut files.unchanged, &mut files.compared, &mut files.changed] {
-        let markers = staying.min(*count);
+    for count in [&mut without_markers.unchanged, &mut without_markers.compared, &mut without_markers.changed] {
+        let markers = staying_markers.min(*count);
         *count -= markers;
-        staying -= markers;
+        staying_markers -= markers;
     }
-    files.removed = files.removed.saturating_sub(removed);
-    files.previous_files = files.previous_files.saturating_sub(known);
-    let is_refused = MirrorRules { recently_removed: 0, ..rules }.refusal(&files).is_some();
-    Ok(if is_refused && rules.refusal(&planned).is_none() { files } else { planned })
+    without_markers.removed = without_markers.removed.saturating_sub(removed_markers);
+    without_markers.previous_files = without_markers.previous_files.saturating_sub(recorded_markers);
+    let is_refused = MirrorRules { recently_removed: 0, ..rules }.refusal(&without_markers).is_some();
+    Ok(if is_refused && rules.refusal(&planned).is_none() { without_markers } else { planned })
 }

@@ -1,12 +1,12 @@
 //! Writes the first files of a new copy while the source is still being listed.
 //!
-//! A plan needs both listings. But if no limit depends on the total, it is certain to add every file that the target lacks.
-//! Such files are written as their pages arrive, and [`Steps`] remembers them, so that the planned writes leave them out.
-//! Whatever needs the whole listing waits for the plan: the commits of tables, raw keys, empty directories, and every file
-//! that fails.
+//! A plan needs both listings. But if no limit depends on the total, it is certain to add every file that the target
+//! lacks. Such files are written as their pages arrive, and [`Steps`] remembers them, so that the planned writes leave
+//! them out. Whatever needs the whole listing waits for the plan: the commits of tables, raw keys, empty directories,
+//! and every file that fails.
 //!
-//! Invariants: nothing is replaced or removed here; nothing is written while the plan could still refuse the pass; it is always
-//! safe to stop early.
+//! Invariants: nothing is replaced or removed here; nothing is written while the plan could still refuse the pass; it
+//! is always safe to stop early.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -123,17 +123,21 @@ async fn show_totals<T>(run: &Run, mut totals: watch::Receiver<Totals>) -> T {
     std::future::pending().await
 }
 
-/// Waits until the files that have been listed are enough for several machines, or the listing has ended.
+/// Waits until the listed files are enough for several machines, or the listing has ended. Returns the work to invite
+/// nodes for, which is extrapolated if the listing is still running.
 async fn work_for_nodes(mut totals: watch::Receiver<Totals>) -> Payload {
     let work = |totals: &Totals| Payload::of_totals(totals.bytes, totals.files);
     let _ = totals.wait_for(|totals| machines_for(work(totals)) > 1).await;
     let listed = *totals.borrow();
+    // An error means that the sender is gone, so the listing is complete.
     if totals.has_changed().is_err() {
         return work(&listed);
     }
     Payload::of_totals(mean_size(listed).saturating_mul(ASSUMED_FILES), ASSUMED_FILES)
 }
 
+/// Writes the files of the `first` page and of each page that the listing delivers, until the listing ends or `stop` is
+/// cancelled.
 async fn write_pages(
     writer: &Arc<Writer>,
     first: Vec<Listed>,
@@ -186,8 +190,9 @@ async fn skip_while_refusable(
 fn count_copied(Pass { job, journal, at_target, .. }: &Pass, rows: &[Listed]) -> Result<u64, TransferError> {
     let mut copied = 0;
     for Listed { path, .. } in rows.iter().filter(|row| !row.entry.is_directory()) {
-        let is_there = at_target.get(path)?.is_some_and(|there| !there.entry.is_directory());
-        let is_ours = is_there && (journal.done_file(&job.id, path)?.is_some() || journal.has_intent(&job.id, path)?);
+        let is_at_target = at_target.get(path)?.is_some_and(|target_row| !target_row.entry.is_directory());
+        let is_ours =
+            is_at_target && (journal.done_file(&job.id, path)?.is_some() || journal.has_intent(&job.id, path)?);
         copied += u64::from(is_ours);
     }
     Ok(copied)
@@ -222,7 +227,7 @@ fn prepare(writer: &Writer, mut rows: Vec<Listed>) -> Result<(Vec<Listed>, Vec<L
     Ok((folders, files))
 }
 
-/// In a bucket, an object may have the name of a directory.
+/// Whether a row's source has real directories. In a bucket, an object may have the same name as a directory.
 fn is_from_tree(pass: &Pass, row: &Listed) -> bool {
     pass.sources[row.mount].backend.capabilities().has_directories()
 }
@@ -237,6 +242,7 @@ struct Parents<'a> {
 
 impl Parents<'_> {
     /// Whether files can be written into a directory now. They cannot if either end has a file at or above it.
+    /// Directories that the target lacks are added to `new`.
     fn admit(&mut self, directory: Option<RelativePath>, mount: usize) -> Result<bool, TransferError> {
         let Some(path) = directory.filter(|path| !path.is_root()) else { return Ok(true) };
         if let Some(is_usable) = self.is_usable.get(&path) {
@@ -244,11 +250,11 @@ impl Parents<'_> {
         }
         let pass = &self.writer.pass;
         let listed = pass.listing.get(&path)?;
-        let there = pass.at_target.get(&path)?;
-        let is_usable = listed.iter().chain(&there).all(|row| row.entry.is_directory())
+        let target_row = pass.at_target.get(&path)?;
+        let is_usable = listed.iter().chain(&target_row).all(|row| row.entry.is_directory())
             && !pass.listing.reported(&path)?.is_some_and(|reason| reason.is_failure())
             && self.admit(path.parent(), mount)?;
-        let is_missing = there.is_none() && pass.target.capabilities().has_directories();
+        let is_missing = target_row.is_none() && pass.target.capabilities().has_directories();
         if is_usable && is_missing && pass.steps.writes.get(&path)?.is_none() {
             let implied = Listed { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()), mount };
             self.new.insert(path.clone(), listed.unwrap_or(implied));

@@ -24,6 +24,8 @@ const BATCH_FILES: u64 = 1_000_000;
 const BATCH_BYTES: u64 = 10 << 40;
 const CONCURRENT_REQUESTS: usize = 32;
 
+/// Requests the restore of the archived objects in the report, as many as fit into one batch. Returns how many are
+/// readable, pending and queued.
 pub(crate) async fn restore(pass: &Pass, restored: &Restored) -> Result<Restores, TransferError> {
     let mut restores = Restores::default();
     let mut after = String::new();
@@ -76,12 +78,12 @@ async fn request(
 ) -> Result<Option<Restore>, TransferError> {
     let (source, path) = pass.source(row);
     let is_repeated = restored.has(&row.path);
-    let asked = source.as_bucket().map(|bucket| {
+    let restore_call = source.as_bucket().map(|bucket| {
         if is_repeated { bucket.restore_again(&path, tier, DAYS) } else { bucket.restore(&path, tier, DAYS) }
     });
-    let why = match asked {
+    let why = match restore_call {
         None => "it is read through a relay or from a kept version".to_owned(),
-        Some(asked) => match asked.await {
+        Some(restore_call) => match restore_call.await {
             Ok(Restore::ArchivedAgain) => {
                 "it was archived again before it was copied; pause the lifecycle rule that archives it".to_owned()
             }

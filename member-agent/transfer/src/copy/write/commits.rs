@@ -40,6 +40,8 @@ pub(crate) struct Commits {
 }
 
 impl Commits {
+    /// Sorts the planned commit files into groups that are written in order, and finds the markers such as `_SUCCESS`
+    /// that must be removed while their directories change.
     pub(crate) fn plan(pass: &Pass) -> Result<Self, TransferError> {
         let Pass { job, tables, steps, .. } = pass;
         if tables.is_empty() {
@@ -48,47 +50,47 @@ impl Commits {
         // The tables that get new data files, and the tables whose data files are replaced or removed.
         let mut growing = HashSet::new();
         let mut losing = HashSet::new();
-        let holders = |row: &Listed| -> Vec<RelativePath> {
+        let tables_holding = |row: &Listed| -> Vec<RelativePath> {
             let is_data = |table: &&RelativePath| !is_temporary(&row.path.as_str()[table.as_str().len()..]);
             tables.around(&row.path).filter(is_data).cloned().collect()
         };
         let mut versions = Vec::new();
         let mut markers = Vec::new();
-        let mut replaced = Vec::new();
-        let mut removed = Vec::new();
+        let mut replaced_markers = Vec::new();
+        let mut removed_markers = Vec::new();
         let mut rows = Rows::of(&steps.writes);
         while let Some(row) = rows.next()? {
             match tables.commit(&row) {
                 Some(commit) if commit.role == Role::Marker => {
-                    replaced.extend(outdated(pass, &row)?.map(|there| (there, commit.table.clone())));
+                    replaced_markers.extend(outdated(pass, &row)?.map(|target_row| (target_row, commit.table.clone())));
                     markers.push((row.path, commit));
                 }
                 Some(commit) => versions.push((row.path, commit)),
                 None if row.entry.is_directory() || tables.around(&row.path).next().is_none() => {}
-                None if outdated(pass, &row)?.is_some() => losing.extend(holders(&row)),
-                None => growing.extend(holders(&row)),
+                None if outdated(pass, &row)?.is_some() => losing.extend(tables_holding(&row)),
+                None => growing.extend(tables_holding(&row)),
             }
         }
         growing.extend(losing.iter().cloned());
-        remove::for_files(pass, false, |there| {
-            match tables.commit(&there) {
-                Some(commit) if commit.role == Role::Marker => removed.push((there, commit.table)),
-                _ => losing.extend(holders(&there)),
+        remove::for_files(pass, false, |target_row| {
+            match tables.commit(&target_row) {
+                Some(commit) if commit.role == Role::Marker => removed_markers.push((target_row, commit.table)),
+                _ => losing.extend(tables_holding(&target_row)),
             }
             Ok(())
         })?;
         let removes_first = job.mode.rules().is_some_and(|rules| rules.delete_before);
-        replaced.retain(|(_, table)| losing.contains(table) && !job.mode.removes_nothing());
-        removed.retain(|(_, table)| growing.contains(table) || removes_first);
+        replaced_markers.retain(|(_, table)| losing.contains(table) && !job.mode.removes_nothing());
+        removed_markers.retain(|(_, table)| growing.contains(table) || removes_first);
         let needs_grace =
             pass.listing.tables()?.iter().any(|(table, format)| format != MARKED && losing.contains(table));
         let (late, early): (Vec<_>, Vec<_>) =
             markers.into_iter().partition(|(_, commit)| losing.contains(&commit.table));
         versions.extend(early);
         // An error is ignored here, because an unreadable listing fails the pass in a later step.
-        let exists = |path: &RelativePath| pass.at_target.get(path).is_ok_and(|there| there.is_some());
+        let exists = |path: &RelativePath| pass.at_target.get(path).is_ok_and(|target_row| target_row.is_some());
         Ok(Self {
-            withdrawn: replaced.into_iter().chain(removed).map(|(there, _)| there).collect(),
+            withdrawn: replaced_markers.into_iter().chain(removed_markers).map(|(target_row, _)| target_row).collect(),
             needs_grace,
             waves: order::to_write(versions, exists),
             late_markers: order::to_write(late, exists),
@@ -106,6 +108,7 @@ impl Commits {
         Ok(())
     }
 
+    /// Pauses before a table's old files are removed, so that readers of its previous commit can finish.
     pub(crate) async fn wait_for_readers(&self) {
         if self.needs_grace {
             tokio::time::sleep(READER_GRACE).await;
@@ -115,12 +118,12 @@ impl Commits {
 
 /// Returns the target's file at the row's path, if Fluvial wrote that file and the source's file has changed since.
 fn outdated(pass: &Pass, row: &Listed) -> Result<Option<Listed>, TransferError> {
-    let Some(there) = pass.at_target.get(&row.path)?.filter(|there| !there.entry.is_directory()) else {
+    let Some(target_row) = pass.at_target.get(&row.path)?.filter(|target_row| !target_row.entry.is_directory()) else {
         return Ok(None);
     };
     let is_unchanged =
         pass.journal.done_file(&pass.job.id, &row.path)?.is_some_and(|done| pass.is_unchanged(row, &done));
-    Ok((!is_unchanged && pass.steps.owner(&row.path)? == Owner::Fluvial).then_some(there))
+    Ok((!is_unchanged && pass.steps.owner(&row.path)? == Owner::Fluvial).then_some(target_row))
 }
 
 /// Writes the groups of commits in order. Each group starts only when the previous group is durable.
@@ -140,12 +143,12 @@ pub(crate) async fn write(writer: &Arc<Writer>, waves: &[Vec<RelativePath>]) -> 
 fn admit(writer: &Writer, paths: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
     let pass = &writer.pass;
     let mut rows = Vec::new();
-    let mut lacking = HashMap::new();
+    let mut reason_by_table = HashMap::new();
     for path in paths {
         let Some((row, Commit { table, role, .. })) = pass.steps.writes.get(path)?.zip(Commit::at(path)) else {
             continue;
         };
-        if !lacking.contains_key(&table) {
+        if !reason_by_table.contains_key(&table) {
             let file = pass.listing.find_reported_below(&table, |file| {
                 (file.reason.is_failure() || file.reason == FileReason::Vanished)
                     && !is_temporary(&file.path[table.as_str().len()..])
@@ -154,9 +157,9 @@ fn admit(writer: &Writer, paths: &[RelativePath]) -> Result<Vec<Listed>, Transfe
                 message if message.starts_with(WITHHELD) => message,
                 _ => format!("{WITHHELD} {:?} was not copied", file.path),
             });
-            lacking.insert(table.clone(), why);
+            reason_by_table.insert(table.clone(), why);
         }
-        if let Some(why) = &lacking[&table] {
+        if let Some(why) = &reason_by_table[&table] {
             pass.report(path, FileReason::Refused, why)?;
         } else if role == Role::Marker && pass.steps.keeps_below(&table)? {
             withhold_marker(pass, path)?;

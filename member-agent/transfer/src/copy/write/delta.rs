@@ -30,7 +30,7 @@ use crate::records::listing::Listed;
 
 /// A smaller file is not worth the additional round trip.
 const SMALLEST_FILE: u64 = 4 << 20;
-/// A file is cut in up to this many segments at once. Each boundary costs a few chunks.
+/// A file is cut in up to this many segments concurrently. Each boundary costs a few chunks.
 const SEGMENTS: u64 = 4;
 const SMALLEST_SEGMENT: u64 = 64 << 20;
 /// How many matches of a file are kept, the longest first. They take 768 KiB of memory.
@@ -71,7 +71,7 @@ impl Writer {
     /// The backend that has an earlier version of a file, and that version's size.
     fn old_version(&self, candidates: &Candidates) -> Option<(Arc<dyn StorageBackend>, u64)> {
         let (backend, entry) = if self.pass.job.mode.is_in_place() {
-            (&self.pass.target, &candidates.there.as_ref()?.entry)
+            (&self.pass.target, &candidates.target_row.as_ref()?.entry)
         } else {
             (&self.pass.previous.as_ref()?.backend, &candidates.in_previous.as_ref()?.entry)
         };
@@ -163,18 +163,19 @@ impl Writer {
     }
 }
 
+/// Splits a request for the chunks of a whole file into requests for consecutive segments of `size` bytes.
 fn segments(file: &ChunkRequest, size: u64) -> Vec<ChunkRequest> {
     let segment = |start| ChunkRequest { range: start..file.range.end.min(start + size), ..file.clone() };
     file.range.clone().step_by(size as usize).map(segment).collect()
 }
 
 /// The chunks of all segments, each with its offset in the file.
-fn placed(segments: Vec<ChunkRequest>, found: Vec<Chunks>) -> impl Iterator<Item = (u64, Chunk)> {
-    segments.into_iter().zip(found).flat_map(|(segment, found)| {
-        found.chunks.into_iter().scan(segment.range, |left, chunk| {
-            let offset = left.start;
-            left.start += u64::from(chunk.length);
-            (left.start <= left.end).then_some((offset, chunk))
+fn placed(segments: Vec<ChunkRequest>, chunked: Vec<Chunks>) -> impl Iterator<Item = (u64, Chunk)> {
+    segments.into_iter().zip(chunked).flat_map(|(segment, chunked)| {
+        chunked.chunks.into_iter().scan(segment.range, |remaining, chunk| {
+            let offset = remaining.start;
+            remaining.start += u64::from(chunk.length);
+            (remaining.start <= remaining.end).then_some((offset, chunk))
         })
     })
 }
@@ -183,24 +184,27 @@ fn placed(segments: Vec<ChunkRequest>, found: Vec<Chunks>) -> impl Iterator<Item
 fn matches(new: impl Iterator<Item = (u64, Chunk)>, old: impl Iterator<Item = (u64, Chunk)>) -> Vec<Match> {
     let mut index: Vec<(u64, u64)> = old.map(|(offset, chunk)| (chunk.hash, offset)).collect();
     index.sort_unstable();
-    let mut found: Vec<Match> = Vec::new();
+    let mut runs: Vec<Match> = Vec::new();
     for (offset, Chunk { hash, length }) in new {
         let end = offset + u64::from(length);
-        if let Some(last) = found.last_mut().filter(|last| last.range.end == offset)
+        // Extend the last run if the old version continues with this chunk too. Otherwise begin a run at the chunk's
+        // first place in the old version, if it has one.
+        if let Some(last) = runs.last_mut().filter(|last| last.range.end == offset)
             && index.binary_search(&(hash, last.old_offset + (offset - last.range.start))).is_ok()
         {
             last.range.end = end;
         } else if let Some(&(first, old_offset)) = index.get(index.partition_point(|(other, _)| *other < hash))
             && first == hash
         {
-            found.push(Match { range: offset..end, old_offset });
+            runs.push(Match { range: offset..end, old_offset });
         }
     }
-    found.sort_unstable_by_key(|found| Reverse(found.range.end - found.range.start));
-    found.truncate(MOST_MATCHES);
-    found.shrink_to_fit();
-    found.sort_unstable_by_key(|found| (found.range.start, found.range.end));
-    found
+    // Keep only the longest runs, which bounds the memory.
+    runs.sort_unstable_by_key(|run| Reverse(run.range.end - run.range.start));
+    runs.truncate(MOST_MATCHES);
+    runs.shrink_to_fit();
+    runs.sort_unstable_by_key(|run| (run.range.start, run.range.end));
+    runs
 }
 
 /// Divides a part into ranges. A range that the old version has too comes with its offset in the old version.

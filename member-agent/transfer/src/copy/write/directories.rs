@@ -1,7 +1,7 @@
 //! The modes of a copy's directories.
 //!
-//! A directory gets its mode before anything is written into it, so an unfinished copy shows others no more than the source
-//! does. Its owner keeps full access until the copy is verified, or a read-only directory could not be filled.
+//! A directory gets its mode before anything is written into it, so an unfinished copy shows others no more than the
+//! source does. Its owner keeps full access until the copy is verified, or a read-only directory could not be filled.
 
 use std::sync::Arc;
 
@@ -61,16 +61,16 @@ pub(crate) async fn create(pass: &Arc<Pass>, rows: Vec<Listed>) -> Result<(), Tr
     let described: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_REQUESTS).try_collect().await?;
     let (rows, are_stated): (Vec<_>, Vec<_>) = described.into_iter().unzip();
     pass.steps.writes.put(&rows)?;
-    let together = if pass.target.capabilities().is_local { 1 } else { CONCURRENT_REQUESTS };
+    let concurrency = if pass.target.capabilities().is_local { 1 } else { CONCURRENT_REQUESTS };
     let writes: Vec<_> =
         rows.into_iter().zip(are_stated).map(|(row, is_stated)| create_one(pass, row, is_stated)).collect();
-    let made: Vec<_> = stream::iter(writes).buffered(together).try_collect().await?;
+    let made: Vec<_> = stream::iter(writes).buffered(concurrency).try_collect().await?;
     let made: Vec<_> = made.into_iter().flatten().collect();
     pass.blocking(move |pass| pass.journal.record(&pass.job.id, &made)).await
 }
 
-/// Adds the mode of a marker object, which a listing of [`Detail::Tags`] lacks. Also returns whether the row's mode is to
-/// be set as it is, or is only the default.
+/// Adds the mode of a marker object, which a listing of [`Detail::Tags`] lacks. Also returns whether the row's mode is
+/// to be set as it is, or is only the default.
 async fn with_mode(pass: &Pass, mut row: Listed) -> Result<(Listed, bool), TransferError> {
     let mut marked = None;
     if pass.detail(&row) == Detail::Tags && !row.tag.0.is_empty() {
@@ -82,17 +82,20 @@ async fn with_mode(pass: &Pass, mut row: Listed) -> Result<(Listed, bool), Trans
     Ok((row, marked.is_some() || !is_default))
 }
 
+/// Creates one directory or marker object with its mode, unless the target has it already. Returns its record for the
+/// journal, or `None` if the target refuses it. Unless `is_stated`, the umask applies.
 async fn create_one(pass: &Pass, row: Listed, is_stated: bool) -> Result<Option<Done>, TransferError> {
     let Listed { path, entry, tag, .. } = row.clone();
     let Entry::Directory { mode } = entry else { return Ok(None) };
-    let there = pass.at_target.get(&path)?.filter(|there| there.entry.is_directory());
+    let target_row = pass.at_target.get(&path)?.filter(|target_row| target_row.entry.is_directory());
     let is_real = has_real_directories(pass);
     let mode = if is_stated { mode } else { modes::unstated(mode, None, pass.job.umask) };
-    let is_right = |there: &Listed| !is_stated || (mode & OWNER == OWNER && there.entry == entry);
-    let is_in_place = is_real && there.as_ref().is_some_and(is_right);
-    if !is_in_place && !verbatim::keeps_marker(pass, &path, mode)? {
+    let is_right = |target_row: &Listed| !is_stated || (mode & OWNER == OWNER && target_row.entry == entry);
+    let is_up_to_date = is_real && target_row.as_ref().is_some_and(is_right);
+    if !is_up_to_date && !verbatim::keeps_marker(pass, &path, mode)? {
         // An existing marker is written again, since it may hold another mode.
-        let needs_marker = there.is_some_and(|there| !there.tag.0.is_empty()) || !pass.listing.has_children(&path)?;
+        let needs_marker =
+            target_row.is_some_and(|target_row| !target_row.tag.0.is_empty()) || !pass.listing.has_children(&path)?;
         let write = async {
             if is_real || needs_marker {
                 pass.target.make_directory(&path, needs_marker).await?;

@@ -1,8 +1,8 @@
 //! Copies one file: read a single version, write, complete, verify, record.
 //!
 //! A file is verified by the target's own checksum comparison ([`crate::backend::Written::checked`]), or by reading it
-//! back if the target has none or the job requires it. A file that has changed since the listing is copied as it is now,
-//! unless it is the commit of a table.
+//! back if the target has none or the job requires it. A file that has changed since the listing is copied as it is
+//! now, unless it is the commit of a table.
 
 mod batch;
 
@@ -164,7 +164,7 @@ async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), Transfe
 /// version, unless the pass is a check or is to report lost files.
 fn report_not_copied(pass: &Pass, row: &Listed, candidates: &Candidates) -> Result<(), TransferError> {
     if pass.job.mode == Mode::Check {
-        return match &candidates.there {
+        return match &candidates.target_row {
             Some(_) => pass.report(&row.path, FileReason::Different, "its contents differ"),
             None => pass.report(&row.path, FileReason::Missing, "it is missing"),
         };
@@ -182,8 +182,8 @@ fn report_not_copied(pass: &Pass, row: &Listed, candidates: &Candidates) -> Resu
     pass.report(&row.path, reason, "it changed during every attempt to read it")
 }
 
-/// Hands back a file that could not be written ahead. What its failure means may depend on the whole listing, for example
-/// on whether it belongs to a table.
+/// Leaves a file that failed during the listing to the planned writes. What its failure means may depend on the whole
+/// listing, for example on whether it belongs to a table.
 fn leave_to_plan(
     pass: &Pass,
     ahead: &CancellationToken,
@@ -201,11 +201,13 @@ fn leave_to_plan(
 }
 
 impl Writer {
+    /// Counts a written file as added or changed. `reused` is the number of its bytes that came from its old version. A
+    /// check reports the file as repaired.
     fn count_written(&self, row: &Listed, candidates: &Candidates, reused: u64) -> Result<(), TransferError> {
         self.pass.meter.written.fetch_add(row.entry.totals().bytes, Ordering::Relaxed);
         let mut tally = self.pass.tally();
         tally.bytes += row.entry.totals().bytes.saturating_sub(reused);
-        if candidates.there.is_some() || candidates.in_previous.is_some() {
+        if candidates.target_row.is_some() || candidates.in_previous.is_some() {
             tally.changed += 1;
         } else {
             tally.added += 1;
@@ -213,7 +215,8 @@ impl Writer {
         if self.pass.job.mode == Mode::Check { self.pass.report(&row.path, FileReason::Repaired, "") } else { Ok(()) }
     }
 
-    /// Copies the version of the file that the listing shows.
+    /// Copies the listed version of a file in the cheapest way that applies: a server-side copy, reuse of what the
+    /// target has, a transfer of changed chunks, or a full transfer.
     async fn attempt(self: &Arc<Self>, row: &Listed, candidates: &Candidates) -> Result<Outcome, FileError> {
         if self.pass.job.options.server_side {
             match Box::pin(self.copy_in_store(row, candidates)).await? {
@@ -345,10 +348,10 @@ impl Writer {
     ) -> Result<Outcome, FileError> {
         let (backend, path) = self.pass.source(row);
         let earlier_size = row.size();
-        let any = Tag(String::new());
+        let any_version = Tag(String::new());
         let digest_of = async |size| {
             self.pass
-                .digest_at(backend, &path, &any, size)
+                .digest_at(backend, &path, &any_version, size)
                 .await
                 .map_err(|error| self.pass.source_error(error))?
                 .ok_or(FileError::Changed)
@@ -364,7 +367,7 @@ impl Writer {
             return Err(FileError::Changed);
         }
         row.entry = Entry::File(file);
-        row.tag = any;
+        row.tag = any_version;
         if file.size > self.pass.part_size(file.size) {
             return self.large(row, &file, &Attributes::default(), None).await.map(|()| Outcome::Written);
         }
@@ -398,7 +401,7 @@ impl Writer {
         self.pass.set_aside(&row.path, file.digest, Method::Link).await?;
         self.pass.meter.copied(file.size);
         let typed = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
-        let written = self.pass.to_write(row, &file, attributes, candidates.there.as_ref()).await?;
+        let written = self.pass.to_write(row, &file, attributes, candidates.target_row.as_ref()).await?;
         let put = || self.pass.target.put(&row.path, &written, &typed, data.clone());
         let Written { tag, checked } =
             slot.run(Step::Target, self.spool.during((row, 0, &data), deliver(&self.pass.meter, put))).await?;
@@ -413,6 +416,7 @@ impl Writer {
         Ok(Outcome::Written)
     }
 
+    /// Creates a symlink at the target, verifies it and records it in the journal.
     async fn link(&self, row: &Listed, entry: Entry) -> Result<Outcome, FileError> {
         let Entry::Symlink { target } = &entry else { return Err(FileError::Changed) };
         self.pass.set_aside(&row.path, None, Method::Link).await?;
@@ -438,14 +442,16 @@ impl Writer {
         self.shows_tags.get_or_try_init(ask).await.copied()
     }
 
+    /// Reports the attributes of a written object that the target has not kept, including tags that it accepts but does
+    /// not show.
     pub(crate) async fn report_dropped(&self, row: &Listed, attributes: &Attributes) -> Result<(), TransferError> {
         const TAGS_NOT_SHOWN: &str =
             "its tags were sent, but the store keeps none, or the credentials may not read them";
         let mut dropped =
             self.pass.target.keeps_attributes().then(|| self.pass.target.dropped_attributes(attributes)).flatten();
-        let tags = || Attributes { tags: attributes.tags.clone(), ..Attributes::default() };
+        let only_tags = || Attributes { tags: attributes.tags.clone(), ..Attributes::default() };
         if !attributes.tags.is_empty()
-            && self.pass.target.dropped_attributes(&tags()).is_none()
+            && self.pass.target.dropped_attributes(&only_tags()).is_none()
             && !Box::pin(self.shows_tags(&row.path)).await?
         {
             dropped =

@@ -23,26 +23,28 @@ pub(crate) async fn before_write(
     row: &Listed,
     candidates: &Candidates,
 ) -> Result<Owner, TransferError> {
-    let Some(there) = &candidates.there else { return Ok(Owner::Fluvial) };
+    let Some(target_row) = &candidates.target_row else { return Ok(Owner::Fluvial) };
     let is_compared =
-        matches!((&row.entry, &there.entry), (Entry::File(new), Entry::File(old)) if new.size == old.size);
+        matches!((&row.entry, &target_row.entry), (Entry::File(new), Entry::File(old)) if new.size == old.size);
     match pass.steps.owner(&row.path)? {
         Owner::Unknown if !is_compared => Box::pin(identify(pass, &row.path)).await,
         owner => Ok(owner),
     }
 }
 
-/// Records that a row was written over the file of `owner`.
+/// Records in the journal that a write has replaced somebody else's file. Does nothing if `owner` is Fluvial, or if the
+/// replaced file still had the contents that Fluvial wrote.
 pub(crate) fn written(pass: &Pass, row: &Listed, candidates: &Candidates, owner: Owner) -> Result<(), TransferError> {
     let recorded = candidates.recorded.as_ref().and_then(|done| done.entry.digest());
-    let was_as_written = recorded.is_some() && candidates.there_digest.get() == Some(&recorded);
+    let was_as_written = recorded.is_some() && candidates.target_digest.get() == Some(&recorded);
     if owner == Owner::Fluvial || was_as_written {
         return Ok(());
     }
     pass.journal.record_replaced(&pass.job.id, &row.path)
 }
 
-/// Records that the file of `owner` was found equal to a row.
+/// Counts and reports somebody else's file as taken over, because it equals the source's file. Does nothing for other
+/// owners.
 pub(crate) fn found_equal(pass: &Pass, row: &Listed, owner: Owner) -> Result<(), TransferError> {
     if owner != Owner::Other {
         return Ok(());

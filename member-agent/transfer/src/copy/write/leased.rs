@@ -1,10 +1,11 @@
-//! The pass's side of transfers on other [`nodes`](crate::copy::nodes): offers them files and parts, and journals their answers.
+//! The pass's side of transfers on other [`nodes`](crate::copy::nodes): offers them files and parts, and journals their
+//! answers.
 //!
 //! A task that a node declines or fails is done on this machine, so that errors and changing files are handled in one
 //! place.
 //!
-//! Invariant: nodes write only files that the target lacks, and all writes of a pass to such a path have the same contents.
-//! A late write of a lost node therefore destroys nothing.
+//! Invariant: nodes write only files that the target lacks, and all writes of a pass to such a path have the same
+//! contents. A late write of a lost node therefore destroys nothing.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -67,6 +68,8 @@ impl Writer {
         written
     }
 
+    /// Creates the pool of machines, and keeps inviting the cluster's nodes to it, adding streams as machines join. It
+    /// runs until it is dropped.
     async fn keep_nodes(&self, cluster: Arc<dyn Cluster>, work: Payload) -> Infallible {
         let limits = self.pass.job.limits();
         let wanted = machines_for(work);
@@ -95,6 +98,7 @@ impl Writer {
                 self.pass.streams.add_permits(more * self.pass.flow.most_parts);
                 shares += more;
                 tokio::time::sleep(INVITE_INTERVAL).await;
+                // Stop reserving work for invited nodes that have not joined by now.
                 pool.expect(0);
                 sessions.invite();
                 self.pass.meter.nodes(u32::try_from(pool.machines()).ok().filter(|machines| *machines > 1));
@@ -157,7 +161,7 @@ impl Writer {
 
     /// Offers a single-part file to all machines, unless the file must first be compared with a file at the target.
     pub(crate) async fn offer_file(&self, row: &Listed, candidates: &Candidates) -> Result<Offered<()>, TransferError> {
-        let is_new = candidates.there.is_none()
+        let is_new = candidates.target_row.is_none()
             && candidates.old_name.is_none()
             && self.spool.leftover(row, 0, row.size()).is_none();
         let (Some(pool), Entry::File(listed), true) = (self.pool_for(row), &row.entry, is_new) else {
@@ -189,7 +193,8 @@ impl Writer {
         let (Some(pool), Ok(number)) = (self.pool_for(row), u32::try_from(number)) else {
             return Ok(Offered::Here(None));
         };
-        // A spooled part is already on this machine, and an upload with ordered parts belongs to one of its connections.
+        // A spooled part is already on this machine, and an upload with ordered parts belongs to one of its
+        // connections.
         if self.spool.leftover(row, offset, length).is_some() || self.pass.target.part_limits().in_order {
             return Ok(Offered::Here(None));
         }

@@ -45,8 +45,11 @@ async fn refuse_edited(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let mut page = pass.steps.removals(true, None)?;
     while let Some(last) = page.last() {
         for PlannedRemoval { path, .. } in &page {
-            let Some(there) = pass.at_target.get(path)?.filter(|there| !there.entry.is_directory()) else { continue };
-            if is_as_written(pass, &there).await? {
+            let Some(target_row) = pass.at_target.get(path)?.filter(|target_row| !target_row.entry.is_directory())
+            else {
+                continue;
+            };
+            if is_as_written(pass, &target_row).await? {
                 continue;
             }
             for place in std::iter::successors(Some(path.clone()), RelativePath::parent) {
@@ -60,6 +63,7 @@ async fn refuse_edited(pass: &Arc<Pass>) -> Result<(), TransferError> {
     Ok(())
 }
 
+/// Reads the first byte of a source's file, and reports the file if it cannot be read.
 async fn probe_file(pass: &Pass, row: &Listed) -> Result<(), TransferError> {
     if row.size() == 0 || row.mount == Listed::NOWHERE {
         return Ok(());

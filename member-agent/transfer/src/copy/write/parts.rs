@@ -22,7 +22,7 @@ use crate::records::journal::{DonePart, Upload};
 use crate::records::listing::Listed;
 
 impl Writer {
-    /// Copies a multipart file.
+    /// Copies a file in parts. If the store loses the upload or one of its parts, starts the file once more.
     pub(crate) async fn large(
         self: &Arc<Self>,
         row: &Listed,
@@ -50,8 +50,9 @@ impl Writer {
     ) -> Result<(), FileError> {
         let part_size = self.upload_part_size(row, file.size)?;
         let count = usize::try_from(file.size.div_ceil(part_size)).unwrap_or(usize::MAX);
-        let (upload, known, already_complete) = self.open_upload(row, file, attributes, (count, part_size)).await?;
-        let mut parts = self.reuse_parts(known, count, file.size, part_size);
+        let (upload, written_parts, already_complete) =
+            self.open_upload(row, file, attributes, (count, part_size)).await?;
+        let mut parts = self.reuse_parts(written_parts, count, file.size, part_size);
         let missing: Vec<usize> = (0..count).filter(|number| parts[*number].is_none()).collect();
         for together in missing.chunks(if self.pass.target.part_limits().in_order { 1 } else { usize::MAX }) {
             let copied = self.pass.for_parts(together.to_vec(), self.pass.flow.turn().await, |number| {
@@ -106,7 +107,7 @@ impl Writer {
         } else {
             self.pass.bypass_page_cache(&row.path).await?;
         }
-        let same = self
+        let are_parts_equal = self
             .pass
             .for_parts(read_back, None, |number| {
                 let writer = self.clone();
@@ -118,7 +119,7 @@ impl Writer {
                 async move { writer.same_part(&path, &tag, offset, length, value).await }
             })
             .await?;
-        if same.contains(&false) {
+        if are_parts_equal.contains(&false) {
             // No part of this upload can be trusted, so the next run starts the file again.
             self.give_up(&row.path, &upload).await?;
             return Err(self.pass.mismatch(&row.path).into());
@@ -155,14 +156,16 @@ impl Writer {
         Ok(wanted.min(size.next_power_of_two() / 2).max(smallest))
     }
 
+    /// Aborts an upload at the target, and removes it from the journal.
     pub(crate) async fn give_up(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
         self.pass.target.abort(path, upload).await?;
         self.pass.journal.forget_upload(&self.pass.job.id, path)
     }
 
+    /// Aborts the unfinished upload that the journal has for a path, if there is one.
     pub(crate) async fn give_up_any(&self, path: &RelativePath) -> Result<(), TransferError> {
         match self.pass.journal.upload(&self.pass.job.id, path)? {
-            Some(known) => self.give_up(path, &known.upload).await,
+            Some(recorded) => self.give_up(path, &recorded.upload).await,
             None => Ok(()),
         }
     }
@@ -222,27 +225,27 @@ impl Writer {
         attributes: &Attributes,
         (count, part_size): (usize, u64),
     ) -> Result<(String, Vec<DonePart>, Option<Tag>), TransferError> {
-        let known = self.pass.journal.upload(&self.pass.job.id, &row.path)?;
-        if let Some(known) = known {
+        let recorded = self.pass.journal.upload(&self.pass.job.id, &row.path)?;
+        if let Some(recorded) = recorded {
             let parts = self.pass.journal.parts(&self.pass.job.id, &row.path)?;
-            if known.source_tag == row.tag && known.part_size == part_size {
+            if recorded.source_tag == row.tag && recorded.part_size == part_size {
                 // Completing the upload again is safe, because the backend recognizes an already completed upload by
                 // its checksum.
                 let only_completes = parts.len() == count && self.target_is_store();
-                if only_completes || self.pass.target.can_continue(&row.path, &known.upload).await? {
-                    return Ok((known.upload, parts, None));
+                if only_completes || self.pass.target.can_continue(&row.path, &recorded.upload).await? {
+                    return Ok((recorded.upload, parts, None));
                 }
                 // A file of the right size shows that the upload was completed, except in a mirror, where it may be the
                 // file that the upload was to replace.
-                if let Some(there) = self.pass.at_target.get(&row.path)?
+                if let Some(target_row) = self.pass.at_target.get(&row.path)?
                     && !self.pass.job.mode.is_in_place()
-                    && there.size() == file.size
+                    && target_row.size() == file.size
                     && parts.len() == count
                 {
-                    return Ok((known.upload, parts, Some(there.tag)));
+                    return Ok((recorded.upload, parts, Some(target_row.tag)));
                 }
             }
-            self.pass.target.abort(&row.path, &known.upload).await?;
+            self.pass.target.abort(&row.path, &recorded.upload).await?;
         }
         if self.target_is_store() {
             self.announce(&row.path, UNRECORDED_UPLOAD)?;
@@ -255,7 +258,7 @@ impl Writer {
         Ok((upload, Vec::new(), None))
     }
 
-    /// Copies one part.
+    /// Copies one part of an upload, on another node or on this machine, and records it in the journal.
     async fn copy_part(
         &self,
         row: &Listed,
@@ -307,11 +310,13 @@ impl Writer {
         if let Some(directory) = self.pass.target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>()) {
             let mut hasher = Box::new(blake3::Hasher::new());
             hasher.set_input_offset(offset);
-            let back = self.pass.flow.time(Step::Target, directory.hash(path, tag, offset, length, hasher)).await?;
-            return Ok(back.count() == length && back.finalize_non_root() == value);
+            let read_back =
+                self.pass.flow.time(Step::Target, directory.hash(path, tag, offset, length, hasher)).await?;
+            return Ok(read_back.count() == length && read_back.finalize_non_root() == value);
         }
         let _memory = self.pass.flow.memory(length).await?;
-        let back = self.pass.flow.time(Step::Target, self.pass.target.read(path, Some(tag), offset, length)).await?;
-        Ok(back.len() as u64 == length && hash(back, move |data| part_value(offset, data)).await? == value)
+        let read_back =
+            self.pass.flow.time(Step::Target, self.pass.target.read(path, Some(tag), offset, length)).await?;
+        Ok(read_back.len() as u64 == length && hash(read_back, move |data| part_value(offset, data)).await? == value)
     }
 }

@@ -38,6 +38,7 @@ impl Recorder {
         self.record_all(vec![done]).await
     }
 
+    /// Queues records for the next commit, and returns once they are durable.
     pub(crate) async fn record_all(&self, done: Vec<Done>) -> Result<(), TransferError> {
         let (sender, receiver) = oneshot::channel();
         let ended = TransferError::Cancelled { op: "record progress" };
@@ -62,7 +63,7 @@ pub(crate) fn recorder(
         let mut batch = Vec::new();
         while receiver.recv_many(&mut batch, QUEUE).await > 0 {
             let deadline = Instant::now() + LINGER;
-            // Parts are committed at once, because a part blocks its stream while it waits.
+            // Parts are committed immediately, because a part blocks its stream while it waits.
             let is_part = |(done, _): &Waiting| matches!(done[..], [Done::Part(_)]);
             // Batches of local files finish so quickly that few are ever in flight, so `files_per_commit` is too low
             // for them. Wait for a minimum number of batches, so that they still share a commit.

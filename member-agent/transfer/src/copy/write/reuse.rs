@@ -1,9 +1,9 @@
 //! Avoids transferring a file whose contents the target already has: at the same path, under an old name, or in another
 //! copy in the same store.
 //!
-//! A plan compares only listings, so it also selects files that were merely touched or renamed, or that another tool has
-//! copied already. Only digests can show that, and finding a digest may cost as much as the transfer that it would save.
-//! [`Writer::reuse_without_download`] therefore tries the cheap evidence first:
+//! A plan compares only listings, so it also selects files that were merely touched or renamed, or that another tool
+//! has copied already. Only digests can show that, and finding a digest may cost as much as the transfer that it would
+//! save. [`Writer::reuse_without_download`] therefore tries the cheap evidence first:
 //!
 //! 1. It finds the digest of the target's file at the same path, if that has the right size. The journal has it if
 //!    nobody has touched the file since it was recorded. Otherwise, or if the job reads everything again, the file is
@@ -11,8 +11,8 @@
 //! 2. If the source's file is unchanged since it was recorded with that digest, the target's file is kept.
 //! 3. If the target has neither such a file nor an old name for it, only the previous copy of the series can help. An
 //!    unchanged file is copied from there.
-//! 4. Otherwise it needs the digest of the source's file. [`Lookup::choose`] decides how to find it, or that copying the
-//!    file is cheaper. A single-part file then gets a second chance, once it has been read into memory.
+//! 4. Otherwise it needs the digest of the source's file. [`Lookup::choose`] decides how to find it, or that copying
+//!    the file is cheaper. A single-part file then gets a second chance, once it has been read into memory.
 //! 5. [`Writer::reuse`] keeps a file with an equal digest at the same path, and corrects its metadata. Failing that, it
 //!    renames a file with that digest which the pass would remove. A kept version gets its own copy of the file first,
 //!    and a table keeps the old name until its commits have changed.
@@ -47,9 +47,9 @@ use crate::records::listing::{Listed, tag_in};
 /// The places that may already have the contents of a file.
 pub(crate) struct Candidates {
     /// The file or link that the target has at the same path.
-    pub(crate) there: Option<Listed>,
-    /// The digest of `there`, once it is known; `None` if that file has another size or cannot be read.
-    pub(crate) there_digest: OnceCell<Option<Digest>>,
+    pub(crate) target_row: Option<Listed>,
+    /// The digest of `target_row`, once it is known; `None` if that file has another size or cannot be read.
+    pub(crate) target_digest: OnceCell<Option<Digest>>,
     /// What the job has recorded for the path.
     pub(crate) recorded: Option<DoneFile>,
     /// The journal's record of the file that the plan assumes was renamed to this path.
@@ -60,12 +60,14 @@ pub(crate) struct Candidates {
 
 impl Candidates {
     pub(crate) const fn is_empty(&self) -> bool {
-        self.there.is_none() && self.old_name.is_none() && self.in_previous.is_none()
+        self.target_row.is_none() && self.old_name.is_none() && self.in_previous.is_none()
     }
 
     /// The job's record, if nobody has touched the target's file since.
     fn intact(&self) -> Option<&DoneFile> {
-        self.recorded.as_ref().filter(|done| self.there.as_ref().is_some_and(|there| there.tag == done.target_tag))
+        self.recorded
+            .as_ref()
+            .filter(|done| self.target_row.as_ref().is_some_and(|target_row| target_row.tag == done.target_tag))
     }
 }
 
@@ -101,6 +103,7 @@ enum Lookup {
 }
 
 impl Lookup {
+    /// Chooses the cheapest way to find the digest of a source's file that the evidence allows.
     const fn choose(file: Evidence) -> Self {
         if file.must_rehash {
             Self::AskOrRead
@@ -136,14 +139,16 @@ fn compared() -> Changes {
 }
 
 impl Writer {
+    /// Looks up where the target may already have a row's contents: at the same path, under an old name, or in the
+    /// previous copy.
     pub(crate) fn candidates(&self, row: &Listed) -> Result<Candidates, TransferError> {
         let recorded = |path: &RelativePath| self.pass.journal.done_file(&self.pass.job.id, path);
-        let there = self.replaced_by(row)?;
+        let target_row = self.replaced_by(row)?;
         let old_name = if self.has_empty_target { None } else { self.pass.steps.old_name(&row.path)? };
         Ok(Candidates {
-            recorded: if there.is_some() { recorded(&row.path)? } else { None },
-            there,
-            there_digest: OnceCell::new(),
+            recorded: if target_row.is_some() { recorded(&row.path)? } else { None },
+            target_row,
+            target_digest: OnceCell::new(),
             old_name: old_name.as_ref().map(recorded).transpose()?.flatten(),
             in_previous: self.pass.in_previous(&row.path)?,
         })
@@ -181,6 +186,8 @@ impl Writer {
         Ok(Some(hash(back, Digest::of).await?) == file.digest)
     }
 
+    /// Whether a file that the target has copied or renamed has the right contents. It is read back unless the target's
+    /// own check is trusted.
     async fn is_verified(
         self: &Arc<Self>,
         row: &Listed,
@@ -199,9 +206,9 @@ impl Writer {
     ) -> Result<bool, FileError> {
         let Entry::File(listed) = &row.entry else { return self.keep_link(row, candidates).await };
         if self.pass.job.mode == Mode::Check && listed.digest.is_none() {
-            return match &candidates.there {
-                Some(there) if Box::pin(self.has_undigested(row, listed, candidates)).await? => {
-                    self.keep_file(row, listed, &Attributes::default(), there).await
+            return match &candidates.target_row {
+                Some(target_row) if Box::pin(self.has_undigested(row, listed, candidates)).await? => {
+                    self.keep_file(row, listed, &Attributes::default(), target_row).await
                 }
                 _ => Ok(false),
             };
@@ -210,15 +217,15 @@ impl Writer {
         if candidates.is_empty() || self.pass.journal.upload(&self.pass.job.id, &row.path)?.is_some() {
             return Ok(false);
         }
-        let at_target = *candidates.there_digest.get_or_try_init(|| self.digest_there(row, candidates)).await?;
+        let at_target = *candidates.target_digest.get_or_try_init(|| self.digest_at_target(row, candidates)).await?;
         let is_unchanged = |done: &&DoneFile| !self.pass.job.rereads_source && self.pass.is_unchanged(row, done);
         if let Some(done) = candidates.recorded.as_ref().filter(is_unchanged)
-            && let (Entry::File(file), Some(there)) = (done.entry.clone(), &candidates.there)
+            && let (Entry::File(file), Some(target_row)) = (done.entry.clone(), &candidates.target_row)
             && at_target.is_some()
             && file.digest == at_target
             && !(self.pass.job.rereads() && self.pass.journal.loss(&self.pass.job.id, &row.path)?.is_some())
         {
-            return self.keep_file(row, &file, &Attributes::default(), there).await;
+            return self.keep_file(row, &file, &Attributes::default(), target_row).await;
         }
         if at_target.is_none() && candidates.old_name.is_none() {
             return Ok(self.copy_from_previous(row, candidates.in_previous.as_ref().filter(is_unchanged)).await?);
@@ -231,13 +238,15 @@ impl Writer {
         self.reuse(row, &file, &attributes, candidates, false).await
     }
 
-    async fn digest_there(
+    /// Returns the digest of the target's file at the row's path, from the journal or by reading it. `None` if there is
+    /// no such file of the right size, or it is unreadable or not worth reading.
+    async fn digest_at_target(
         self: &Arc<Self>,
         row: &Listed,
         candidates: &Candidates,
     ) -> Result<Option<Digest>, FileError> {
-        let fits = |there: &&Listed| matches!(there.entry, Entry::File(file) if file.size == row.size());
-        let Some(there) = candidates.there.as_ref().filter(fits) else { return Ok(None) };
+        let fits = |target_row: &&Listed| matches!(target_row.entry, Entry::File(file) if file.size == row.size());
+        let Some(target_row) = candidates.target_row.as_ref().filter(fits) else { return Ok(None) };
         if let Some(done) =
             candidates.intact().filter(|done| !self.pass.job.rereads() || !matches!(done.entry, Entry::File(_)))
         {
@@ -248,11 +257,8 @@ impl Writer {
         if self.pass.job.mode == Mode::Create {
             return Ok(None);
         }
-        match self
-            .pass
-            .read_there(&row.path, || self.pass.digest_at(&self.pass.target, &row.path, &there.tag, row.size()))
-            .await
-        {
+        let read_digest = || self.pass.digest_at(&self.pass.target, &row.path, &target_row.tag, row.size());
+        match self.pass.read_at_target(&row.path, read_digest).await {
             Ok(digest) => Ok(digest),
             Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => Ok(None),
             Err(error) => match error.unreadable_file() {
@@ -282,7 +288,10 @@ impl Writer {
         let lookup = Lookup::choose(Evidence {
             must_rehash: self.pass.job.rereads_source || (self.pass.job.rereads() && lacks_digest),
             has_record: record.is_some(),
-            has_same_checksum: candidates.there.as_ref().is_some_and(|there| self.pass.has_same_checksum(row, there)),
+            has_same_checksum: candidates
+                .target_row
+                .as_ref()
+                .is_some_and(|target_row| self.pass.has_same_checksum(row, target_row)),
             is_target_intact: candidates.intact().is_some(),
             is_object: backend.source_detail() == Detail::Tags,
             is_local: backend.capabilities().is_local,
@@ -312,21 +321,19 @@ impl Writer {
         candidates: &Candidates,
         holds_memory: bool,
     ) -> Result<bool, FileError> {
-        let equal = if candidates.there_digest.get() == Some(&file.digest) { candidates.there.as_ref() } else { None };
+        let equal =
+            if candidates.target_digest.get() == Some(&file.digest) { candidates.target_row.as_ref() } else { None };
         // Find a file of the target that has the right contents: the one at this path, or one that is to be removed.
         let from = match (equal, file.digest) {
-            (Some(there), _) if !self.needs_new_metadata(row, file, attributes, candidates).await? => {
-                return self.keep_file(row, file, attributes, there).await;
+            (Some(target_row), _) if !self.needs_new_metadata(row, file, attributes, candidates).await? => {
+                return self.keep_file(row, file, attributes, target_row).await;
             }
             // Renaming an object to its own name writes it again with the new metadata.
-            (Some(there), _) => Some(there.clone()),
-            (None, Some(digest)) if candidates.old_name.is_some() => self
-                .pass
-                .steps
-                .take_for_rename(digest)?
-                .map(|path| self.pass.at_target.get(&path))
-                .transpose()?
-                .flatten(),
+            (Some(target_row), _) => Some(target_row.clone()),
+            (None, Some(digest)) if candidates.old_name.is_some() => match self.pass.steps.take_for_rename(digest)? {
+                Some(old_path) => self.pass.at_target.get(&old_path)?,
+                None => None,
+            },
             (None, _) => None,
         };
         let Some(from) = from else { return Ok(false) };
@@ -410,8 +417,8 @@ impl Writer {
                 return self.pass.report(&row.path, FileReason::MetadataDropped, &why).map(|()| false);
             }
         }
-        // An object may have lost its last tag, so having no attributes is compared too. A file in a folder never has any,
-        // and its copy may have a type that was guessed from its name.
+        // An object may have lost its last tag, so having no attributes is compared too. A file in a folder never has
+        // any, and its copy may have a type that was guessed from its name.
         if *attributes == Attributes::default() && !is_object {
             return Ok(false);
         }
@@ -428,27 +435,29 @@ impl Writer {
         Ok(differs)
     }
 
+    /// Keeps the target's file, whose contents are right: corrects its mode and time, and records it as done. Returns
+    /// `false` if it cannot be changed, and must be replaced instead.
     async fn keep_file(
         &self,
         row: &Listed,
         file: &File,
         attributes: &Attributes,
-        there: &Listed,
+        target_row: &Listed,
     ) -> Result<bool, FileError> {
         let tag = if self.pass.job.mode == Mode::Check {
-            there.tag.clone()
+            target_row.tag.clone()
         } else {
-            let kept = self.pass.to_write(row, file, attributes, Some(there)).await?;
-            let tag = match self.pass.target.set_mode_and_time(&row.path, &there.tag, &kept).await {
+            let adjusted = self.pass.to_write(row, file, attributes, Some(target_row)).await?;
+            let tag = match self.pass.target.set_mode_and_time(&row.path, &target_row.tag, &adjusted).await {
                 // The file is another user's, or has a hard link elsewhere, so it is replaced instead.
                 Err(TransferError::Denied { .. } | TransferError::Changed { .. }) => return Ok(false),
                 tag => tag?,
             };
             // A change of mode can be reported only for a folder, because a store's listing has no modes.
-            if let (Entry::File(old), Detail::Full) = (&there.entry, self.pass.target.verify_detail())
-                && old.mode != written_mode(kept.mode)
+            if let (Entry::File(old), Detail::Full) = (&target_row.entry, self.pass.target.verify_detail())
+                && old.mode != written_mode(adjusted.mode)
             {
-                let message = format!("only its mode, from {:o} to {:o}", old.mode, written_mode(kept.mode));
+                let message = format!("only its mode, from {:o} to {:o}", old.mode, written_mode(adjusted.mode));
                 self.pass.name_change(&row.path, FileReason::Changed, &message)?;
             }
             tag
@@ -459,8 +468,9 @@ impl Writer {
         Ok(true)
     }
 
+    /// Records the target's symlink as done if it equals the source's. Returns whether it does.
     async fn keep_link(&self, row: &Listed, candidates: &Candidates) -> Result<bool, FileError> {
-        if candidates.there.is_none() || self.pass.job.mode == Mode::Create {
+        if candidates.target_row.is_none() || self.pass.job.mode == Mode::Create {
             return Ok(false);
         }
         match self.pass.target.stat(&row.path).await {

@@ -51,7 +51,8 @@ pub(crate) enum Copied {
 }
 
 /// Whether the object `found` can be recorded without being read. `listed` is its entry in a manifest, if the pass
-/// copies a given version. `replaced` is the mirror's entry for the path, unless that is known to have the same contents.
+/// copies a given version. `replaced` is the mirror's entry for the path, unless that is known to have the same
+/// contents.
 fn can_record(found: File, digest: Option<Digest>, listed: Option<&Entry>, replaced: Option<&Entry>) -> bool {
     let is_as_listed = listed.is_none_or(|entry| entry.without_digest() == Entry::File(found));
     let looks_unchanged =
@@ -105,7 +106,7 @@ impl Writer {
         let Some(target_tag) = copied else {
             // The failed copy may have replaced the target's file, so the file must be written whatever the target held
             // before.
-            let _ = candidates.there_digest.set(None);
+            let _ = candidates.target_digest.set(None);
             return Ok(self.pass.journal.forget_upload(&self.pass.job.id, &row.path).map(|()| None)?);
         };
         self.pass.meter.copied(file.size);
@@ -126,7 +127,10 @@ impl Writer {
         let replaced = candidates.recorded.as_ref().filter(|done| {
             // A record without a tag came from a manifest, so the target's own checksum is compared instead.
             let is_equal = self.has_same_contents(row, digest, done)
-                || candidates.there.as_ref().is_some_and(|there| self.pass.has_same_checksum(row, there));
+                || candidates
+                    .target_row
+                    .as_ref()
+                    .is_some_and(|target_row| self.pass.has_same_checksum(row, target_row));
             !is_equal
         });
         can_record(found, digest, listed, replaced.map(|done| &done.entry)).then_some(File { digest, ..found })
@@ -139,7 +143,8 @@ impl Writer {
             || (names_contents && !row.tag.0.is_empty() && tag_in(&done.source_tag) == row.tag.0)
     }
 
-    /// Counts a finished server-side copy. `tag` is the tag of the source object.
+    /// Counts a finished server-side copy as a rename, as a comparison, or as new contents. `tag` is the tag of the
+    /// source object.
     fn count_copied(
         &self,
         row: &Listed,
@@ -158,8 +163,10 @@ impl Writer {
             self.pass.tally().renamed += 1;
             return Ok(Copied::Known);
         }
-        let is_intact = |done: &DoneFile| candidates.there.as_ref().is_some_and(|there| there.tag == done.target_tag);
-        if candidates.there.as_ref().is_some_and(|there| has_etag(&there.tag))
+        let is_intact = |done: &DoneFile| {
+            candidates.target_row.as_ref().is_some_and(|target_row| target_row.tag == done.target_tag)
+        };
+        if candidates.target_row.as_ref().is_some_and(|target_row| has_etag(&target_row.tag))
             && !candidates.recorded.as_ref().is_some_and(is_intact)
         {
             self.pass.tally().compared += 1;
@@ -176,15 +183,19 @@ impl Writer {
         file: &File,
         candidates: &Candidates,
     ) -> Result<bool, FileError> {
-        let Some(there) = candidates.there.as_ref().filter(|there| there.size() == file.size) else { return Ok(false) };
+        let Some(target_row) = candidates.target_row.as_ref().filter(|target_row| target_row.size() == file.size)
+        else {
+            return Ok(false);
+        };
         if let Some(done) = candidates.in_previous.as_ref().filter(|done| done.entry == row.entry)
             && let Some(bucket) = Objects::behind(&*self.pass.target)
-            && bucket.has_other_md5(&row.path, &there.tag, &done.target_tag).await?
+            && bucket.has_other_md5(&row.path, &target_row.tag, &done.target_tag).await?
         {
             return Ok(false);
         }
         let _slot = self.pass.flow.admit(Load::File, file.size.min(self.pass.job.part_size)).await?;
-        match self.pass.read_there(&row.path, || has_contents(&*self.pass.target, &row.path, &there.tag, file)).await {
+        let compare = || has_contents(&*self.pass.target, &row.path, &target_row.tag, file);
+        match self.pass.read_at_target(&row.path, compare).await {
             Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => Ok(false),
             Err(error) => match error.unreadable_file() {
                 Some(reason) if self.pass.job.is_read_only() => Err(FileError::Skipped(reason, chain(&error))),

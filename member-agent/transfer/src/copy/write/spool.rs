@@ -114,6 +114,7 @@ fn directory(journal: &Journal, job: &str) -> PathBuf {
     journal.file().with_file_name("spool").join(&blake3::hash(job.as_bytes()).to_hex()[..16])
 }
 
+/// Writes a spool file: the data, followed by its digest.
 fn write(file: &Path, data: &[u8]) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
     // Do not overwrite a complete file that an earlier run left, because it must stay intact until it is delivered.

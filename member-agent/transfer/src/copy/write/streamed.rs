@@ -49,8 +49,8 @@ impl Writer {
         drop(slot);
         self.pass.meter.copied(part.length);
         let (values, mut receipts): (Vec<_>, Vec<_>) = chunks.map(|chunk| (chunk.value, chunk.receipt)).unzip();
-        // Keep only the last receipt, because a local file gives the same one for every write.
         let value = subtree(part.length, CHUNK, &values);
+        // Keep only the last receipt, because a local file returns the same one for every write.
         let receipt = receipts.pop().unwrap_or_default();
         self.record_part(part, value, receipt).await
     }
@@ -67,6 +67,7 @@ impl Writer {
         Ok(done)
     }
 
+    /// Downloads a range of a part, and hashes and writes each chunk as it arrives.
     async fn stream_range(&self, part: Part<'_>, offset: u64, length: u64) -> Result<Vec<WrittenChunk>, FileError> {
         let (backend, path) = self.pass.source(part.row);
         let end = offset + length;

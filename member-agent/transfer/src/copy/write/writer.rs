@@ -27,7 +27,8 @@ pub(crate) struct Writer {
     pub(crate) pass: Arc<Pass>,
     /// Set while files are written before the plan exists. Cancelling it leaves all further files to the plan.
     pub(super) ahead: Option<CancellationToken>,
-    /// Whether the target had no entry when the pass began. No file need then be looked up in its listing or in the plan.
+    /// Whether the target had no entry when the pass began. No file need then be looked up in its listing or in the
+    /// plan.
     pub(super) has_empty_target: bool,
     pub(super) recorder: Recorder,
     pub(super) spool: Spool,
@@ -86,7 +87,7 @@ impl Writer {
         if self.has_empty_target {
             return Ok(None);
         }
-        Ok(self.pass.at_target.get(&row.path)?.filter(|there| !there.entry.is_directory()))
+        Ok(self.pass.at_target.get(&row.path)?.filter(|target_row| !target_row.entry.is_directory()))
     }
 
     /// Records that `entry` was transferred to the target for a row. The caller must first report any attributes that
@@ -103,7 +104,8 @@ impl Writer {
         Ok(Changes { added: u64::from(!replaces), changed: u64::from(replaces), bytes, ..Changes::default() })
     }
 
-    /// Like [`Self::done`], for an entry that has got to the target by some other `work`.
+    /// Records an entry as done in the journal, and returns once that is durable. `work` counts how it got to the
+    /// target, such as by a rename.
     pub(super) async fn done_by(
         &self,
         work: Changes,
@@ -118,7 +120,8 @@ impl Writer {
         Ok(())
     }
 
-    /// The record of a file, with the loss that the report has for it.
+    /// Builds the journal's record of a finished file, with its `work` and any attributes that it has lost. Also
+    /// reports lost setuid and setgid bits, and names the change in the report.
     pub(super) fn handled(&self, file: DoneFile, work: Changes) -> Result<Done, TransferError> {
         let has_special_bits = matches!(file.entry, Entry::File(File { mode, .. }) if written_mode(mode) != mode);
         let drops_them = self.pass.target.capabilities().has_directories() && !self.pass.job.options.keep_owners;

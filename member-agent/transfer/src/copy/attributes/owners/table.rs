@@ -32,11 +32,12 @@ fn scratch_failed(source: io::Error) -> TransferError {
     TransferError::Blocks { op: "buffer the owners", file: owners_table().to_string(), source }
 }
 
+/// Creates an anonymous temporary file beside the journal.
 fn scratch(pass: &Pass) -> Result<FsFile, TransferError> {
     tempfile::tempfile_in(pass.journal.file().parent().unwrap_or(Path::new("."))).map_err(scratch_failed)
 }
 
-/// Collects the owners in a source's table.
+/// Downloads a source's table of owners, and stores its rows in the listing's database.
 pub(super) async fn load(pass: &Arc<Pass>, mount: &OpenMount) -> Result<(), TransferError> {
     let path = owners_table();
     let Some(found) = if_present(mount.backend.stat(&path).await)? else {
@@ -54,6 +55,7 @@ pub(super) async fn load(pass: &Arc<Pass>, mount: &OpenMount) -> Result<(), Tran
     pass.blocking(move |pass| decode(pass, &mount, &file)).await
 }
 
+/// Reads the compressed table of owners in `file`, and stores its rows under their paths in the dataset.
 fn decode(pass: &Pass, mount: &OpenMount, file: &FsFile) -> Result<(), TransferError> {
     let damaged = |why: &dyn std::error::Error| TransferError::BadJob {
         what: format!(
@@ -77,6 +79,8 @@ fn decode(pass: &Pass, mount: &OpenMount, file: &FsFile) -> Result<(), TransferE
     collected::put(&pass.listing, &rows)
 }
 
+/// Writes the compressed table of owners into a temporary file. Returns that file, and its size and digest. `top` is
+/// the ownership of the top directory.
 fn encode(pass: &Pass, top: Option<Ownership>, lookup: Lookup) -> Result<(FsFile, File), TransferError> {
     let mut out = zstd::Encoder::new(scratch(pass)?, 0).map_err(scratch_failed)?;
     out.include_checksum(true).map_err(scratch_failed)?;

@@ -1,5 +1,5 @@
-//! Copies small new files between local directories in batches. Handing each read and write to a thread, and each file to
-//! the journal, would cost more than the system calls do.
+//! Copies small new files between local directories in batches. Handing each read and write to a thread, and each file
+//! to the journal, would cost more than the system calls do.
 //!
 //! A file in a batch goes through the same steps as a single file. If reading or writing it fails, it is handed back to
 //! be copied alone, so that errors and changing files are handled in one place.
@@ -57,7 +57,7 @@ pub(super) async fn copy(writer: &Arc<Writer>, group: Vec<Listed>) -> Result<Vec
         return Ok(group);
     }
     let mut rows = group.into_iter();
-    let mut left = Vec::new();
+    let mut to_copy_alone = Vec::new();
     while rows.len() > 0 {
         let slot = writer.pass.flow.admit(Load::File, LARGEST_FILE).await?;
         let on_thread = writer.clone();
@@ -67,21 +67,23 @@ pub(super) async fn copy(writer: &Arc<Writer>, group: Vec<Listed>) -> Result<Vec
             for row in rows.by_ref() {
                 match copy_file(&on_thread, &row, &slot).await? {
                     Some(done) => copied.push(done),
-                    None => left.push(row),
+                    None => to_copy_alone.push(row),
                 }
                 if began.elapsed() > RECORD_AFTER {
                     break;
                 }
             }
-            Ok((copied, rows, left))
+            Ok((copied, rows, to_copy_alone))
         });
         let copied;
-        (copied, rows, left) = on_one_thread(series).await?;
+        (copied, rows, to_copy_alone) = on_one_thread(series).await?;
         record(writer, copied).await?;
     }
-    Ok(left)
+    Ok(to_copy_alone)
 }
 
+/// Reads, writes and verifies one file of a batch, and returns its record. `None` means that it must be copied on its
+/// own.
 async fn copy_file(writer: &Writer, row: &Listed, slot: &Slot) -> Result<Option<DoneFile>, TransferError> {
     let Entry::File(listed) = row.entry else { return Ok(None) };
     let Ok(data) = slot.run(Step::Source, writer.pass.read(row, 0, listed.size)).await else { return Ok(None) };
@@ -107,6 +109,7 @@ async fn copy_file(writer: &Writer, row: &Listed, slot: &Slot) -> Result<Option<
     }
 }
 
+/// Records the copied files of a batch in the journal, and counts them as added.
 async fn record(writer: &Writer, copied: Vec<DoneFile>) -> Result<(), TransferError> {
     let files = copied.len() as u64;
     let bytes = copied.iter().map(|done| done.entry.totals().bytes).sum::<u64>();
