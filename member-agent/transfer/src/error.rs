@@ -348,6 +348,7 @@ fn first_paths(paths: &[RelativePath]) -> String {
     if more == 0 { first.join(", ") } else { format!("{} and {more} more", first.join(", ")) }
 }
 
+/// Names the first few missing, unexpected and different paths in one line, leaving out empty groups.
 fn mismatch(missing: &[RelativePath], extra: &[RelativePath], different: &[RelativePath]) -> String {
     [("missing", missing), ("not expected", extra), ("different", different)]
         .into_iter()

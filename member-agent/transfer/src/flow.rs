@@ -123,13 +123,17 @@ pub(crate) struct Flow {
 }
 
 impl Flow {
+    /// Creates the flow control of one copy. Its windows adapt only if `limits` allow that, one end is a store or a
+    /// relay, and neither is a file server.
     pub(crate) fn new(limits: Limits, source: End, target: End) -> Arc<Self> {
         let Limits { streams, part_size, .. } = limits;
-        let most = if matches!(source.max(target), End::Store | End::Relay) { limits.most_streams } else { None };
-        let memory = limits.memory.clamp(part_size, most.unwrap_or(streams) as u64 * part_size);
+        let most_streams =
+            if matches!(source.max(target), End::Store | End::Relay) { limits.most_streams } else { None };
+        let memory = limits.memory.clamp(part_size, most_streams.unwrap_or(streams) as u64 * part_size);
         let memory_units = memory.div_ceil(MEMORY_UNIT) as u32;
         let parts = (memory / part_size) as u32;
-        let mut windows = [FILES_PER_STREAM, 1].map(|each| Window::new(streams * each, most.map(|most| most * each)));
+        let mut windows = [FILES_PER_STREAM, 1]
+            .map(|per_stream| Window::new(streams * per_stream, most_streams.map(|most| most * per_stream)));
         if source == End::Relay {
             windows.iter_mut().for_each(Window::open_fully);
         }
@@ -144,9 +148,10 @@ impl Flow {
             memory: Arc::new(Semaphore::new(memory_units as usize)),
             memory_units,
             part_size,
-            adapts: most.is_some(),
+            adapts: most_streams.is_some(),
             ends: [source, target],
-            most_parts: streams.max(parts as usize) * if most.is_some() && target == End::Local { 2 } else { 1 },
+            most_parts: streams.max(parts as usize)
+                * if most_streams.is_some() && target == End::Local { 2 } else { 1 },
         })
     }
 
@@ -169,6 +174,7 @@ impl Flow {
     pub(crate) fn part_size(&self) -> u64 {
         let Some(parts) = self.state().windows[Load::Part as usize].throttled_limit() else { return self.part_size };
         let fitting = u64::from(self.memory_units) * MEMORY_UNIT / parts as u64;
+        // Round down to a power of two, which the hashes of parts require.
         1 << fitting.clamp(self.part_size, self.part_size * MAX_PART_GROWTH).ilog2()
     }
 
@@ -206,7 +212,8 @@ impl Flow {
         permit.map_err(|_| TransferError::Cancelled { op: "copy" })
     }
 
-    /// Waits until a transfer may start.
+    /// Waits until a transfer may start: its window has room, its memory is reserved, and enough time has passed since
+    /// the last large transfer began.
     pub(crate) async fn admit(self: &Arc<Self>, load: Load, bytes: u64) -> Result<Slot, TransferError> {
         let gate = &self.gates[load as usize];
         let mut next_start = gate.next_start.lock().await;
@@ -238,6 +245,7 @@ impl Flow {
         self.admit(Load::File, 0).await?.run(end, call).await
     }
 
+    /// How long after the start of this transfer the next large one may start.
     fn spacing(&self, load: Load, bytes: u64) -> Duration {
         let state = self.state();
         // Until the window has timed a round of transfers, space them so that eight parts start in each round trip.
@@ -251,6 +259,8 @@ impl Flow {
         signals::listen(move |signal| flow.note(end, signal), call)
     }
 
+    /// Updates the statistics with a signal from a backend: a response time, a throttled or failed request, or a wait
+    /// for a bandwidth limit.
     fn note(&self, step: Step, signal: Signal) {
         let State { accounts, ranges, .. } = &mut *self.state();
         match signal {
@@ -301,10 +311,11 @@ impl Flow {
     }
 }
 
+/// The processor time that this process has used so far, in user and kernel mode.
 fn processor_seconds() -> f64 {
-    getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| (usage.user_time() + usage.system_time()).num_microseconds())
-        as f64
-        / 1e6
+    let usage = getrusage(UsageWho::RUSAGE_SELF);
+    let microseconds = usage.map_or(0, |usage| (usage.user_time() + usage.system_time()).num_microseconds());
+    microseconds as f64 / 1e6
 }
 
 /// A transfer's place in its window, and its memory.
@@ -358,7 +369,7 @@ impl Slot {
         Ok(part.freeze())
     }
 
-    /// Calls `read` for all [`ranges`] of a part at once, and returns the results in order. Each range begins at a
+    /// Calls `read` for all [`ranges`] of a part concurrently, and returns the results in order. Each range begins at a
     /// multiple of `alignment`, and may therefore be empty. The caller times its own steps.
     pub(crate) async fn in_ranges<T, E, F>(&self, alignment: u64, read: impl Fn(u64, u64) -> F) -> Result<Vec<T>, E>
     where
@@ -366,7 +377,8 @@ impl Slot {
     {
         let flow = &self.flow;
         let began = Instant::now();
-        let may_split = flow.adapts && self.bytes >= flow.part_size && flow.ends[0] == End::Store;
+        let [source, _] = flow.ends;
+        let may_split = flow.adapts && self.bytes >= flow.part_size && source == End::Store;
         let count = if may_split { flow.state().ranges.count() } else { 1 };
         let start = |number: u64| (self.bytes * number / count).next_multiple_of(alignment).min(self.bytes);
         let reads: FuturesOrdered<_> = (0..count).map(|at| read(start(at), start(at + 1) - start(at))).collect();

@@ -47,6 +47,7 @@ impl Gate {
         Self { target, nearby_places: Vec::new(), advice: String::new(), records: None }
     }
 
+    /// Makes the gate refuse a target that overlaps one of these places. `advice` is appended to that error.
     #[must_use]
     pub fn beside(self, nearby_places: Vec<NearbyPlace>, advice: &str) -> Self {
         Self { nearby_places, advice: advice.to_owned(), ..self }
@@ -67,7 +68,8 @@ impl Gate {
     /// Checks the place, and records the claim if the work is about to write.
     ///
     /// # Errors
-    /// [`TransferError::Overlap`] and [`TransferError::NotOwner`], after which nothing has changed; or if the store fails.
+    /// [`TransferError::Overlap`] and [`TransferError::NotOwner`], after which nothing has changed; or if the store
+    /// fails.
     pub async fn open(&self, intent: Intent) -> Result<Permit, TransferError> {
         let always = self.records.as_ref().is_some_and(|records| records.token.always);
         let is_idle = intent == Intent::Nothing && !always;
@@ -90,6 +92,7 @@ impl Gate {
         Ok(Permit { gate: self.clone() })
     }
 
+    /// Returns the first nearby place that overlaps a target on a server. It may write probe files to find out.
     async fn overlapping_on_server(
         &self,
         target: &Place,

@@ -4,8 +4,8 @@
 //! because the store copied it server-side, is named by its path, size and time.
 //!
 //! Invariant: for each file of a kept version, the area has it or the copy has it at its path. A pass makes a file
-//! durable in the area before it replaces, renames or removes it, so this also holds after a crash. Empty files, links and
-//! directories need only the manifest.
+//! durable in the area before it replaces, renames or removes it, so this also holds after a crash. Empty files, links
+//! and directories need only the manifest.
 //!
 //! The hub never lets [`maintain`] and a pass or an [`import()`] work on one area together.
 

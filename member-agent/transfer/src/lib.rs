@@ -1,8 +1,9 @@
 //! Verified, resumable transfer of a dataset's tree between storage backends (⑤, applied by the reconciler).
 //!
-//! [`backend::StorageBackend`] is the backend trait, for listing, reading and writing a tree. [`scan()`] builds a manifest without
-//! reading contents; [`copy()`] makes a complete, verified copy whose manifest root equals the source's; [`Journal`]
-//! records progress, so a copy resumes after any interruption; [`BlockStore`] stores manifest blocks.
+//! [`backend::StorageBackend`] is the backend trait, for listing, reading and writing a tree. [`scan()`] builds a
+//! manifest without reading contents; [`copy()`] makes a complete, verified copy whose manifest root equals the
+//! source's; [`Journal`] records progress, so a copy resumes after any interruption; [`BlockStore`] stores manifest
+//! blocks.
 //!
 //! Deliberately absent: placement (the hub), Link rate allocation (the hub; `backend::limited` enforces it), and caches
 //! (the engine).

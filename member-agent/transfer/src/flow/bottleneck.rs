@@ -61,10 +61,12 @@ impl Accounts {
         self.bytes /= 2.0;
     }
 
-    /// Returns the bottleneck. `load` is the share of its processors that the agent uses.
+    /// Returns what limits the copy: a store that throttles, else busy processors, else the resource on which transfers
+    /// have spent most time. `load` is the share of its processors that the agent uses.
     pub(super) fn bottleneck(&self, load: f64) -> Option<Bottleneck> {
         let [source, target, hash, record] = self.steps;
         let ends = [(source, Bottleneck::Source), (target, Bottleneck::Target)];
+        // A store counts as throttling if it has throttled or failed more than one request for each 200 transfers.
         if let Some((_, store)) = ends.iter().find(|(end, _)| end.throttled > self.transfers / 200.0) {
             return Some(*store);
         }
@@ -84,8 +86,9 @@ impl Accounts {
             (Bottleneck::Processor, hash.time),
             (Bottleneck::Disk, record.time),
         ];
-        let total =
-            |name: &Bottleneck| times.iter().filter(|step| step.0 == *name).map(|step| step.1).sum::<Duration>();
+        let total = |name: &Bottleneck| {
+            times.iter().filter(|(other, _)| other == name).map(|(_, time)| *time).sum::<Duration>()
+        };
         times.iter().filter(|(_, time)| !time.is_zero()).map(|(name, _)| *name).max_by_key(total)
     }
 }

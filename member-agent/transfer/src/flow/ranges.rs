@@ -47,7 +47,8 @@ impl Ranges {
         *self = Self { resting: REST, ..Self::new(self.samples) };
     }
 
-    /// Records that a whole part was read in `count` ranges and took `time`.
+    /// Records that a whole part was read in `count` ranges and took `time`. After each round of reads, it may try
+    /// twice as many ranges, or undo a trial that did not pay.
     pub(super) fn read(&mut self, count: u64, time: Duration) {
         if count == self.count {
             self.times.push(time);

@@ -129,6 +129,7 @@ impl Window {
         self.spacing
     }
 
+    /// Counts a transfer as in flight, and returns the ticket with which its end is reported.
     pub(super) fn begin(&mut self) -> Ticket {
         self.in_flight += 1;
         self.round.most_in_flight = self.round.most_in_flight.max(self.in_flight);
@@ -137,7 +138,7 @@ impl Window {
         Ticket { round: self.round.number, connects }
     }
 
-    /// A store has throttled or failed a transfer, which stays in flight and is tried again.
+    /// Records that a store has throttled or failed a transfer, which stays in flight and is tried again.
     pub(super) fn refused(&mut self, ticket: Ticket, is_throttled: bool) {
         if ticket.round == self.round.number {
             self.round.refused += 1;
@@ -146,7 +147,7 @@ impl Window {
         }
     }
 
-    /// A transfer has ended. It has a `time` unless it failed or was throttled.
+    /// Records the end of a transfer. `time` is its duration, or `None` if it failed or was throttled.
     pub(super) fn end(&mut self, ticket: Ticket, time: Option<Duration>) {
         self.in_flight -= 1;
         if let Some(time) = time
@@ -161,6 +162,8 @@ impl Window {
         }
     }
 
+    /// Ends the round once it has enough samples, and sets the next limit: lower if the store refused too many
+    /// requests, and otherwise according to how much the transfers have slowed down.
     fn adjust(&mut self) {
         let Round { number, most_in_flight, succeeded, refused, is_throttled, time } = self.round;
         let samples = succeeded + refused;
@@ -170,10 +173,11 @@ impl Window {
         }
         self.round = Round { number: number + 1, ..Round::default() };
         let used = most_in_flight as f64;
-        let refused = refused as f64 / samples as f64;
-        if refused > TOLERATED {
+        let refused_share = refused as f64 / samples as f64;
+        if refused_share > TOLERATED {
             let smallest = if is_throttled { SMALLEST } else { self.initial.min(self.limit) };
-            self.ceiling = (used * (1.0 - refused).clamp(0.5, 0.8)).max(smallest);
+            // Shrink by the refused share, but by at least a fifth and at most a half.
+            self.ceiling = (used * (1.0 - refused_share).clamp(0.5, 0.8)).max(smallest);
             self.limit = self.ceiling;
             self.recovery = 0.0;
             self.is_ramping = false;

@@ -110,6 +110,7 @@ pub(crate) fn journal_key(location: &Location) -> String {
 
 async fn has_files(location: &Location) -> Result<bool, TransferError> {
     let mut has_files = false;
+    // The callback ends the listing at the second file.
     for_each_file(location, |_| !std::mem::replace(&mut has_files, true)).await?;
     Ok(has_files)
 }
@@ -129,6 +130,7 @@ impl Records {
         (!self.token.claim.path.is_empty()).then(|| format!("{}/{DIRECTORY}", self.storage.uri.trim_end_matches('/')))
     }
 
+    /// The path of the claim file for the copy at `path`. `None` for a copy that takes up the whole Storage.
     fn file_of(path: &str) -> Option<RelativePath> {
         if path.is_empty() {
             return None;
@@ -157,6 +159,7 @@ impl Records {
         self.first_conflict(&own).map_or(Ok(()), |(conflict, found)| Err(self.refusal(target, conflict, found)))
     }
 
+    /// Reads the claim file of the copy at `path` from the Storage.
     async fn read(&self, path: &str) -> Result<Stored, TransferError> {
         let Some(file) = Self::file_of(path) else { return Ok(Stored::Unavailable) };
         match self.backend()?.fetch(&file, MAX_BYTES).await {
@@ -190,6 +193,8 @@ impl Records {
         }
     }
 
+    /// Collects the claims that concern the copy: the stored one, those in the journal and, unless the copy is known to
+    /// be this work's own, those of nested paths.
     async fn gather(&self, target: &Location) -> Result<Seen, TransferError> {
         let stored = self.read(&self.token.claim.path).await?;
         let mut claims = Vec::from_iter(stored.claim().cloned());
@@ -271,6 +276,8 @@ impl Records {
         Ok(is_gone && !self.token.take_over && !has_files(&self.storage).await?)
     }
 
+    /// Compares the stored claim with the hub's token. If nothing conflicts, the copy exists and the work may write, it
+    /// also stores the token's claim.
     pub(super) async fn compare(&self, target: &Location) -> Result<Comparison, TransferError> {
         let _lock = self.journal.lock(&format!("claim {}", journal_key(target))).lock_owned().await;
         let seen = self.gather(target).await?;
@@ -294,12 +301,12 @@ impl Records {
     /// Writes the token's claim. Fails with [`TransferError::Changed`] if the store detects that the stored claim has
     /// changed since it was read.
     async fn write(&self, target: &Location, seen: &Seen, changes_files: bool) -> Result<(), TransferError> {
-        let own = seen.claims.iter().filter(|found| self.token.is_own(found));
+        let own_claims = seen.claims.iter().filter(|found| self.token.is_own(found));
         let claim = &self.token.claim;
-        let earlier = own.map(|found| found.changed_at).fold(claim.changed_at, u64::max);
+        let last_change = own_claims.map(|found| found.changed_at).fold(claim.changed_at, u64::max);
         let shared_with = seen.stored.claim().map(|found| self.token.other_sources(found)).unwrap_or_default();
         let claim =
-            Claim { changed_at: if changes_files { claim.counter } else { earlier }, shared_with, ..claim.clone() };
+            Claim { changed_at: if changes_files { claim.counter } else { last_change }, shared_with, ..claim.clone() };
         let changed_time = if changes_files {
             Some(jiff::Timestamp::now().as_millisecond())
         } else {
@@ -328,6 +335,7 @@ impl Records {
         self.journal.record_claim(&journal_key(target), &kept_in, &claim)
     }
 
+    /// Removes the published list of the files that `source` has in this copy.
     async fn remove_record(&self, source: &str) -> Result<(), TransferError> {
         description::files_of(&self.storage, &self.token.claim.path, source).open_in_place()?.remove_all().await
     }
@@ -404,6 +412,7 @@ impl Records {
         Ok(comparison)
     }
 
+    /// Backs up a job's journal rows in the Storage, if the Storage still has this copy's own claim.
     pub(super) async fn save_journal(&self, target: &Location, job: &str) -> Result<(), TransferError> {
         let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
         // The copy may have been removed since, or be somebody else's.
@@ -415,6 +424,8 @@ impl Records {
         }
     }
 
+    /// Restores a job's journal rows from the Storage unless the job has started, and returns whether it did. After a
+    /// failure, the partly restored rows are dropped.
     pub(super) async fn restore_journal(&self, job: &str) -> Result<bool, TransferError> {
         let _running = self.journal.lock(job).lock_owned().await;
         if self.directory().is_none() || self.journal.has_started(job)? {
@@ -452,6 +463,8 @@ impl Records {
         self.put(&own.path, &stored, Bytes::from(rest.to_string())).await.map(|_| true)
     }
 
+    /// Removes the copy's description and claim from the Storage, and the claim from the journal. If other sources
+    /// share the directory, the stored claim is left to them.
     pub(super) async fn release(&self, target: &Location) -> Result<(), TransferError> {
         let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
         if self.token.claim.is_plain() && self.leave_shared_directory().await? {
@@ -466,10 +479,9 @@ impl Records {
         let backend = self.backend()?;
         let file = Self::file_of(&self.token.claim.path);
         let paths = std::iter::successors(file, RelativePath::parent).take_while(|path| !path.is_root());
-        // Only empty directories are removed.
-        for (level, path) in
-            paths.take(if backend.capabilities().has_directories() { usize::MAX } else { 1 }).enumerate()
-        {
+        // Remove the claim file, and then the directories above it until one is not empty.
+        let levels = if backend.capabilities().has_directories() { usize::MAX } else { 1 };
+        for (level, path) in paths.take(levels).enumerate() {
             match backend.remove(&path).await {
                 Err(error) if level == 0 && error.is_transient() => return Err(error),
                 Err(_) => break,

@@ -15,11 +15,11 @@ fn locate(target: &Location) -> Option<(SourceFolder, PathBuf)> {
 }
 
 /// The mount points and types of the remembered file systems that should hold the path `real`, but do not.
-fn missing(journal: &Journal, now: &SourceFolder, real: &Path) -> Result<Vec<(String, String)>, TransferError> {
+fn missing(journal: &Journal, folder: &SourceFolder, real: &Path) -> Result<Vec<(String, String)>, TransferError> {
     let mut disks = journal.disks()?;
     disks.retain(|(mount_point, file_system)| {
-        let is_uncovered = real.starts_with(mount_point) && now.mount_point.len() < mount_point.len();
-        is_uncovered || (now.mount_point == *mount_point && now.file_system != *file_system)
+        let is_uncovered = real.starts_with(mount_point) && folder.mount_point.len() < mount_point.len();
+        is_uncovered || (folder.mount_point == *mount_point && folder.file_system != *file_system)
     });
     Ok(disks)
 }

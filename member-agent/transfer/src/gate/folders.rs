@@ -34,8 +34,8 @@ const RESOLVE_LIMIT: Duration = Duration::from_secs(5);
 /// The most links that are followed in one path, as in the kernel.
 const MAX_LINKS: usize = 40;
 
-/// The mount points whose file systems have not answered an earlier call yet. They are not asked again, because each call
-/// would block another thread.
+/// The mount points whose file systems have not answered an earlier call yet. They are not asked again, because each
+/// call would block another thread.
 #[derive(Default)]
 struct StalledMounts(Mutex<BTreeSet<PathBuf>>);
 
@@ -63,6 +63,8 @@ impl Mounts {
         above.max_by_key(|line| line.directory.as_os_str().len())
     }
 
+    /// Identifies a resolved path independently of where it is mounted: by its server, or by this boot and its device,
+    /// and by its path within that file system.
     fn place(&self, real: &Path) -> Place {
         let (server, path) = match self.holding(real) {
             Some(line) => {
@@ -105,7 +107,8 @@ fn resolve(path: &Path) -> PathBuf {
     real
 }
 
-/// [`resolve`], or the path as it is spelt if its file system does not answer.
+/// Resolves the links in a path on a blocking thread. Returns the path unchanged if its file system does not answer in
+/// time.
 async fn resolve_in_time(mounts: &Mounts, path: PathBuf, context: &TransferContext) -> PathBuf {
     let stalled = context.state::<StalledMounts>();
     let mount_point = mounts.holding(&path).map(|line| line.directory.clone()).unwrap_or_default();

@@ -54,6 +54,8 @@ pub(super) enum Step {
     RememberSeparate,
 }
 
+/// Returns whether a target overlaps a nearby place if the `answers` so far decide that, and otherwise the next
+/// question to ask.
 pub(super) fn next_step(pair: &Pair, answers: &Answers) -> Step {
     match pair.by_name {
         Overlap::Yes => return Step::Overlapping,

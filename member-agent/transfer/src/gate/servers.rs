@@ -1,9 +1,9 @@
-//! Asks the servers whether a target and a nearby place are in the same store. [`super::overlap`] chooses the questions and
-//! draws the conclusion.
+//! Asks the servers whether a target and a nearby place are in the same store. [`super::overlap`] chooses the questions
+//! and draws the conclusion.
 //!
-//! A probe is an empty file that is written through the target's address and looked for through the nearby place's. It goes
-//! into Fluvial's own directory of the Storage. If the nearby place's credentials cannot read there, it goes into the
-//! directory that both places would share, under a name that listings leave out.
+//! A probe is an empty file that is written through the target's address and looked for through the nearby place's. It
+//! goes into Fluvial's own directory of the Storage. If the nearby place's credentials cannot read there, it goes into
+//! the directory that both places would share, under a name that listings leave out.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -24,7 +24,8 @@ use crate::open::probe;
 
 /// How long a nearby place's server may take to answer. A server that is gone must not delay the copy that replaces it.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long passes rely on the result that two places are separate. It expires because a name may move to another server.
+/// How long passes rely on the result that two places are separate. It expires because a name may move to another
+/// server.
 const MEMORY: Duration = Duration::from_hours(1);
 /// How long passes skip the probe of a server that has not answered.
 const SILENCE: Duration = Duration::from_mins(1);
@@ -53,6 +54,8 @@ pub(super) struct Prober<'a> {
 }
 
 impl Prober<'_> {
+    /// Whether the target overlaps one nearby place. It asks the servers the questions that `next_step` chooses, and
+    /// caches a result that the places are separate.
     pub(super) async fn overlaps(&self, reach: &Reach) -> Result<bool, TransferError> {
         let (other, keys) = match reach {
             Reach::Open(location) => (location.place(), Some(location)),
@@ -106,15 +109,8 @@ impl Prober<'_> {
             if matches!(ours.remove(&name).await, Err(TransferError::Denied { .. })) {
                 continue;
             }
-            match ours
-                .put(
-                    &name,
-                    &File { size: 0, mtime_ns: 0, mode: 0o644, digest: None },
-                    &Attributes::default(),
-                    Bytes::new(),
-                )
-                .await
-            {
+            let empty_file = File { size: 0, mtime_ns: 0, mode: 0o644, digest: None };
+            match ours.put(&name, &empty_file, &Attributes::default(), Bytes::new()).await {
                 Err(error) if error.is_transient() => return Err(error),
                 Err(_) => continue,
                 Ok(_) => {}
@@ -142,9 +138,11 @@ impl Prober<'_> {
         Ok(self.resolved(&self.place.path).await?.is_nested_with(&self.resolved(&other.path).await?))
     }
 
+    /// Asks the target's SSH server to resolve the links in a path.
     async fn resolved(&self, path: &str) -> Result<Place, TransferError> {
         let location = at(self.location, path);
-        let path = Sftp::open(&location, location.split()?.1)?.real_path().await?;
+        let (_, after_scheme) = location.split()?;
+        let path = Sftp::open(&location, after_scheme)?.real_path().await?;
         Ok(Place { path, ..self.place.clone() })
     }
 }
@@ -161,8 +159,8 @@ fn at(location: &Location, path: &str) -> Location {
     Location { uri: format!("{scheme}://{authority}{path}"), selection: Box::default(), ..location.clone() }
 }
 
-/// Whether two places have the same server name, or names that resolve to a common address. Clouds serve many accounts from
-/// one address, so the server of a bucket is resolved only if its name includes a port.
+/// Whether two places have the same server name, or names that resolve to a common address. Clouds serve many accounts
+/// from one address, so the server of a bucket is resolved only if its name includes a port.
 async fn have_one_address(one: &Place, other: &Place) -> bool {
     async fn addresses(place: &Place) -> Vec<SocketAddr> {
         let host = place.server.split('/').next().unwrap_or_default();

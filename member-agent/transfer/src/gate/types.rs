@@ -26,7 +26,7 @@ pub enum Reach {
 pub enum Intent {
     /// Change nothing. The gate makes only the checks that need no request.
     Nothing,
-    /// Tell a user what would change. Nothing is written, not even a probe.
+    /// Show a user what would change. Nothing is written, not even a probe.
     Plan,
     /// Write a new copy to an empty place.
     Create,

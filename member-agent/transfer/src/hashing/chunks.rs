@@ -36,6 +36,8 @@ pub struct Chunker {
 }
 
 impl Chunker {
+    /// Prepares to cut the range of `request` into chunks.
+    ///
     /// # Errors
     /// If a size in the request is out of range.
     pub fn new(request: ChunkRequest) -> Result<Self, TransferError> {
@@ -67,6 +69,7 @@ impl Chunker {
         blocking(move || Ok(Some((self.cut(&data), self)))).await
     }
 
+    /// Cuts the next bytes of the range into chunks, and advances the range past them.
     fn cut(&mut self, data: &[u8]) -> Chunks {
         let average = self.request.average_size as usize;
         let is_last = self.request.range.start + data.len() as u64 == self.request.range.end;
@@ -74,6 +77,7 @@ impl Chunker {
         let mut used = 0;
         for cut in FastCDC::new(data, average / SPREAD, average, average * SPREAD) {
             let end = cut.offset + cut.length;
+            // The last chunk may end only because the data does, so the next step reads it again.
             if end == data.len() && !is_last {
                 break;
             }
@@ -106,7 +110,7 @@ impl Chunker {
     }
 }
 
-/// Cuts a whole range.
+/// Reads the whole range of a request, and cuts it into content-defined chunks.
 pub async fn read_chunks(backend: &dyn Reader, request: &ChunkRequest) -> Result<Chunks, TransferError> {
     let mut all = Chunks::default();
     let mut chunker = Chunker::new(request.clone())?;

@@ -86,6 +86,8 @@ impl Check<'_> {
         RelativePath::parse(format!("{}/{name}", self.directory).trim_end_matches('/')).expect("the names are plain")
     }
 
+    /// Records a failed call. The store counts as unusable if its bucket is missing, or if it is unreachable or refuses
+    /// the credentials before any call has worked.
     fn record(&mut self, call: Call, error: &TransferError) {
         let is_denied = matches!(error, TransferError::Denied { .. });
         let has_answered = self.results.iter().any(|(_, outcome, _)| *outcome == Outcome::Ok);
@@ -97,8 +99,9 @@ impl Check<'_> {
         self.results.push((call, if is_denied { Outcome::Denied } else { Outcome::Failed }, chain(error)));
     }
 
-    fn supports(&mut self, call: Call, does: bool) {
-        self.results.push((call, if does { Outcome::Ok } else { Outcome::Unsupported }, String::new()));
+    /// Records that a call works, or that the store does not support it.
+    fn supports(&mut self, call: Call, is_supported: bool) {
+        self.results.push((call, if is_supported { Outcome::Ok } else { Outcome::Unsupported }, String::new()));
     }
 
     fn late(&self) -> TransferError {
@@ -128,6 +131,7 @@ impl Check<'_> {
         result.ok()
     }
 
+    /// Tries listing, writing, replacing, reading, copying, attributes and multipart uploads, in that order.
     async fn run(&mut self) {
         let backend = self.backend;
         let file = self.file;
@@ -165,6 +169,7 @@ impl Check<'_> {
         }
     }
 
+    /// Checks that the written file can be looked up, and that a range of it reads back correctly.
     async fn read(&mut self, path: &RelativePath, tag: &Tag) -> bool {
         let backend = self.backend;
         let read = Box::pin(async {
@@ -284,12 +289,14 @@ impl Check<'_> {
         left
     }
 
+    /// The outcome and the message of a call: its first result that is not `Ok`, if it has one.
     fn outcome(&self, call: Call) -> (Outcome, &str) {
-        let results = self.results.iter().filter(|result| result.0 == call);
+        let results = self.results.iter().filter(|(other, ..)| *other == call);
         let worst = results.min_by_key(|(_, outcome, _)| *outcome == Outcome::Ok);
         worst.map_or((Outcome::Skipped, "an earlier call did not work"), |(_, outcome, message)| (*outcome, message))
     }
 
+    /// Builds the report's line for each call, with the permission that a denied call needs in this cloud.
     fn calls(&self, scheme: &str) -> Vec<CheckedCall> {
         let line = |&(call, name, permissions): &(Call, &str, [&str; 4])| {
             let (outcome, message) = self.outcome(call);

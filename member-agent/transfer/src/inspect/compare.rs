@@ -101,6 +101,7 @@ pub async fn compare_sources(
     blocking(move || Ok((changes, listing.store_report(&blocks)?))).await
 }
 
+/// Reports a file that differs, and adds it to `count`.
 fn note(listing: &Listing, path: &RelativePath, reason: FileReason, count: &mut u64) -> Result<(), TransferError> {
     *count += 1;
     listing.report(&ReportedFile::new(path, reason, ""))
@@ -118,7 +119,7 @@ fn by_listing(
     let mut changes = Changes::default();
     let mut added = 0;
     let mut page = Vec::new();
-    let mut new = |row: Listed| match row.entry {
+    let mut report_added = |row: Listed| match row.entry {
         Entry::Directory { .. } => Ok(()),
         _ if raw_keys::is_raw(&row.path) => Ok(()),
         _ => note(listing, &row.path, FileReason::Added, &mut added),
@@ -129,7 +130,7 @@ fn by_listing(
         if entry.is_directory() {
             continue;
         }
-        let Some(row) = rows.seek_past(&path, &mut new)?.filter(|row| !row.entry.is_directory()) else {
+        let Some(row) = rows.seek_past(&path, &mut report_added)?.filter(|row| !row.entry.is_directory()) else {
             if !is_unlisted(listing, &path)? {
                 note(listing, &path, FileReason::Removed, &mut changes.removed)?;
             }
@@ -139,10 +140,10 @@ fn by_listing(
         let detail = details[row.mount];
         let expected = Listed { entry, ..row.clone() };
         let has_revision = |tag: &Tag| !tag.0.is_empty() && *tag == row.revision(detail);
-        if done
+        let is_unchanged = done
             .flatten()
-            .is_some_and(|done| is_recorded_as(&done.entry, &expected.entry) && has_revision(&done.source_tag))
-        {
+            .is_some_and(|done| is_recorded_as(&done.entry, &expected.entry) && has_revision(&done.source_tag));
+        if is_unchanged {
             changes.unchanged += 1;
         } else if row.size() == expected.size() {
             page.push(expected);
@@ -154,7 +155,7 @@ fn by_listing(
         }
     }
     while let Some(row) = rows.next()? {
-        new(row)?;
+        report_added(row)?;
     }
     unsure.put(&page)?;
     Ok(Changes { added, ..changes })

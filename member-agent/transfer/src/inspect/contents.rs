@@ -76,6 +76,7 @@ pub async fn compare(
     .await
 }
 
+/// Adds the files that only the target has to the report of the source's listing.
 fn report_extra(source: &Listing, target: &Listing) -> Result<(), TransferError> {
     let mut at_source = Rows::of(source);
     let mut at_target = Rows::of(target);
@@ -105,8 +106,8 @@ fn report_extra(source: &Listing, target: &Listing) -> Result<(), TransferError>
     })
 }
 
-/// The entry of a listing that stands for the other tree's file or raw key at `path`. An object is a raw key only in the
-/// tree that has a directory of its name, and an empty marker may be a real directory in the other store.
+/// The entry of a listing that stands for the other tree's file or raw key at `path`. An object is a raw key only in
+/// the tree that has a directory of its name, and an empty marker may be a real directory in the other store.
 fn counterpart(listing: &Listing, path: &RelativePath, size: u64) -> Result<Option<Listed>, TransferError> {
     let file_at = |path: &RelativePath| Ok(listing.get(path)?.filter(|row| !row.entry.is_directory()));
     if let Some(file) = file_at(path)? {
@@ -121,7 +122,8 @@ fn counterpart(listing: &Listing, path: &RelativePath, size: u64) -> Result<Opti
     }
 }
 
-/// Why the target does not have this file or link of the source at `path`, or why that is unknown.
+/// Compares a file or link of the source with the target's entry at `path`. Returns a row for the report if they differ
+/// or cannot be compared.
 async fn difference(
     source: &Tree<'_>,
     target: &Tree<'_>,
@@ -162,6 +164,7 @@ enum Contents {
 }
 
 impl Tree<'_> {
+    /// Reads an entry, and returns its digest, or its target if it is a link.
     async fn contents(&self, row: &Listed) -> Result<Contents, TransferError> {
         if let Entry::Symlink { target } = &row.entry {
             return Ok(Contents::Link(target.clone()));

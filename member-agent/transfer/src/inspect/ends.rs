@@ -99,22 +99,25 @@ fn is_home(path: &Path) -> bool {
     std::env::var_os("HOME").map(PathBuf::from).into_iter().chain(of_account).any(|home| real_path(&home) == path)
 }
 
+/// Examines a target folder on this machine. Fails unless the folder, or its nearest existing ancestor, is a writable
+/// directory.
 fn folder(path: &Path) -> Result<Target, String> {
     let is_missing = |path: &Path| path.metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
     let is_file = path.is_file();
     let nearest = path.ancestors().skip(usize::from(is_file)).find(|path| !is_missing(path)).unwrap_or(path);
-    let found = nearest.metadata().map_err(|error| format!("{}: {error}", nearest.display()))?;
+    let nearest_metadata = nearest.metadata().map_err(|error| format!("{}: {error}", nearest.display()))?;
     match writable(nearest) {
-        _ if !found.is_dir() => return Err(format!("{} is not a directory", nearest.display())),
+        _ if !nearest_metadata.is_dir() => return Err(format!("{} is not a directory", nearest.display())),
         Ok(()) => {}
         // The copy of a read-only directory is read-only too. A pass makes it writable while it works.
-        Err(Errno::EACCES) if nearest == path && found.uid() == geteuid().as_raw() => {}
+        Err(Errno::EACCES) if nearest == path && nearest_metadata.uid() == geteuid().as_raw() => {}
         Err(error) => return Err(format!("{} is not writable: {}", nearest.display(), error.desc())),
     }
-    let has_room =
-        |parent: &Path| writable(parent).is_ok() && parent.metadata().is_ok_and(|above| above.dev() == found.dev());
+    let is_writable_on_same_disk = |parent: &Path| {
+        writable(parent).is_ok() && parent.metadata().is_ok_and(|above| above.dev() == nearest_metadata.dev())
+    };
     let parent = path.parent().filter(|parent| parent.parent().is_some() && !is_home(path));
-    let may_use_parent = parent.is_some_and(|parent| nearest != path || has_room(parent));
+    let may_use_parent = parent.is_some_and(|parent| nearest != path || is_writable_on_same_disk(parent));
     Ok(Target { is_file, may_be_file: nearest != path, may_use_parent })
 }
 

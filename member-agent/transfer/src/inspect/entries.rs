@@ -44,7 +44,7 @@ impl Entries {
         .await
     }
 
-    /// Some of the entries after `after`; none at the end.
+    /// Returns the next page of entries after `after`. An empty page marks the end.
     pub async fn page(&self, mut after: Option<RelativePath>) -> Result<Vec<Listed>, TransferError> {
         let listing = self.listing.clone();
         let is_recursive = self.is_recursive;
@@ -62,6 +62,7 @@ impl Entries {
     }
 }
 
+/// Lists only the top level of a bucket into `listing`.
 async fn list_top(bucket: &Objects, listing: &Listing) -> Result<(), TransferError> {
     let mut token = String::new();
     loop {

@@ -53,6 +53,8 @@ async fn any_file(backend: &dyn Reader) -> Result<Option<RelativePath>, Transfer
     }
 }
 
+/// Returns the copy with one file that it still has, if any. The file from the last check is tried first, which saves a
+/// listing.
 async fn check_copy(storage: &Location, root: &dyn Reader, copy: CheckedCopy) -> Result<CheckedCopy, TransferError> {
     let known = copy.file.as_ref().map(|file| format!("{}/{file}", copy.path));
     if let Some(path) = known.and_then(|path| RelativePath::parse(path.trim_start_matches('/')).ok()) {

@@ -1,6 +1,8 @@
-//! Finds the copies in a Storage by their claims and descriptions, and compares them with their manifests. Nothing is written.
+//! Finds the copies in a Storage by their claims and descriptions, and compares them with their manifests. Nothing is
+//! written.
 //!
-//! Invariant: manifests from a Storage are untrusted, and are walked only after [`check_manifests`] has bounded their size.
+//! Invariant: manifests from a Storage are untrusted, and are walked only after [`check_manifests`] has bounded their
+//! size.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
@@ -75,9 +77,9 @@ pub async fn candidates(storage: &Location) -> Result<Vec<Candidate>, TransferEr
             && description::is_key(key)
             && let Some(series) = Series::parse(series)
         {
-            let known = &mut found.entry(key.to_owned()).or_default().series;
-            if known.len() < MAX_SERIES {
-                known.push(series);
+            let known_series = &mut found.entry(key.to_owned()).or_default().series;
+            if known_series.len() < MAX_SERIES {
+                known_series.push(series);
             }
         }
         found.len() <= MAX_COPIES
@@ -91,6 +93,7 @@ pub async fn candidates(storage: &Location) -> Result<Vec<Candidate>, TransferEr
     Ok(found)
 }
 
+/// The blocks that a manifest node refers to: an index's children, or the subdirectories of a page.
 fn references(node: &Node) -> Vec<BlockRef> {
     match node {
         Node::Index { children, .. } => children.iter().map(|child| child.block).collect(),
@@ -105,7 +108,7 @@ fn references(node: &Node) -> Vec<BlockRef> {
 pub fn check_manifests(roots: &[Root], blocks: &BlockStore) -> Result<Vec<Totals>, String> {
     let get = blocks.getter();
     let mut totals = HashMap::new();
-    let mut said = HashSet::new();
+    let mut claimed_totals = HashSet::new();
     let mut waiting: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
     let mut entries: u64 = 0;
     while let Some(hash) = waiting.pop() {
@@ -118,22 +121,22 @@ pub fn check_manifests(roots: &[Root], blocks: &BlockStore) -> Result<Vec<Totals
             entries += page.len() as u64;
         }
         totals.insert(hash, node.totals());
-        waiting.extend(
-            references(&node)
-                .into_iter()
-                .filter(|block| said.insert((block.hash, block.totals)))
-                .map(|block| block.hash),
-        );
+        for block in references(&node) {
+            if claimed_totals.insert((block.hash, block.totals)) {
+                waiting.push(block.hash);
+            }
+        }
     }
-    if let Some((hash, _)) = said.iter().find(|(hash, sums)| totals.get(hash) != Some(sums)) {
+    if let Some((hash, _)) = claimed_totals.iter().find(|(hash, sums)| totals.get(hash) != Some(sums)) {
         return Err(format!("block {hash} of its manifests has other totals than its parent says"));
     }
     let totals: Vec<Totals> = roots.iter().map(|root| totals.get(&root.block()).copied().unwrap_or_default()).collect();
-    let most = entries.saturating_mul(MAX_SHARING).saturating_add(MAX_SHARED_ENTRIES);
-    if totals.iter().any(|sum| sum.files.saturating_add(sum.dirs) > most) {
-        return Err(format!("its manifests repeat {entries} entries more than {most} times in all"));
+    let max_entries = entries.saturating_mul(MAX_SHARING).saturating_add(MAX_SHARED_ENTRIES);
+    if totals.iter().any(|sum| sum.files.saturating_add(sum.dirs) > max_entries) {
+        return Err(format!("its manifests repeat {entries} entries more than {max_entries} times in all"));
     }
-    // Reading every entry once shows whether the blocks form a tree. A link may point anywhere, since nothing follows it.
+    // Reading every entry once shows whether the blocks form a tree. A link may point anywhere, since nothing follows
+    // it.
     let invalid = |error: ReadError| fluvial_base::causes::chain(&error);
     let Some((own, kept)) = roots.split_first() else { return Ok(totals) };
     walk(*own, get.clone()).try_for_each(|found| found.map(drop).map_err(invalid))?;

@@ -25,11 +25,12 @@ pub async fn compare_versions(
         let failed = |source| TransferError::Manifest { op: "compare two versions", source };
         while let Some(difference) = differences.next(&get).map_err(failed)? {
             let Some(reason) = reason_for(&difference.change) else { continue };
-            *match reason {
+            let counter = match reason {
                 FileReason::Added => &mut changes.added,
                 FileReason::Removed => &mut changes.removed,
                 _ => &mut changes.changed,
-            } += 1;
+            };
+            *counter += 1;
             report.report(&ReportedFile::new(&difference.path, reason, ""))?;
         }
         Ok((changes, report.store_report(&blocks)?))
@@ -37,6 +38,8 @@ pub async fn compare_versions(
     .await
 }
 
+/// Classifies a difference between two manifests as an added, removed or changed file. `None` if it concerns only
+/// directories or metadata. Without both digests, a changed time counts as a change.
 fn reason_for(change: &Change) -> Option<FileReason> {
     match change {
         Change::Added(entry) => (!entry.is_directory()).then_some(FileReason::Added),

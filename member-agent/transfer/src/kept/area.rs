@@ -16,7 +16,8 @@ use crate::hashing::digest::has_contents;
 use crate::records::listing::{Listed, Listing, OpenMount};
 use crate::{Location, TransferError, read_digest};
 
-/// How many files pass through the agent at once. Each holds one part in memory, in addition to the memory of the pass.
+/// How many files pass through the agent at the same time. Each holds one part in memory, in addition to the memory of
+/// the pass.
 const BUFFERS: usize = 4;
 
 /// How a file of a directory gets into the area.
@@ -173,7 +174,7 @@ impl Area {
         Ok(to.copy_proven((from, &source), &wanted.name(), &wanted.file).await?.is_some())
     }
 
-    /// Copies inside the store, or else through this process.
+    /// Copies a file into the area under `name`: server-side if possible, and otherwise through this process.
     async fn copy(
         &self,
         from: &dyn Reader,

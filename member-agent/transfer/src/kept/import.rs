@@ -104,6 +104,8 @@ pub fn covered_by(root: Root, base: Root, blocks: &BlockStore) -> Result<Option<
     blocks.in_batches(|put| build_covered(root, base, blocks, put))
 }
 
+/// Builds the manifest of `root` with the digests from `base`, passing its blocks to `put`. Returns `None` if `base`
+/// lacks one of its files.
 fn build_covered(
     root: Root,
     base: Root,
@@ -116,16 +118,16 @@ fn build_covered(
     for entry in walk(root, blocks.getter()) {
         let (path, mut entry) = entry.map_err(unreadable)?;
         if let Entry::File(file) = &mut entry {
-            let there = loop {
-                let Some((at, there)) = present.next().transpose().map_err(unreadable)? else { break None };
-                match at.cmp(&path) {
+            let in_base = loop {
+                let Some((base_path, in_base)) = present.next().transpose().map_err(unreadable)? else { break None };
+                match base_path.cmp(&path) {
                     Ordering::Less => {}
-                    Ordering::Equal => break Some(there),
+                    Ordering::Equal => break Some(in_base),
                     Ordering::Greater => break None,
                 }
             };
-            match there {
-                Some(Entry::File(there)) if is_same(file, &there) => file.digest = there.digest,
+            match in_base {
+                Some(Entry::File(in_base)) if is_same(file, &in_base) => file.digest = in_base.digest,
                 _ => return Ok(None),
             }
         }
@@ -134,9 +136,11 @@ fn build_covered(
     tree.finish().map(Some).map_err(built)
 }
 
-fn is_same(wanted: &File, there: &File) -> bool {
+/// Whether a file of a copy is the wanted one: by digest or, if the wanted file has none, by size and time. The copy's
+/// file must have a digest.
+fn is_same(wanted: &File, in_base: &File) -> bool {
     match wanted.digest {
-        Some(digest) => there.digest == Some(digest),
-        None => there.digest.is_some() && (wanted.size, wanted.mtime_ns) == (there.size, there.mtime_ns),
+        Some(digest) => in_base.digest == Some(digest),
+        None => in_base.digest.is_some() && (wanted.size, wanted.mtime_ns) == (in_base.size, in_base.mtime_ns),
     }
 }

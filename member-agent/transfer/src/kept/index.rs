@@ -1,4 +1,5 @@
-//! Scratch tables on disk: the files of the kept versions, and the digests that this run has stored. Calls block the thread.
+//! Scratch tables on disk: the files of the kept versions, and the digests that this run has stored. Calls block the
+//! thread.
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -30,6 +31,7 @@ impl Needed {
     }
 }
 
+/// Whether an area would store two entries of one path under different names, as it does if only one has a digest.
 pub(super) fn has_other_key(base: &Entry, wanted: &Entry) -> bool {
     base.digest() != wanted.digest() || has_other_contents(base, wanted)
 }
@@ -92,6 +94,8 @@ impl Index {
         Ok(listing)
     }
 
+    /// Calls `visit` with pages of the non-empty files of `root`. Given a `base`, it visits only the files that `base`
+    /// lacks or that `differs` selects.
     fn visit_files(
         &self,
         root: Root,
@@ -141,7 +145,8 @@ impl Index {
         })
     }
 
-    /// [`Self::needed_at`] for versions that have not been added, from their manifests.
+    /// Returns the keys of the files that these versions have at a path. It reads their manifests, so they need not be
+    /// indexed.
     pub(super) fn look_up(&self, roots: &[Root], path: &RelativePath) -> Result<Needed, TransferError> {
         let mut needed = Needed::default();
         for root in roots {

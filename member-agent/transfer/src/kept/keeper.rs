@@ -18,7 +18,7 @@ use crate::records::journal::DoneFile;
 use crate::records::listing::{Listed, Listing};
 use crate::{BlockStore, Location, TransferError};
 
-/// How many files of an area are processed at once.
+/// How many files of an area are processed concurrently.
 pub(super) const CONCURRENT_FILES: usize = 16;
 /// After this many lookups in manifests, a run indexes all their files instead.
 const MAX_LOOKUPS: usize = 1000;
@@ -217,7 +217,8 @@ impl Keeper {
         self.first_missing_of((root, base), has_other_contents, has).await
     }
 
-    /// Like [`Self::first_missing`], for the files that `differs` selects by their entries in `base` and in `root`.
+    /// Goes through the files of `root` that `base` lacks or that `differs` selects, and returns the path of the first
+    /// for which `has` is false.
     pub(super) async fn first_missing_of<'a>(
         &self,
         (root, base): (Root, Root),
@@ -228,12 +229,12 @@ impl Keeper {
         let differences = blocking(move || index.differences(root, base, differs)).await?;
         let mut page = differences.page(None)?;
         while let Some(last) = page.last() {
-            let ask = |row: &Listed| match Wanted::of(row) {
+            let check = |row: &Listed| match Wanted::of(row) {
                 Some(wanted) => has(row.clone(), wanted),
                 None => std::future::ready(Ok(false)).boxed(),
             };
-            let questions: Vec<_> = page.iter().map(ask).collect();
-            let answers = stream::iter(questions).buffered(CONCURRENT_FILES).try_collect::<Vec<bool>>().boxed();
+            let checks: Vec<_> = page.iter().map(check).collect();
+            let answers = stream::iter(checks).buffered(CONCURRENT_FILES).try_collect::<Vec<bool>>().boxed();
             if let Some(at) = answers.await?.iter().position(|has| !has) {
                 return Ok(Some(page[at].path.to_string()));
             }

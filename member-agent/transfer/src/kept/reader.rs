@@ -1,4 +1,5 @@
-//! A kept version as a read-only backend: its manifest gives the listing and the metadata, and the area or the copy the bytes.
+//! A kept version as a read-only backend: its manifest gives the listing and the metadata, and the area or the copy the
+//! bytes.
 //!
 //! A pass may run meanwhile. It saves a file in the area before replacing it, so a reader first notes the file's tag at
 //! the copy, then looks in the area, and reads from the copy only with that tag. To detect other writers, the digest is
@@ -135,6 +136,7 @@ impl KeptVersion {
         TransferError::Changed { backend: self.name.clone(), path: path.to_string() }
     }
 
+    /// Looks a path up in the version's manifest, fetching missing blocks as they are needed. The result is cached.
     async fn entry(&self, path: &RelativePath) -> Result<Entry, TransferError> {
         let look_up = async {
             let mut fetched = None;
@@ -143,6 +145,7 @@ impl KeptVersion {
                 let at = path.clone();
                 let get = self.blocks.getter();
                 match blocking(move || Ok(lookup(root, &at, &get))).await? {
+                    // A block that is still missing after it was fetched is an error, which ends the loop.
                     Err(ReadError::Missing { block }) if fetched.replace(block) != Some(block) => {
                         self.fetcher.block(block).await?;
                     }
@@ -162,9 +165,12 @@ impl KeptVersion {
         }
     }
 
+    /// Finds the backend and the object that hold this version of a file: the area if it has the file, and otherwise
+    /// the copy.
     pub(crate) async fn locate(&self, path: &RelativePath) -> Result<Place, TransferError> {
         let file = self.file(path).await?;
         let fits = |found: &Found| found.entry.totals().bytes == file.size;
+        // Look at the copy before the area. A concurrent pass saves a file in the area before it replaces it.
         let in_copy = file_at(&*self.copy, path).await;
         if let Some(found) = file_at(&*self.area, &Wanted::at(path, file).name()).await?.filter(fits)
             && (!self.is_damaged || self.has_contents(&*self.area, &found, &file).await?)
@@ -187,6 +193,7 @@ impl KeptVersion {
         }
     }
 
+    /// Reads a file for its digest. The hasher is cached, so a call that was cancelled is continued by the next.
     async fn digest_of(&self, place: &dyn Reader, Found { path, tag, entry }: &Found) -> Result<Digest, TransferError> {
         let key = (path.clone(), tag.clone());
         let size = entry.totals().bytes;
@@ -199,12 +206,14 @@ impl KeptVersion {
             }
             let data = place.read(path, Some(tag), offset, HASH_STEP.min(size - offset)).await;
             let data = data.map_err(|error| if has_moved(&error) { self.changed(path) } else { error })?;
+            // An empty read means that the file is shorter than it should be.
             if blocking(move || Ok(hasher.update(&data).count())).await? == offset {
                 return Err(self.lost(path));
             }
         }
     }
 
+    /// Reads a range of a file from wherever it is, and locates the file again if a pass has moved it meanwhile.
     async fn read_range(&self, path: &RelativePath, offset: u64, length: u64) -> Result<Bytes, TransferError> {
         for _ in 0..ATTEMPTS {
             let (backend, found) = match self.places.get_or_insert_async(path, self.locate(path)).await {
