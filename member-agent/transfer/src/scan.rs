@@ -35,9 +35,9 @@ use crate::records::listing::scope::MAX_CHANGES;
 use crate::records::listing::{Listed, Listing, OpenMount, PAGE, Rows, tag_in};
 use crate::{BlockStore, TransferError};
 
-/// The flow control for metadata requests: 32 run at once at the start, and up to 256 later.
+/// The flow control for metadata requests: 32 run concurrently at the start, and up to 256 later.
 const LOOKUPS: Limits = Limits { streams: 8, most_streams: Some(64), memory: 32 << 20, part_size: 1 << 20 };
-/// How many files are read at once to compute their digests.
+/// How many files are read concurrently to compute their digests.
 const CONCURRENT_READS: usize = 32;
 
 /// A listed entry, and what the previous scan found at its path.
@@ -130,8 +130,8 @@ pub fn scan<'a>(
     .boxed()
 }
 
-/// Like [`scan()`]. If `stops_after` is given, a sync will list and read the files anyway. The scan then stops after that
-/// many files, and returns only the totals instead of requesting each object's metadata.
+/// Like [`scan()`]. If `stops_after` is given, a sync will list and read the files anyway. The scan then stops after
+/// that many files, and returns only the totals instead of requesting each object's metadata.
 pub fn scan_or_list<'a>(
     mounts: &'a [OpenMount],
     blocks: &'a BlockStore,
@@ -366,7 +366,7 @@ impl Scanner<'_> {
             let page = blocking(move || {
                 let page = listing.page(cursor.as_ref())?;
                 let mut done = Vec::new();
-                let mut open = Vec::new();
+                let mut to_look_up = Vec::new();
                 let Some(last) = page.last().map(|row| row.path.clone()) else { return Ok(None) };
                 let mut known = previous.as_ref().map(|previous| Rows::after(previous, cursor));
                 for mut row in page {
@@ -387,15 +387,15 @@ impl Scanner<'_> {
                     }
                     match without_request(detail, asks, row, known) {
                         Ok(row) => done.push(row),
-                        Err(pair) => open.push(pair),
+                        Err(pair) => to_look_up.push(pair),
                     }
                 }
-                written.put(&done).map(|()| Some((last, open)))
+                written.put(&done).map(|()| Some((last, to_look_up)))
             });
-            let Some((last, open)) = page.await? else { break };
+            let Some((last, to_look_up)) = page.await? else { break };
             after = Some(last);
-            if !open.is_empty() {
-                let lookups: Vec<_> = open.into_iter().map(|pair| self.describe(&listed, *pair)).collect();
+            if !to_look_up.is_empty() {
+                let lookups: Vec<_> = to_look_up.into_iter().map(|pair| self.describe(&listed, *pair)).collect();
                 let rows: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;
                 let described = described.clone();
                 blocking(move || described.put(&rows.into_iter().flatten().collect::<Vec<_>>())).await?;
@@ -404,7 +404,8 @@ impl Scanner<'_> {
         blocking(move || described.add_report_of(&listed).map(|()| described)).await
     }
 
-    /// A listed entry with all its metadata; `None` if it has vanished.
+    /// Completes the metadata of one listed entry. Returns `None` if it has vanished. An entry that has changed or
+    /// cannot be read is returned with an empty tag.
     async fn describe(&self, listed: &Listing, (mut row, known): Pair) -> Result<Option<Listed>, TransferError> {
         let revision = row.revision(self.mounts[row.mount].backend.source_detail());
         match Box::pin(self.look_up(&mut row, known)).await {
@@ -421,6 +422,8 @@ impl Scanner<'_> {
         Ok(Some(Listed { tag: Tag(String::new()), ..row }))
     }
 
+    /// Fetches the metadata that a row lacks. A file with the same size and time as `known`, from the last scan, keeps
+    /// its digest if its tag is unchanged, and may otherwise be read for a new one.
     async fn look_up(&self, row: &mut Listed, known: Option<Listed>) -> Result<(), TransferError> {
         let mount = &self.mounts[row.mount];
         let backend = &*mount.backend;

@@ -40,7 +40,7 @@ const DELETED_AT_ONCE: usize = 4096;
 /// The subdirectory for temporary listings.
 const SCRATCH: &str = "scratch";
 /// The subdirectory for the listings that scans keep, and how long an unused listing stays. They expire because the
-/// agent is not told when a dataset is deleted.
+/// agent is not notified when a dataset is deleted.
 const SCANS: &str = "scans";
 const SCAN_LIFETIME: Duration = Duration::from_hours(180 * 24);
 
@@ -100,7 +100,7 @@ impl BlockStore {
 
     /// The block, if it is there and intact. Garbage collection counts it as in use.
     pub fn get_and_keep(&self, hash: &BlockHash) -> Option<Bytes> {
-        let _kept = self.deleting.read().ignore_poison();
+        let _no_deletion = self.deleting.read().ignore_poison();
         self.recent().transient.remove(hash);
         let block = self.database.get(hash).ok()??;
         let now = clock::for_records();
@@ -206,6 +206,7 @@ impl BlockStore {
         for file in listings.map(|entry| entry.path()).filter(|file| is_older(file, SCAN_LIFETIME)) {
             fs::remove_file(&file).map_err(|source| failed("delete old listing", &file, source))?;
         }
+        // The result is not needed: visiting the blocks marks them as recently used, which protects them below.
         self.reachable(roots, Instant::now(), |hash| self.get_and_keep(hash));
         let unused_since = clock::for_deletions() - unused_for - TOUCH_INTERVAL;
         let mut unused = Vec::new();

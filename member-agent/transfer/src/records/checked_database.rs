@@ -94,6 +94,8 @@ struct ChecksumRecorder {
 }
 
 impl ChecksumRecorder {
+    /// Writes the checksum of the closed database in the place of its write-ahead log. Fails if the database has been
+    /// opened again.
     fn record(&self) -> io::Result<()> {
         let before = self.file.metadata()?;
         let compute = || Checksum::of_file(&self.file, Some(Instant::now() + CLOSE_LIMIT));
@@ -132,12 +134,15 @@ fn log_of(file: &Path) -> PathBuf {
     name.into()
 }
 
+/// The checksum that was recorded when the database was closed, unless SQLite has written its log there since.
 fn recorded_checksum(file: &Path) -> Option<Checksum> {
     let mut record = Vec::new();
     File::open(log_of(file)).ok()?.take(MAX_RECORD_BYTES).read_to_end(&mut record).ok()?;
     json::decode(&record).ok().map(|decoded| decoded.value)
 }
 
+/// Fails if the database differs from its recorded checksum, or is empty although it has a log. A checksum that cannot
+/// be computed in time is only logged.
 fn verify_checksum(file: &Path) -> rusqlite::Result<()> {
     let Ok(length) = fs::metadata(file).map(|found| found.len()) else { return Ok(()) };
     // SQLite would take an empty file for a new database, and delete its log.
@@ -153,6 +158,7 @@ fn verify_checksum(file: &Path) -> rusqlite::Result<()> {
     Ok(())
 }
 
+/// Runs SQLite's integrity check. If the check reaches its time limit, the database counts as intact.
 fn check_structure(connection: &mut Connection) -> rusqlite::Result<()> {
     let deadline = Instant::now() + STRUCTURE_LIMIT;
     connection.progress_handler(STEPS, Some(move || Instant::now() >= deadline))?;

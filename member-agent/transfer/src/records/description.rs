@@ -1,11 +1,12 @@
 //! Stores a copy's description and manifests in the copy's Storage. The model crate defines the contents of the
 //! description.
 //!
-//! `STORAGE/.fluvial-versions/catalog/KEY/SERIES/` has the entries `0`, `1`, …. Each has the whole description, and the manifest
-//! blocks that the entries before it lack. Blocks that do not fit go into parts `ENTRY.PART`, which are written first.
+//! `STORAGE/.fluvial-versions/catalog/KEY/SERIES/` has the entries `0`, `1`, …. Each has the whole description, and the
+//! manifest blocks that the entries before it lack. Blocks that do not fit go into parts `ENTRY.PART`, which are
+//! written first.
 //!
-//! Invariants: a series is never written by two hubs, and no entry is replaced by one that says something else; an older series is
-//! removed only after entry 0 of a newer one is durable.
+//! Invariants: a series is never written by two hubs, and no entry is replaced by one that says something else; an
+//! older series is removed only after entry 0 of a newer one is durable.
 
 mod object;
 
@@ -49,6 +50,7 @@ impl Series {
         Self { owner: short_hash(&format!("{} {}", claim.fleet.id, claim.copy), 16), epoch: claim.fleet.epoch, number }
     }
 
+    /// Parses the name `OWNER.EPOCH.NUMBER`. Only the canonical spelling is accepted.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let (owner, rest) = name.split_once('.')?;
         let (epoch, number) = rest.split_once('.')?;
@@ -178,7 +180,8 @@ impl Entry<'_> {
     }
 }
 
-/// Writes an entry for the copy with this claim.
+/// Writes one entry of a copy's description: its text, and the manifest blocks that the earlier entries of the series
+/// lack.
 pub(crate) async fn write(
     storage: &Location,
     claim: &Claim,
@@ -252,7 +255,7 @@ pub(crate) async fn has_lost_entries(
     Ok(!(0..update.number).all(|number| stored.contains(&number)))
 }
 
-/// Some of the series at the path of a claim that `selects` accepts.
+/// Returns the series of the claim's copy that `selects` accepts, up to `MAX_REMOVED` of them.
 async fn find(
     storage: &Location,
     claim: &Claim,
@@ -321,8 +324,8 @@ pub async fn read(
     let backend = storage.open_in_place()?;
     let mut stored = Stored::default();
     for number in 0..MAX_ENTRIES {
-        match (Entry { backend: &*backend, name: format!("{}/{series}/{number}", directory(key)) }).read(blocks).await?
-        {
+        let entry = Entry { backend: &*backend, name: format!("{}/{series}/{number}", directory(key)) };
+        match entry.read(blocks).await? {
             Some(Ok(text)) => stored.text = Some(text),
             Some(Err(why)) => return Ok(Stored { damage: Some(why), ..stored }),
             None => {

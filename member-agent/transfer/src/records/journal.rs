@@ -1,7 +1,8 @@
 //! The copy progress journal: a SQLite file in WAL mode, synced on every commit.
 //!
 //! A row is written only after its data is durable at the target; target data without a row is compared or copied
-//! again. One file holds all of an agent's jobs. A mirror is one job that never ends: its rows say which files are Fluvial's.
+//! again. One file holds all of an agent's jobs. A mirror is one job that never ends: its rows say which files are
+//! Fluvial's.
 
 mod accounting;
 mod backup;
@@ -129,7 +130,7 @@ CREATE TABLE IF NOT EXISTS mirrors (
 const FILE_TABLES: [&str; 6] = ["files", "uploads", "parts", "intents", "replaced", "losses"];
 
 /// How long the rows of the last copy of a series are kept, at about 250 bytes per file. They expire because the agent
-/// is not told when a series has ended.
+/// is not notified when a series has ended.
 const SERIES_SECONDS: i64 = 180 * 24 * 3600;
 
 impl Journal {
@@ -158,6 +159,7 @@ impl Journal {
         &self.file
     }
 
+    /// Runs a call with the journal's connection locked. `op` names the operation in the error.
     fn with<T>(
         &self,
         op: &'static str,
@@ -197,6 +199,8 @@ impl Journal {
         })
     }
 
+    /// Records a job with its target and source root, in the stage `Copying`. It replaces an earlier record of the job,
+    /// but not the job's files.
     pub(crate) fn start(&self, job: &str, target: &str, source_root: Option<Root>) -> Result<(), TransferError> {
         let root = source_root.map(|root| root.to_string()).unwrap_or_default();
         self.with("start job", |connection| {
@@ -247,8 +251,8 @@ impl Journal {
         })
     }
 
-    /// Drops the rows of a complete job. If the job is in a series, its rows are kept instead, and replace those of the
-    /// series' previous job.
+    /// Drops the rows of a complete job. If the job is in a series, its rows are kept instead; those of the series'
+    /// previous job and of expired series are dropped.
     pub(crate) fn finish(&self, job: &str, series: Option<&str>) -> Result<(), TransferError> {
         let Some(series) = series else { return self.forget(job, true) };
         self.with("finish job", |connection| {
@@ -297,6 +301,7 @@ impl Journal {
         })
     }
 
+    /// Whether the job has recorded a regular file without a digest, as a server-side copy leaves it.
     pub(crate) fn has_undigested_files(&self, job: &str) -> Result<bool, TransferError> {
         let sql = "SELECT 1 FROM files INDEXED BY undigested WHERE job = ?1 AND kind = 0 AND length(digest) = 0";
         self.with("read progress", |connection| connection.prepare_cached(sql)?.exists([job]))
@@ -307,7 +312,8 @@ impl Journal {
         self.record_for(job, "", done)
     }
 
-    /// Like [`Self::record`], and adds the work on the files to the unreported work of an operation.
+    /// Records finished files and parts in one commit, and adds the work on those files to the unreported work of
+    /// `operation`.
     pub(crate) fn record_for(&self, job: &str, operation: &str, done: &[Done]) -> Result<(), TransferError> {
         self.with("record progress", |connection| {
             let transaction = connection.transaction()?;
@@ -377,7 +383,7 @@ impl Journal {
         })
     }
 
-    /// A file that is done.
+    /// Returns the job's record of the finished entry at a path, if it has one.
     pub(crate) fn done_file(&self, job: &str, path: &RelativePath) -> Result<Option<DoneFile>, TransferError> {
         self.with("read progress", |connection| {
             connection
@@ -416,6 +422,7 @@ impl Journal {
         self.delete(&["uploads", "parts"], job, std::slice::from_ref(path))
     }
 
+    /// Deletes the job's rows for these paths from each of `tables`, in one transaction.
     fn delete(&self, tables: &[&str], job: &str, paths: &[RelativePath]) -> Result<(), TransferError> {
         self.with("forget files", |connection| {
             let transaction = connection.transaction()?;

@@ -184,7 +184,8 @@ impl Listing {
     /// Opens an existing listing.
     pub fn open(file: &Path) -> Result<Self, TransferError> {
         let open = || {
-            // Only one connection writes a listing, so no statement needs to lock the file or to look for changes in it.
+            // Only one connection writes a listing, so no statement needs to lock the file or to look for changes in
+            // it.
             let connection = Connection::open_with_flags_and_vfs(file, OpenFlags::default(), "unix-none")?;
             connection.execute_batch("PRAGMA locking_mode = EXCLUSIVE")?;
             // No syncing: a listing lost in a crash is rebuilt.
@@ -211,6 +212,7 @@ impl Listing {
         &self.file
     }
 
+    /// Runs a call with the listing's connection locked. `op` names the operation in the error.
     pub(crate) fn with<T>(
         &self,
         op: &'static str,
@@ -248,7 +250,8 @@ impl Listing {
         Ok(listing.continue_value().expect("a listing without a limit does not break off"))
     }
 
-    /// Like [`Self::to_scan`], but breaks off with the totals so far after a page that brings the files to `most`.
+    /// Lists the mounts for a scan, with any metadata that the stores list. Once a page brings the number of files to
+    /// `most`, it stops and returns the totals so far.
     pub(crate) async fn to_scan_up_to(
         file: &Path,
         mounts: &[OpenMount],
@@ -283,8 +286,8 @@ impl Listing {
         .boxed()
     }
 
-    /// Lists all mounts again. A listing that was kept is updated in place with the help of the file `scratch`; any other is
-    /// replaced by one in that file.
+    /// Lists all mounts again. A listing that was kept is updated in place with the help of the file `scratch`; any
+    /// other is replaced by one in that file.
     pub(crate) fn list_again<'a>(
         mut self,
         scratch: &'a Path,
@@ -326,6 +329,7 @@ impl Listing {
         .boxed()
     }
 
+    /// Lists the mounts one after the other into this listing. Returns `Break` if `on_page` has stopped it.
     async fn receive_all(
         &self,
         mounts: &[OpenMount],
@@ -360,7 +364,8 @@ impl Listing {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Stores what a mount's backend lists.
+    /// Stores the entries that the backend of the mount with the index `number` sends, a page at a time, and passes
+    /// each page to `on_page`.
     async fn receive(
         &self,
         mount: &OpenMount,
@@ -531,7 +536,7 @@ impl Listing {
         })
     }
 
-    /// Builds the manifest, asking `entry` for what each listed entry is.
+    /// Builds and stores the manifest of the listing. The callback `entry` returns the manifest's entry for each row.
     ///
     /// # Errors
     /// When a block cannot be stored, or a mount has a file where another has a directory.
@@ -662,6 +667,7 @@ fn put_reported(connection: &Connection, file: &ReportedFile) -> rusqlite::Resul
     connection.prepare_cached(sql)?.execute(values).map(drop)
 }
 
+/// Decodes a row of the table `entries`, selected as path, kind, size, mtime, mode, target, tag, mount and digest.
 fn listed(row: &Row<'_>) -> rusqlite::Result<Listed> {
     Ok(Listed {
         path: path_at(row, 0)?,

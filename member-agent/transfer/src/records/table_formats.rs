@@ -86,6 +86,7 @@ static FORMATS: [Format; 9] = [
     },
 ];
 
+/// The role of a file in a Delta Lake log, judged by its name; `None` if it is no commit.
 fn delta(name: &str) -> Option<Role> {
     if name == "_last_checkpoint" {
         return Some(Role::Pointer);
@@ -100,6 +101,8 @@ fn delta(name: &str) -> Option<Role> {
     }
 }
 
+/// The role of a file in Iceberg's metadata directory, judged by its name. A name that is only a UUID counts as version
+/// 0.
 fn iceberg(name: &str) -> Option<Role> {
     if name == "version-hint.text" {
         return Some(Role::Pointer);
@@ -109,6 +112,7 @@ fn iceberg(name: &str) -> Option<Role> {
     Some(Role::Snapshot(Reverse(version.parse().ok()?)))
 }
 
+/// Strips `.metadata.json` from a file name, with a `.gz` before or after it. `None` for other names.
 fn iceberg_stem(name: &str) -> Option<&str> {
     Some(name.trim_end_matches(".gz").strip_suffix(".metadata.json")?.trim_end_matches(".gz"))
 }
@@ -145,6 +149,7 @@ pub(crate) fn hudi_request(path: &RelativePath) -> (&str, &str) {
     (directory, name.split(['.', '_']).next().unwrap_or(name))
 }
 
+/// The role of a file in a Lance table's `_versions` directory, judged by its name.
 fn lance(name: &str) -> Option<Role> {
     if name == "latest_version_hint.json" {
         return Some(Role::Pointer);

@@ -57,6 +57,8 @@ impl Carrier<'_> {
         self.patch(found, totals)?.map_or_else(|| self.build(|_, _| Ok(true)), Ok)
     }
 
+    /// Builds the manifest from the whole listing. A file gets its known digest if its metadata is the same and
+    /// `is_unchanged` agrees.
     fn build(
         &self,
         mut is_unchanged: impl FnMut(&Listed, &Entry) -> Result<bool, TransferError>,
@@ -95,10 +97,8 @@ impl Carrier<'_> {
             let Ok(before) = lookup(self.known.root, &path, &get) else { return Ok(None) };
             let before = before.map(|item| item.entry());
             missing = missing.saturating_sub(u64::from(before.as_ref().is_some_and(lacks_digest)));
-            let entry = self
-                .listing
-                .get(&path)?
-                .map(|row| before.filter(|before| can_complete(before, &row)).unwrap_or(row.entry));
+            let row = self.listing.get(&path)?;
+            let entry = row.map(|row| before.filter(|before| can_complete(before, &row)).unwrap_or(row.entry));
             missing = missing.saturating_add(u64::from(entry.as_ref().is_some_and(lacks_digest)));
             edits.push((path, entry));
         }

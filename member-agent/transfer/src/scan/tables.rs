@@ -76,6 +76,7 @@ impl Scanner<'_> {
         .await
     }
 
+    /// Lists the directories of these tables again, or all sources if they cannot be listed by prefix.
     async fn list_tables(
         &self,
         file: &Path,

@@ -4,8 +4,8 @@
 //! by its hash. The paths of the rows decide where parts end, so a backup writes only the parts in which something has
 //! changed.
 //!
-//! Invariants: the head is written after its parts, and the job is recorded after its rows. A backup may be older than the copy:
-//! a row counts only while the tags at both ends are the ones that it names.
+//! Invariants: the head is written after its parts, and the job is recorded after its rows. A backup may be older than
+//! the copy: a row counts only while the tags at both ends are the ones that it names.
 
 use std::collections::HashSet;
 
@@ -50,21 +50,25 @@ struct Head {
     parts: Vec<String>,
 }
 
-/// Selects the key of each row, and the row as a JSON array that begins with the table's name.
+/// Builds the SQL that selects a job's rows from a table: each row's key, and the row as a JSON array that begins with
+/// the table's name.
 fn select((table, columns): (&str, &str)) -> String {
     let value = |column: &str| if BLOBS.contains(&column) { format!("hex({column})") } else { column.to_owned() };
     let values: Vec<String> = columns.split(' ').map(value).collect();
     format!("SELECT key, json_array('{table}', {}) FROM {table} WHERE job = ?1", values.join(", "))
 }
 
+/// Builds the SQL that inserts one backed-up row into a table. `?1` is the job, and `?2` the row as a JSON array.
 fn insert((table, columns): (&str, &str)) -> String {
-    let value = |(column, at): (&str, usize)| {
-        if BLOBS.contains(&column) { format!("unhex(?2 ->> {at})") } else { format!("?2 ->> {at}") }
+    let value = |(column, index): (&str, usize)| {
+        if BLOBS.contains(&column) { format!("unhex(?2 ->> {index})") } else { format!("?2 ->> {index}") }
     };
     let values: Vec<String> = columns.split(' ').zip(1..).map(value).collect();
     format!("REPLACE INTO {table} VALUES (?1, {})", values.join(", "))
 }
 
+/// Whether the row with this key is the last of its part. That depends only on the key's hash, so a change does not
+/// move the boundaries of other parts.
 fn ends_part(key: &[u8]) -> bool {
     let [first, second, ..] = *Digest::of(key).as_bytes();
     u16::from_le_bytes([first, second]).is_multiple_of(AVERAGE_ROWS)
@@ -104,6 +108,7 @@ impl Journal {
         })
     }
 
+    /// Returns a job's unfinished uploads and their parts as lines of JSON.
     fn part_of_uploads(&self, job: &str) -> Result<String, TransferError> {
         self.with("read uploads", |connection| {
             let mut lines = String::new();
@@ -118,12 +123,14 @@ impl Journal {
         })
     }
 
+    /// Inserts the lines of one backed-up part into their tables, for this job.
     fn insert_part(&self, job: &str, lines: &str) -> Result<(), TransferError> {
         self.with("restore progress", |connection| {
             let transaction = connection.transaction()?;
             for table in BY_PATH.into_iter().chain(OF_UPLOADS) {
                 let mut statement = transaction.prepare_cached(&insert(table))?;
-                let start = format!("[\"{}\"", table.0);
+                let (table_name, _) = table;
+                let start = format!("[\"{table_name}\"");
                 for line in lines.lines().filter(|line| line.starts_with(&start)) {
                     statement.execute([job, line])?;
                 }
@@ -151,6 +158,8 @@ impl Journal {
         self.restore_rows(job, &head, &*backend).await.map(|()| true)
     }
 
+    /// Writes a job's `uploads` and its rows of `tables` to `place` as parts, skipping those that are stored already.
+    /// Then writes the head, and removes the obsolete parts.
     async fn save_rows(
         &self,
         job: &str,
@@ -220,6 +229,7 @@ impl Journal {
         Ok(true)
     }
 
+    /// Reads each part that `head` names, checks it against its hash, and inserts its rows for this job.
     async fn restore_rows(&self, job: &str, head: &Head, backend: &dyn StorageBackend) -> Result<(), TransferError> {
         for name in &head.parts {
             let lines = get(backend, name).await?;
@@ -252,6 +262,7 @@ async fn put(backend: &dyn StorageBackend, name: &str, text: String) -> Result<(
     backend.sync(&[path]).await
 }
 
+/// Reads and decompresses one file of a backup, up to `MAX_BYTES`.
 async fn get(backend: &dyn StorageBackend, name: &str) -> Result<String, TransferError> {
     let (_, data) = backend.fetch(&RelativePath::parse(name).map_err(invalid)?, MAX_BYTES as u64).await?;
     blocking(move || {

@@ -23,6 +23,7 @@ impl Journal {
         Ok(rows.into_iter().filter_map(|(kept_in, json)| Some((kept_in, serde_json::from_str(&json).ok()?))).collect())
     }
 
+    /// Records the claim of a place. `kept_in` is the Storage's directory that also holds the claim, or is empty.
     pub(crate) fn record_claim(&self, place: &str, kept_in: &str, claim: &Claim) -> Result<(), TransferError> {
         let row = params![place.trim_end_matches('/'), kept_in, serde_json::json!(claim).to_string()];
         self.with("record claim", |connection| {

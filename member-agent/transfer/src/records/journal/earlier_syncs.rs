@@ -33,7 +33,8 @@ impl Journal {
         self.with("record mirror", |connection| connection.execute(sql, row).map(drop))
     }
 
-    /// Makes the files of one job those of another too. Tags of another source prove nothing, so they are dropped.
+    /// Copies one job's records of files to another job. The tags of a different source prove nothing, so they are
+    /// dropped.
     pub(crate) fn copy_files(&self, from: &str, to: &str, is_same_source: bool) -> Result<(), TransferError> {
         let files = "REPLACE INTO files SELECT ?2, key, path, kind, size, mtime, mode, target, digest,
                      iif(?3, source_tag, ''), target_tag FROM files WHERE job = ?1";

@@ -23,6 +23,8 @@ pub(crate) struct Outcome {
     pub(crate) keeps_loss: bool,
 }
 
+/// Records which attributes a file's copy lacks. If it lacks none, clears the earlier record, unless the outcome keeps
+/// it.
 pub(super) fn store_loss(
     connection: &Connection,
     job: &str,

@@ -22,8 +22,8 @@ impl Journal {
         lock
     }
 
-    /// Records that these paths are about to be written. Otherwise a file that was written just before a kill would look
-    /// like somebody else's, and never be removed.
+    /// Records that these paths are about to be written. Otherwise a file that was written just before a kill would
+    /// look like somebody else's, and never be removed.
     pub(crate) fn record_intents(&self, job: &str, paths: &[RelativePath]) -> Result<(), TransferError> {
         self.with("record intents", |connection| {
             let transaction = connection.transaction()?;
@@ -35,6 +35,7 @@ impl Journal {
         })
     }
 
+    /// Whether the job has recorded that it is about to write this path, and has not yet recorded the file as done.
     pub(crate) fn has_intent(&self, job: &str, path: &RelativePath) -> Result<bool, TransferError> {
         let sql = "SELECT 1 FROM intents WHERE job = ?1 AND key = ?2";
         self.with("read intents", |connection| connection.prepare_cached(sql)?.exists(params![job, path.sort_key()]))
@@ -120,7 +121,7 @@ impl Journal {
         Ok(!self.uploads(job)?.is_empty())
     }
 
-    /// Gives a job's rows to another.
+    /// Moves the rows of the job `from` to the job `to`, and deletes the job `from`.
     pub(crate) fn hand_over(&self, from: &str, to: &str) -> Result<(), TransferError> {
         self.with("hand over job", |connection| {
             let transaction = connection.transaction()?;

@@ -1,4 +1,5 @@
-//! Reads a table in path order, a page at a time. Several cursors side by side join their tables without a lookup for each row.
+//! Reads a table in path order, a page at a time. Several cursors side by side join their tables without a lookup for
+//! each row.
 
 use std::cmp::Ordering;
 
@@ -32,6 +33,7 @@ impl<'a, T: HasPath> Cursor<'a, T> {
         Self { read: Box::new(read), page: Vec::new().into_iter(), last, ended: false }
     }
 
+    /// Reads the next page if the current one is used up. A short page is the last.
     fn fill(&mut self) -> Result<(), TransferError> {
         if self.page.len() == 0 && !self.ended {
             let page = (self.read)(self.last.as_ref())?;
@@ -52,7 +54,7 @@ impl<'a, T: HasPath> Cursor<'a, T> {
         self.seek_past(path, |_| Ok(()))
     }
 
-    /// [`Self::seek`], which hands the rows before `path` to `skipped`.
+    /// Advances to `path`, and returns the row there, if any. The rows before it are passed to `skipped`.
     pub(crate) fn seek_past(
         &mut self,
         path: &RelativePath,

@@ -31,6 +31,7 @@ pub(super) struct HashIndex {
 }
 
 impl HashIndex {
+    /// Builds the index by hashing every entry of a listing. `count` is the expected number of entries.
     pub(super) fn read(listing: &Connection, count: usize) -> rusqlite::Result<Self> {
         let hasher = RandomState::new();
         let mut entries = Vec::with_capacity(count);
@@ -57,7 +58,9 @@ impl HashIndex {
     /// Whether the listing has exactly this entry, which then counts as seen.
     pub(super) fn mark_seen(&self, columns: Columns<'_>) -> bool {
         let found = self.entries.binary_search_by_key(&self.hasher.hash_one(columns), |known| known.hash);
-        found.map(|at| self.entries[at].is_seen.store(true, Ordering::Relaxed)).is_ok()
+        let Ok(index) = found else { return false };
+        self.entries[index].is_seen.store(true, Ordering::Relaxed);
+        true
     }
 
     /// Removes the entries that were not seen from the listing, which must not have changed since the index was built.
@@ -66,6 +69,7 @@ impl HashIndex {
         let mut unseen: Vec<_> = unseen.map(|known| known.position as usize).collect();
         unseen.sort_unstable();
         let transaction = listing.transaction()?;
+        // The index has only positions, so the keys of each affected page are read before any of them is deleted.
         for page in unseen.chunk_by(|one, other| one / PAGE == other / PAGE) {
             let keys: Vec<Vec<u8>> = transaction
                 .prepare_cached("SELECT key FROM entries WHERE key >= ?1 ORDER BY key LIMIT ?2")?

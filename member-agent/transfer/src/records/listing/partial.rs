@@ -19,6 +19,8 @@ const SAMPLED_FILES: usize = 8;
 /// The condition for a key of `entries` within [`bounds`]. UTF-8 has no byte 0xff.
 const WITHIN: &str = "key >= ?1 AND key < ?2";
 
+/// Returns the first sort key that a prefix covers, and the key after its last. With the suffix `EXACT`, a prefix
+/// covers only that path and what is below it.
 fn bounds(prefix: &str) -> [Vec<u8>; 2] {
     let (start, end) = prefix.strip_suffix(EXACT).map_or((prefix, 0xff), |path| (path, 1));
     let first = start.replace('/', "\0").into_bytes();
@@ -35,8 +37,9 @@ pub(crate) fn disjoint(reported: &[String], mounts: &[OpenMount]) -> Vec<String>
     let are_folders = mounts.iter().all(|mount| mount.backend.capabilities().is_local);
     let prefixes = reported.iter().map(|prefix| if are_folders { prefix } else { prefix.trim_end_matches(EXACT) });
     let mut ranges: Vec<_> = prefixes.map(|prefix| (bounds(prefix), prefix)).collect();
-    ranges.sort_by(|(one, _), (other, _)| (&one[0], &other[1]).cmp(&(&other[0], &one[1])));
-    ranges.dedup_by(|(later, _), (earlier, _)| later[0] < earlier[1]);
+    // Sort by start, the widest range first, so that a nested range follows the one that contains it.
+    ranges.sort_by(|([start, end], _), ([other_start, other_end], _)| start.cmp(other_start).then(other_end.cmp(end)));
+    ranges.dedup_by(|([later_start, _], _), ([_, earlier_end], _)| later_start < earlier_end);
     ranges.into_iter().map(|(_, prefix)| prefix.to_owned()).collect()
 }
 
@@ -65,6 +68,7 @@ impl Listing {
         Ok(true)
     }
 
+    /// Returns the first few files of a mount in the SQL `order`, which is `ASC` or `DESC`.
     fn sample(&self, top: &RelativePath, mount: usize, order: &str) -> Result<Vec<Listed>, TransferError> {
         self.with("read listing", |connection| {
             let mut statement = connection.prepare(&format!(
@@ -96,16 +100,17 @@ impl Listing {
             let below: Vec<&str> = prefixes.iter().filter_map(|prefix| prefix.strip_prefix(&top)).collect();
             let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
             let list = mount.backend.list_prefixes(&below, sender);
-            if !futures::try_join!(list, listing.receive(mount, number, receiver, IGNORE_PAGES))?.0 {
+            let (is_supported, _) = futures::try_join!(list, listing.receive(mount, number, receiver, IGNORE_PAGES))?;
+            if !is_supported {
                 return Ok(None);
             }
         }
         blocking(move || listing.make_tree().map(|()| Some(listing))).await
     }
 
-    /// Takes from `fresh` the entries and the report for the paths that begin with one of `prefixes`. Returns `false` if only a
-    /// full listing can tell the result: a file and a directory have one name, a folder above a prefix is gone, or a mount
-    /// has nothing left.
+    /// Takes from `fresh` the entries and the report for the paths that begin with one of `prefixes`. Returns `false`
+    /// if only a full listing can tell the result: a file and a directory have one name, a folder above a prefix is
+    /// gone, or a mount has nothing left.
     pub(crate) fn replace_prefixes(
         &self,
         prefixes: &[String],

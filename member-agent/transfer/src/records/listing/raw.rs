@@ -1,4 +1,5 @@
-//! The [`raw_keys`] in a listing. They are rows of files without directories above them, and lie together in path order.
+//! The [`raw_keys`] in a listing. They are rows of files without directories above them, and lie together in path
+//! order.
 
 use std::sync::Arc;
 
@@ -20,6 +21,7 @@ const CONCURRENT_LOOKUPS: usize = 32;
 /// The SQL condition for the rows of raw keys in a table with the column `key`, which takes [`bounds`] as parameters.
 pub(crate) const WITHIN: &str = "key > ?1 AND key < ?2";
 
+/// The sort keys between which the rows of all raw keys lie.
 pub(crate) fn bounds() -> [Vec<u8>; 2] {
     [0, 1].map(|byte| [RAW_KEYS.as_bytes(), &[byte]].concat())
 }
@@ -62,7 +64,7 @@ impl Listing {
         })
     }
 
-    /// The number of the rows in one of this file's tables whose paths are raw and have this ending.
+    /// Counts the raw keys with this ending in `table`, which is a table of this listing's database or a subquery.
     pub(crate) fn count_raw_in(&self, table: &str, ending: &str) -> Result<u64, TransferError> {
         let sql = format!("SELECT COUNT(*) FROM {table} WHERE {WITHIN} AND path GLOB '*' || ?3");
         let [first, end] = bounds();
@@ -171,6 +173,7 @@ impl Listing {
         }
     }
 
+    /// Removes one object from the report if its content type marks it as a directory.
     async fn excuse_typed_marker(&self, mounts: &[OpenMount], path: RelativePath) -> Result<(), TransferError> {
         let Some(mount) = self.get(&path)?.and_then(|row| mounts.get(row.mount)) else { return Ok(()) };
         let content_type = match mount.backend.attributes(&mount.below(&path)).await {

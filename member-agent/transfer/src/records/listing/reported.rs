@@ -52,7 +52,7 @@ impl Listing {
         self.reason_of(path.as_str())
     }
 
-    /// [`Self::reported`] for a name that need not be a valid path.
+    /// Why a name is in the report, if it is. The name need not be a valid path.
     pub(crate) fn reason_of(&self, name: &str) -> Result<Option<FileReason>, TransferError> {
         Ok(self.row_of(name)?.map(|file| file.reason))
     }
@@ -169,6 +169,7 @@ impl Listing {
         Ok(summary)
     }
 
+    /// Stores the report's rows that `query` selects in the block store, and returns their summary.
     fn store_rows(&self, query: &str, blocks: &BlockStore) -> Result<Summary, TransferError> {
         const OP: &str = "read report";
         let failed = |source| TransferError::Journal { op: OP, file: self.file.display().to_string(), source };
@@ -181,7 +182,7 @@ impl Listing {
     }
 }
 
-/// Names a raw key as its bucket does.
+/// Replaces the escaped path of a raw key with the key as its bucket has it. Other rows are unchanged.
 fn with_key(file: ReportedFile) -> ReportedFile {
     ReportedFile { path: raw_keys::key_of(&file.path).unwrap_or(file.path), ..file }
 }

@@ -30,6 +30,7 @@ impl Scope {
         if paths.len() > MAX_CHANGES { Self::All } else { Self::with_parents(paths.iter().cloned()) }
     }
 
+    /// The scope of these paths and of all directories above them, except the root.
     fn with_parents(given: impl Iterator<Item = RelativePath>) -> Self {
         let mut paths = BTreeSet::new();
         for path in given {

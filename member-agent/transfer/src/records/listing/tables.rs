@@ -61,6 +61,7 @@ impl Listing {
             {
                 let files = found.others.entry(directory).or_default();
                 files.push(row);
+                // Earlier files are dropped in batches, so a directory may end up with nearly twice `most`.
                 if files.len() == 2 * most {
                     found.unlisted += files.drain(..most).count() as u64;
                 }

@@ -41,27 +41,28 @@ impl Listing {
     /// When a listing cannot be used or a block is missing.
     pub fn of_version(&self, file: &Path, root: Root, blocks: &BlockStore) -> Result<Self, TransferError> {
         let version = Self::create(file)?;
-        let mut found = Rows::of(self);
+        let mut listed_rows = Rows::of(self);
         let mut page = Vec::new();
         for entry in walk(root, blocks.getter()) {
             let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "list a version", source })?;
             let mut row = Listed { path, entry, tag: Tag(String::new()), mount: 0 };
             if let Entry::File(wanted) = row.entry {
                 let has_time = |file: File| wanted.digest.is_some() || file.mtime_ns == wanted.mtime_ns;
-                let fits = |there: &Listed| matches!(there.entry, Entry::File(file) if file.size == wanted.size && has_time(file));
-                match found.seek(&row.path)?.filter(fits) {
-                    Some(there) => {
-                        row.tag = there.tag;
-                        row.mount = there.mount;
+                let is_wanted = |file: File| file.size == wanted.size && has_time(file);
+                let fits = |listed: &Listed| matches!(listed.entry, Entry::File(file) if is_wanted(file));
+                match listed_rows.seek(&row.path)?.filter(fits) {
+                    Some(listed) => {
+                        row.tag = listed.tag;
+                        row.mount = listed.mount;
                     }
                     None => row.mount = Listed::NOWHERE,
                 }
             } else if row.entry.is_directory()
-                && let Some(there) = found.seek(&row.path)?.filter(|there| there.entry.is_directory())
+                && let Some(listed) = listed_rows.seek(&row.path)?.filter(|listed| listed.entry.is_directory())
             {
                 // The tag shows whether the directory has a marker.
-                row.tag = there.tag;
-                row.mount = there.mount;
+                row.tag = listed.tag;
+                row.mount = listed.mount;
             }
             version.note_table(&row)?;
             page.push(row);

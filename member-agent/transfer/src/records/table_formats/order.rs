@@ -23,8 +23,9 @@ fn by_table(mut commits: Vec<Planned>, mut of_table: impl FnMut(&[Planned]) -> W
     commits.sort_by(|(_, one), (_, other)| (&one.table, one.role).cmp(&(&other.table, other.role)));
     let mut waves = BTreeMap::<_, Vec<_>>::new();
     for table in commits.chunk_by(|(_, one), (_, other)| one.table == other.table) {
+        let (_, first) = &table[0];
         for (number, wave) in of_table(table).into_iter().filter(|wave| !wave.is_empty()).enumerate() {
-            waves.entry((Reverse(table[0].1.table.depth()), number)).or_default().extend(wave);
+            waves.entry((Reverse(first.table.depth()), number)).or_default().extend(wave);
         }
     }
     waves.into_values().collect()
@@ -34,7 +35,8 @@ fn paths<'a>(commits: impl IntoIterator<Item = &'a Planned>) -> Vec<RelativePath
     commits.into_iter().map(|(path, _)| path.clone()).collect()
 }
 
-/// One wave for each role.
+/// Puts sorted commits into consecutive waves, one for each role and version. Snapshots beyond `ORDERED_SNAPSHOTS`
+/// share the last wave.
 fn in_turn<'a>(commits: impl IntoIterator<Item = &'a Planned>) -> Waves {
     let mut waves = Waves::new();
     let mut previous = None;
@@ -61,16 +63,17 @@ pub(crate) fn to_write(commits: Vec<Planned>, exists: impl Fn(&RelativePath) -> 
 /// is written without gaps, because streaming readers fail on a gap. Otherwise the newest checkpoint makes the table
 /// readable, and the commits before it need no order.
 ///
-/// The exception is a log that has fallen too far behind to be continued. There the checkpoint goes just before its commit, since no
-/// reader can cross the gap without it.
+/// The exception is a log that has fallen too far behind to be continued. There the checkpoint goes just before its
+/// commit, since no reader can cross the gap without it.
 fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
-    let of = |role: fn(Role) -> bool| table.iter().filter(move |(_, commit)| role(commit.role));
-    let logs = of(|role| matches!(role, Role::Log(_)));
-    let checkpoints = of(|role| matches!(role, Role::Snapshot(_)));
+    let with_role = |role: fn(Role) -> bool| table.iter().filter(move |(_, commit)| role(commit.role));
+    let logs = with_role(|role| matches!(role, Role::Log(_)));
+    let checkpoints = with_role(|role| matches!(role, Role::Snapshot(_)));
     let version = |(_, commit): &Planned| commit.role.version();
     let first_new = logs.clone().find(|(path, _)| !exists(path));
     let newest = checkpoints.clone().next().and_then(version);
-    let mut waves = if first_new.is_none_or(|(path, _)| predecessor(path).is_some_and(|before| exists(&before))) {
+    let continues_log = first_new.is_none_or(|(path, _)| predecessor(path).is_some_and(|before| exists(&before)));
+    let mut waves = if continues_log {
         let (present, new): (Vec<_>, Vec<_>) = logs.partition(|(path, _)| exists(path));
         [vec![paths(present)], in_turn(new), vec![paths(checkpoints)]].concat()
     } else {
@@ -84,7 +87,7 @@ fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
         let older = [logs.clone().filter(is_older), checkpoints.filter(is_older)].map(paths);
         [base.into(), older.into(), in_turn(logs.filter(|planned| version(planned) > newest))].concat()
     };
-    waves.extend(in_turn(of(|role| role.version().is_none())));
+    waves.extend(in_turn(with_role(|role| role.version().is_none())));
     waves
 }
 
@@ -105,8 +108,9 @@ pub(crate) fn to_remove(commits: Vec<Planned>, newest: impl Fn(&Commit) -> Optio
         let is_expired =
             |(_, commit): &&Planned| matches!(commit.role, Role::Log(version) if Some(version) < newest(commit));
         let (expired, others): (Vec<_>, Vec<_>) = table.iter().partition(is_expired);
+        let (_, first) = &table[0];
         // A checkpoint replaces a Delta log's earlier commits, so they can be removed in one wave.
-        let expired = if table[0].1.format.name == DELTA { vec![paths(expired)] } else { in_turn(expired) };
+        let expired = if first.format.name == DELTA { vec![paths(expired)] } else { in_turn(expired) };
         // Build the waves in reverse here, because the whole list is reversed below.
         expired.into_iter().rev().chain(in_turn(others)).collect()
     });
