@@ -64,6 +64,7 @@ fn hash(text: &str) -> i64 {
     i64::from_le_bytes(*Digest::of(text.as_bytes()).as_bytes().first_chunk().expect("a digest has 32 bytes"))
 }
 
+/// Restores a path from the sort key in the first column of a row. A sort key has NUL bytes in place of slashes.
 fn path_of(row: &Row<'_>) -> Result<RelativePath> {
     let text = String::from_utf8_lossy(&row.get::<_, Vec<u8>>(0)?).replace('\0', "/");
     RelativePath::parse(&text).map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))
@@ -102,7 +103,7 @@ impl Cache {
         open().or_else(|error| if Self::remove_if_damaged(file, &error) { open() } else { Err(error) })
     }
 
-    /// Returns whether the error shows damage.
+    /// Removes the cache's file if `error` shows that it is corrupt. Returns whether it was removed.
     pub fn remove_if_damaged(file: &Path, error: &rusqlite::Error) -> bool {
         let is_damaged =
             matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase));
@@ -127,35 +128,35 @@ impl Cache {
     pub fn replace(&self, after: &RelativePath, files: &[(RelativePath, File, Format)], is_last: bool) -> Result<()> {
         let transaction = self.0.unchecked_transaction()?;
         // No key has the byte FF, because paths are UTF-8.
-        let last = files.last().filter(|_| !is_last).map_or_else(|| vec![0xff], |(path, ..)| path.sort_key());
+        let last_key = files.last().filter(|_| !is_last).map_or_else(|| vec![0xff], |(path, ..)| path.sort_key());
         let mut select = self.0.prepare_cached("SELECT key, size, mtime FROM files WHERE key > ?1 AND key <= ?2")?;
-        let mut is_known = vec![false; files.len()];
-        let mut gone = Vec::new();
+        let mut is_unchanged = vec![false; files.len()];
+        let mut removed_keys = Vec::new();
         let keys: Vec<Vec<u8>> = files.iter().map(|(path, ..)| path.sort_key()).collect();
-        let mut rows = select.query((after.sort_key(), last))?;
+        let mut rows = select.query((after.sort_key(), last_key))?;
         while let Some(row) = rows.next()? {
             let key: Vec<u8> = row.get(0)?;
             let stored = file_of(row)?;
             match keys.binary_search(&key) {
-                Ok(at) => is_known[at] = files[at].1.size == stored.size && files[at].1.mtime_ns == stored.mtime_ns,
-                Err(_) => gone.push(key),
+                Ok(at) => is_unchanged[at] = files[at].1.size == stored.size && files[at].1.mtime_ns == stored.mtime_ns,
+                Err(_) => removed_keys.push(key),
             }
         }
         drop(rows);
-        for key in gone {
+        for key in removed_keys {
             self.0.prepare_cached("DELETE FROM files WHERE key = ?1")?.execute([key])?;
         }
         let mut insert = self.0.prepare_cached(
             "REPLACE INTO files (key, size, mtime, tree, rank, state) VALUES (?1, ?2, ?3, ?4, ?5, 'waiting')",
         )?;
-        for ((path, file, format), _) in files.iter().zip(is_known).filter(|(_, is_known)| !is_known) {
+        for ((path, file, format), _) in files.iter().zip(is_unchanged).filter(|(_, is_unchanged)| !is_unchanged) {
             let tree = hash(&format!("{format:?} {}", Place::of(path.as_str()).directory));
             insert.execute((path.sort_key(), file.size.cast_signed(), file.mtime_ns, tree, hash(path.as_str())))?;
         }
         transaction.commit()
     }
 
-    /// Queues the files again that the source refused or had changed.
+    /// Queues the files for another read that could not be read because the source refused them or they had changed.
     pub fn retry_unavailable(&self) -> Result<()> {
         self.0.execute("UPDATE files SET state = 'waiting' WHERE state = 'unavailable'", []).map(drop)
     }
@@ -172,6 +173,7 @@ impl Cache {
             .collect()
     }
 
+    /// Stores what was found in each of these files, in one transaction. This takes the files off the queue.
     pub fn record(&self, findings: Vec<(RelativePath, Format, Finding)>) -> Result<()> {
         let transaction = self.0.unchecked_transaction()?;
         let mut update = self.0.prepare_cached(
@@ -201,6 +203,7 @@ impl Cache {
         transaction.commit()
     }
 
+    /// Stores a schema unless it is already there, and returns its id, which is a hash of its JSON.
     fn put_schema(&self, schema: &Schema) -> Result<i64> {
         let json = serde_json::to_string(schema).unwrap_or_default();
         let id = hash(&json);
@@ -250,6 +253,7 @@ impl Cache {
         Ok(serde_json::from_str(&select.query_row([id], |row| row.get::<_, String>(0))?).unwrap_or_default())
     }
 
+    /// The cached digest of a file, if it was computed for the same size and modification time.
     pub fn digest(&self, path: &RelativePath, file: &File) -> Result<Option<Digest>> {
         let mut select =
             self.0.prepare_cached("SELECT digest FROM digests WHERE key = ?1 AND size = ?2 AND mtime = ?3")?;

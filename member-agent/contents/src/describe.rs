@@ -97,6 +97,7 @@ impl Description<'_> {
             let (path, file) = entry?;
             logs.add(&path, file);
             if let Some(rank) = READMES.iter().position(|name| name.eq_ignore_ascii_case(path.as_str())) {
+                // A README with contents ranks before an empty one, whatever their names.
                 readmes.push(((file.size == 0, rank), (path, file)));
             }
         }
@@ -113,9 +114,9 @@ impl Description<'_> {
     ) -> Result<Option<T>, Error> {
         let name = format!("/{path}");
         let result = match self.cache.result::<Result<T, String>>(&name, stamp)? {
-            Some(known) => known,
+            Some(stored) => stored,
             None => match read(self.sources) {
-                Ok(found) => self.remember(&name, stamp, Ok(found))?,
+                Ok(value) => self.remember(&name, stamp, Ok(value))?,
                 Err(Unread::Invalid(reason)) => self.remember(&name, stamp, Err(reason))?,
                 Err(Unread::Unavailable(reason)) => Err(reason),
                 Err(Unread::OverBudget) => Err("the budget did not reach it".to_owned()),
@@ -130,6 +131,7 @@ impl Description<'_> {
         Ok(result)
     }
 
+    /// Reads the beginning of the README, if the version has one and it can be read.
     fn read_readme(&mut self, found: Option<(RelativePath, File)>) -> Result<Option<Readme>, Error> {
         let Some((path, file)) = found else { return Ok(None) };
         self.cached(path.as_str(), &format!("{} {}", file.size, file.mtime_ns), |sources| {
@@ -139,6 +141,8 @@ impl Description<'_> {
         })
     }
 
+    /// Describes each Delta or Iceberg table from its log. A cached result is reused while the log's files are
+    /// unchanged.
     fn read_logs(&mut self, logs: &Logs) -> Result<Vec<Table>, Error> {
         let mut tables = Vec::new();
         for (directory, log) in logs.readable.iter().filter(|(directory, _)| !is_ignored(directory)) {
@@ -244,7 +248,9 @@ impl Description<'_> {
         let mut visible = 0;
         for entry in walk(block.hash.into(), &get) {
             let (path, entry) = entry?;
-            visible += u64::from(!entry.is_directory() && !path.components().any(|name| name.starts_with(['.', '_'])));
+            // Readers of Parquet directories ignore names that begin with a dot or an underscore.
+            let is_hidden = |name: &str| name.starts_with(['.', '_']);
+            visible += u64::from(!entry.is_directory() && !path.components().any(is_hidden));
         }
         Ok((Some(visible) == table.files).then(|| directory.to_owned()))
     }

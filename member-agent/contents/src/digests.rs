@@ -64,6 +64,7 @@ fn read_batch(batch: &[(RelativePath, File)], sources: &Sources, cache: &Cache) 
     failure.map_or(Ok(example), Err)
 }
 
+/// Reads a whole file, and returns its digest.
 fn read(sources: &Sources, path: &RelativePath, file: File) -> Result<Digest, Unread> {
     let source = sources.file(path, file)?;
     let mut hasher = blake3::Hasher::new();

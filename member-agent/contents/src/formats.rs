@@ -38,6 +38,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
+    /// The format that a file name's extension indicates, ignoring a suffix of compression such as `.gz`.
     pub fn of(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase();
         let (stem, extension) = name.rsplit_once('.')?;
@@ -83,6 +84,7 @@ impl Format {
             Self::Csv => text::read(file, |text| delimited::parse(text, b',')),
             Self::Tsv => text::read(file, |text| delimited::parse(text, b'\t')),
             Self::JsonLines => text::read(file, json_lines::parse),
+            // Most `.json` files are not tables, so one that is not JSON Lines of two or more rows is no error.
             Self::Json => match text::read(file, json_lines::parse) {
                 Err(Unread::Invalid(reason)) if reason != json_lines::IS_ARRAY => Ok(None),
                 read => Ok(read?.filter(|header| !matches!(header.rows, Rows::Exact(0 | 1)))),
@@ -94,7 +96,7 @@ impl Format {
     }
 }
 
-/// Runs a parser. The libraries panic on some damaged files.
+/// Runs a parser, and reports a panic as a damaged file. The parsing libraries panic on some damaged files.
 pub(crate) fn without_panic<T>(parse: impl FnOnce() -> Result<T, Unread>) -> Result<T, Unread> {
     catch_unwind(AssertUnwindSafe(parse)).unwrap_or_else(|_| Err(Unread::invalid("it is damaged")))
 }

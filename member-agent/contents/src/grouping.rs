@@ -50,6 +50,7 @@ fn compare_values(one: &str, other: &str) -> Ordering {
 }
 
 impl Part {
+    /// Counts a file, and its partition if that differs from the previous file's. Files must come in path order.
     fn add_file(&mut self, path: &str, size: u64, place: &Place<'_>) {
         self.files += 1;
         self.bytes += size;
@@ -68,15 +69,16 @@ impl Part {
         }
     }
 
+    /// Adds a partition column. If one of that name exists, widens its type and its range of values instead.
     fn add_partition_column(&mut self, new: Column) {
-        let Some(known) = self.partition_columns.iter_mut().find(|known| known.name == new.name) else {
+        let Some(existing) = self.partition_columns.iter_mut().find(|existing| existing.name == new.name) else {
             // Limit the number of columns, because any directory with `=` in its name looks like a partition.
             return self.partition_columns.extend((self.partition_columns.len() < MAX_SHAPES).then_some(new));
         };
-        known.data_type = wider(&known.data_type, &new.data_type).to_owned();
-        let ranges = [known.partition.take(), new.partition].into_iter().flatten();
+        existing.data_type = wider(&existing.data_type, &new.data_type).to_owned();
+        let ranges = [existing.partition.take(), new.partition].into_iter().flatten();
         let values: Vec<String> = ranges.flat_map(|range| [range.first, range.last]).flatten().collect();
-        known.partition = Some(PartitionRange {
+        existing.partition = Some(PartitionRange {
             first: values.iter().min_by(|one, other| compare_values(one, other)).cloned(),
             last: values.iter().max_by(|one, other| compare_values(one, other)).cloned(),
         });
@@ -88,6 +90,7 @@ impl Part {
         }
     }
 
+    /// Adds the counts, schemas and partition columns of `other`, and extends the range of paths to cover its files.
     fn merge(&mut self, other: Self) {
         self.files += other.files;
         self.bytes += other.bytes;
@@ -138,6 +141,7 @@ pub(crate) struct Grouping {
 }
 
 impl Grouping {
+    /// Counts `files` files as skipped, and lists `path` with the reason unless the list is full.
     pub fn skip(&mut self, path: &str, files: u64, reason: &str) {
         self.skipped_files += files;
         if self.skipped.len() < MAX_SKIPPED {
@@ -149,12 +153,13 @@ impl Grouping {
     pub fn add(&mut self, path: &str, size: u64, format: Format, state: State) {
         let place = Place::of(path);
         let key = (format, place.directory.to_owned());
-        let known = self.directories.get(&key);
+        let existing = self.directories.get(&key);
         let is_new = match state {
-            State::Read { shape, .. } => known.is_none_or(|directory| !directory.by_shape.contains_key(&shape)),
-            _ => known.is_none(),
+            State::Read { shape, .. } => existing.is_none_or(|directory| !directory.by_shape.contains_key(&shape)),
+            _ => existing.is_none(),
         };
         if is_new && self.parts >= MAX_PARTS {
+            // Report only files that are likely to hold a table.
             if state != State::Other && format != Format::Json {
                 self.skip(path, 1, "the dataset has too many directories with tables");
             }
@@ -199,8 +204,8 @@ impl Grouping {
             for (shape, above) in
                 directory.by_shape.keys().flat_map(|shape| ancestors(path).map(move |above| (shape, above)))
             {
-                let known = shapes.entry((*format, above.to_owned())).or_insert(Some(*shape));
-                known.take_if(|known| known != shape);
+                let common_shape = shapes.entry((*format, above.to_owned())).or_insert(Some(*shape));
+                common_shape.take_if(|earlier| earlier != shape);
             }
         }
         let mut groups: BTreeMap<(String, Format, i64), Group> = BTreeMap::new();
@@ -209,6 +214,7 @@ impl Grouping {
             let only_shape = |above: &str| shapes.get(&(format, above.to_owned())).copied().flatten();
             // Each directory of safetensors is a model of its own, such as one checkpoint.
             let height = if format == Format::Safetensors { 1 } else { usize::MAX };
+            // The highest directory below which all files of this format have the same shape.
             let top = ancestors(&path).take(height).filter_map(|above| Some((above, only_shape(above)?))).last();
             for (shape, part) in directory.into_parts() {
                 let Some(shape) = shape.or(top.map(|(_, shape)| shape)) else {
@@ -254,16 +260,17 @@ impl Directory {
         for (shape, part) in parts {
             let names: BTreeSet<String> =
                 load(part.schemas[0])?.columns.into_iter().map(|column| column.name).collect();
-            let is_similar =
-                |known: &BTreeSet<String>| 2 * known.intersection(&names).count() >= known.len().max(names.len());
-            let similar = joined.iter().find(|(_, known)| is_similar(known)).map(|(shape, _)| *shape);
+            let is_similar = |earlier_names: &BTreeSet<String>| {
+                2 * earlier_names.intersection(&names).count() >= earlier_names.len().max(names.len())
+            };
+            let similar = joined.iter().find(|(_, earlier_names)| is_similar(earlier_names)).map(|(shape, _)| *shape);
             joined.push((similar.unwrap_or(shape), names));
             self.by_shape.entry(similar.unwrap_or(shape)).or_default().merge(part);
         }
         Ok(())
     }
 
-    /// The parts, each with its shape if that is known.
+    /// Returns the directory's parts, each with its shape if that is known. The unread files join the largest part.
     fn into_parts(mut self) -> Vec<(Option<i64>, Part)> {
         if self.has_others && self.by_shape.is_empty() {
             return Vec::new();
@@ -299,6 +306,7 @@ impl Group {
         format!("{}*{extension}", prefix.trim_end_matches(|c: char| c.is_ascii_digit()))
     }
 
+    /// Builds the table's description. Its columns are the union of its files' schemas, which `load` returns by id.
     pub fn table<E>(&self, load: &impl Fn(i64) -> Result<Schema, E>) -> Result<Table, E> {
         let part = &self.part;
         let path = match self.own_directory() {
@@ -333,6 +341,7 @@ impl Group {
         })
     }
 
+    /// The caveats that are shown with the table, such as estimated rows or unreadable files. Empty if there are none.
     fn note(&self, dialect: Option<&Dialect>) -> String {
         let Part { files, counted_files, skipped_files, has_estimates, .. } = self.part;
         let sample = match counted_files {
@@ -365,18 +374,22 @@ impl Columns {
     /// Beyond this many columns, a table is too large for the description anyway.
     const LIMIT: usize = 200_000;
 
+    /// Adds a column, or merges its type into the column of the same name. Inferred types are widened. Declared types
+    /// that differ are listed as `a or b`, up to four of them.
     fn add(&mut self, column: Column, is_inferred: bool) {
-        let Some(known) = self.positions.get(&column.name).map(|at| &mut self.all[*at].data_type) else {
+        let Some(merged_type) = self.positions.get(&column.name).map(|at| &mut self.all[*at].data_type) else {
             if self.all.len() < Self::LIMIT {
                 self.positions.insert(column.name.clone(), self.all.len());
                 self.all.push(column);
             }
             return;
         };
-        if is_inferred || known == NULL || column.data_type == NULL {
-            *known = wider(known, &column.data_type).to_owned();
-        } else if !known.split(" or ").any(|one| one == column.data_type) && known.matches(" or ").count() < 3 {
-            *known += &format!(" or {}", column.data_type);
+        if is_inferred || merged_type == NULL || column.data_type == NULL {
+            *merged_type = wider(merged_type, &column.data_type).to_owned();
+        } else if !merged_type.split(" or ").any(|one| one == column.data_type)
+            && merged_type.matches(" or ").count() < 3
+        {
+            *merged_type += &format!(" or {}", column.data_type);
         }
     }
 

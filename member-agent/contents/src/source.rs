@@ -55,7 +55,8 @@ impl Sources {
         if self.cancel.is_cancelled() { Err(Error::Cancelled) } else { Ok(()) }
     }
 
-    /// A file of the version. It is not requested yet.
+    /// Returns a handle for reading a file of the version from the source that is mounted deepest above it. This makes
+    /// no request.
     pub(crate) fn file(&self, path: &RelativePath, recorded: File) -> Result<SourceFile<'_>, Unread> {
         let above = self.mounts.iter().filter(|mount| path.strip_prefix(&mount.path).is_some());
         let mount = above.max_by_key(|mount| mount.path.depth());
@@ -88,7 +89,8 @@ impl Sources {
         results.into_inner().ignore_poison()
     }
 
-    /// Makes one request for at most `bytes`.
+    /// Charges one request and `bytes` to the budget, and then blocks until `call` has finished or the work is
+    /// cancelled.
     fn request<T>(&self, bytes: u64, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Unread> {
         {
             let mut left = self.left.locked();
@@ -159,6 +161,7 @@ impl SourceFile<'_> {
         self.read(self.size().saturating_sub(length), length)
     }
 
+    /// The tag that makes all ranged reads see the same contents. The first call fetches it from the source.
     fn tag(&self) -> Result<&Tag, Unread> {
         if let Some(tag) = self.tag.get() {
             return Ok(tag);
@@ -168,6 +171,7 @@ impl SourceFile<'_> {
         Ok(self.tag.get_or_init(|| found.tag))
     }
 
+    /// Fails unless the file at the source still has the size and the modification time that the version records.
     fn check(&self, found: &Found) -> Result<(), Unread> {
         let time = self.backend.capabilities().stored_time(self.recorded.mtime_ns);
         match found.entry {

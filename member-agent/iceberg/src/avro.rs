@@ -26,6 +26,7 @@ fn read(schema: &Schema, data: &mut &[u8]) -> Parsed<Value> {
 }
 
 impl AvroFile {
+    /// Decodes all records of an Avro container file, and keeps its header for `encode`.
     pub(crate) fn parse(data: &[u8]) -> Parsed<Self> {
         let mut rest = data.strip_prefix(MAGIC).ok_or("it is not Avro, or it is encrypted")?;
         let Value::Map(properties) = read(&Schema::parse_str(r#"{"type": "map", "values": "bytes"}"#)?, &mut rest)?
@@ -65,6 +66,7 @@ impl AvroFile {
         Ok(Self { header, schema, codec, records })
     }
 
+    /// Encodes the records as an Avro container file with the original header, codec and sync marker.
     pub(crate) fn encode(&self) -> Parsed<Vec<u8>> {
         let mut data = self.header.clone();
         let writer = GenericDatumWriter::builder(&self.schema).build()?;
@@ -108,6 +110,7 @@ fn keep_layout(schema: &mut Json) {
     }
 }
 
+/// A field of a record as it is stored, which is a union if the field is optional.
 fn slot<'a>(record: &'a mut Value, name: &str) -> Option<&'a mut Value> {
     let Value::Record(fields) = record else { return None };
     fields.iter_mut().find(|(own, _)| own == name).map(|(_, value)| value)

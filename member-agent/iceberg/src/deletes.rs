@@ -75,26 +75,28 @@ pub(crate) fn for_each_value<T: DataType>(
     Ok(())
 }
 
+/// Reads a position delete file in Parquet format, and groups the deleted positions by data file.
 pub(crate) fn read_parquet(data: Bytes) -> Parsed<Positions> {
     const INCOMPLETE: &str = "a row lacks its file_path or pos";
     let file = SerializedFileReader::new(data)?;
-    let mut all = Vec::new();
+    let mut all_positions = Vec::new();
     let mut positions = Positions::new();
     for_each_value::<Int64Type>(&file, "pos", |position| {
-        all.push(position);
+        all_positions.push(position);
         Ok(())
     })?;
-    let mut unused = all.iter();
+    let mut unpaired = all_positions.iter();
     for_each_value::<ByteArrayType>(&file, "file_path", |uri| {
-        positions.entry(uri.as_utf8()?.to_owned()).or_default().push(*unused.next().ok_or(INCOMPLETE)?);
+        positions.entry(uri.as_utf8()?.to_owned()).or_default().push(*unpaired.next().ok_or(INCOMPLETE)?);
         Ok(())
     })?;
-    if unused.next().is_some() || i64::try_from(all.len())? != file.metadata().file_metadata().num_rows() {
+    if unpaired.next().is_some() || i64::try_from(all_positions.len())? != file.metadata().file_metadata().num_rows() {
         return Err(INCOMPLETE.into());
     }
     Ok(positions)
 }
 
+/// Encodes the positions as a position delete file in Parquet format, with one row group.
 pub(crate) fn write_parquet(positions: &Positions) -> Parsed<Vec<u8>> {
     // Use gzip, which every release of Iceberg can read. Do not truncate the statistics: readers use them to skip
     // row groups, and the paths differ only at the end.

@@ -31,10 +31,14 @@ pub struct DeltaLog {
 /// If a path in the log points outside the dataset, or a file cannot be read.
 pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<DeltaLog, Error> {
     // Read only the first checkpoint: everything in later checkpoints is also in the first one or in a commit.
-    let version = |path: &str| split_name(path).1.split_once(".checkpoint.").map(|(version, _)| version.to_owned());
-    let first = log.iter().filter_map(|path| version(path)).min();
-    let mut unread: Vec<String> =
-        log.iter().filter(|path| version(path).is_none() || version(path) == first).cloned().collect();
+    let checkpoint_version =
+        |path: &str| split_name(path).1.split_once(".checkpoint.").map(|(version, _)| version.to_owned());
+    let first_checkpoint = log.iter().filter_map(|path| checkpoint_version(path)).min();
+    let mut unread: Vec<String> = log
+        .iter()
+        .filter(|path| checkpoint_version(path).is_none() || checkpoint_version(path) == first_checkpoint)
+        .cloned()
+        .collect();
     let mut uses_file_times = false;
     while let Some(path) = unread.pop() {
         let mut outside = None;
@@ -63,12 +67,15 @@ pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<Delt
                 "a catalog manages its commits, so the copy may lack some and cannot be opened by its path".into(),
             ));
         }
-        uses_file_times |=
-            !has_time && version(&path).is_none() && path.ends_with(".json") && !path.contains("/_sidecars/");
+        let is_commit =
+            || checkpoint_version(&path).is_none() && path.ends_with(".json") && !path.contains("/_sidecars/");
+        uses_file_times |= !has_time && is_commit();
     }
     Ok(DeltaLog { uses_file_times })
 }
 
+/// Calls `visit` with the column name and the value of each path and reader feature in a commit or checkpoint. A commit
+/// that records its own timestamp also causes a call for `TIME`.
 fn for_each_path(data: Bytes, mut visit: impl FnMut(&str, &str)) -> Parsed<()> {
     if data.starts_with(b"PAR1") {
         let file = SerializedFileReader::new(data)?;

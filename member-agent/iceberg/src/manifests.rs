@@ -76,6 +76,7 @@ impl<'a> Rewriter<'a> {
         Ok(rewritten)
     }
 
+    /// Whether a file exists. A missing file is an error if `is_needed`.
     fn exists(&self, path: &str, is_needed: bool) -> Result<bool, Error> {
         match self.files.exists(path)? {
             false if is_needed => Err(Error(format!("it needs {path}, which is not in the dataset"))),
@@ -117,6 +118,7 @@ impl<'a> Rewriter<'a> {
         avro::set(file, "file_path", deletes.uri);
         let Some((size, old_size)) = deletes.size.zip(avro::number(file, "file_size_in_bytes")) else { return Ok(0) };
         avro::set(file, "file_size_in_bytes", size);
+        // These two fields describe the layout of the old file.
         avro::clear(file, "column_sizes");
         avro::clear(file, "split_offsets");
         for (name, bound) in ["lower_bounds", "upper_bounds"].into_iter().zip(deletes.bounds) {

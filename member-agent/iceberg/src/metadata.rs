@@ -37,6 +37,7 @@ struct Metadata<'a> {
 }
 
 impl<'a> Metadata<'a> {
+    /// Parses a metadata file, which may be compressed with gzip. Fails if it names no table location.
     fn parse(path: &'a str, data: &[u8]) -> Parsed<Self> {
         let is_compressed = data.starts_with(&[0x1f, 0x8b]);
         let mut plain = Vec::new();
@@ -126,17 +127,17 @@ pub fn identify(files: &dyn Files, paths: &[String]) -> Result<Option<Identity>,
 /// If the table cannot be relocated. No metadata file refers to the files that were written before the error.
 pub fn relocate(files: &dyn Files, paths: &[String], root: &str) -> Result<Vec<Relocated>, Error> {
     let (candidates, mut relocated) = find_candidates(files, paths, root)?;
-    let mut next = paths.iter().map(|path| version(path)).max().unwrap_or(0);
+    let mut next_version = paths.iter().map(|path| version(path)).max().unwrap_or(0);
     // Write the oldest candidate first, so that the newest gets the highest version, which some readers treat as
     // current.
     for metadata in candidates.into_iter().rev() {
         if relocated.iter().all(|done| done.from != split_name(metadata.path).1) {
-            next = next.saturating_add(1);
-            relocated.insert(0, rewrite(files, metadata, next, root)?);
+            next_version = next_version.saturating_add(1);
+            relocated.insert(0, rewrite(files, metadata, next_version, root)?);
         }
     }
-    if let Some((newest, any)) = relocated.first().zip(paths.first()) {
-        update_hint(files, split_name(any).0, split_name(&newest.metadata).1)?;
+    if let Some((newest, any_path)) = relocated.first().zip(paths.first()) {
+        update_hint(files, split_name(any_path).0, split_name(&newest.metadata).1)?;
     }
     Ok(relocated)
 }
@@ -158,10 +159,10 @@ fn find_candidates<'a>(
     // Without version numbers any file may be the current one, so all files are read.
     let has_numbers = paths.iter().all(|path| !is_unnumbered(split_name(path).1));
     let rank = |path: &str| if has_numbers { version(path) } else { 0 };
-    for same in paths.chunk_by(|one, other| rank(one) == rank(other)) {
-        for &path in same {
+    for same_version in paths.chunk_by(|one, other| rank(one) == rank(other)) {
+        for &path in same_version {
             let (directory, name) = split_name(path);
-            if !candidates.is_empty() && (same.len() == 1 || superseded.contains(name)) {
+            if !candidates.is_empty() && (same_version.len() == 1 || superseded.contains(name)) {
                 continue;
             }
             let metadata = match in_file(path, Metadata::parse(path, &files.read(path)?)) {
@@ -172,6 +173,7 @@ fn find_candidates<'a>(
             };
             let json = &metadata.json;
             let written_to = metadata.directory();
+            // This file was written at the new location, by a relocation or because the table was always there.
             if below(root, &written_to).as_deref() == directory.strip_suffix('/') {
                 match json["properties"][RELOCATED_FROM].as_str() {
                     None if candidates.is_empty() && relocated.is_empty() => return Ok((candidates, relocated)),
@@ -197,15 +199,18 @@ fn find_candidates<'a>(
     relocated.retain(|done| !superseded.contains(&done.from));
     // If the original of a relocated file has been cleaned up, do not mistake older files for the current one.
     let is_gone = |done: &&Relocated| paths.iter().all(|path| split_name(path).1 != done.from);
-    let oldest = relocated.iter().filter(is_gone).map(|done| version(&done.from)).max();
-    candidates.retain(|candidate| Some(version(candidate.path)) > oldest);
+    let newest_missing_original = relocated.iter().filter(is_gone).map(|done| version(&done.from)).max();
+    candidates.retain(|candidate| Some(version(candidate.path)) > newest_missing_original);
     Ok((candidates, relocated))
 }
 
+/// The elements of the array `json[key]`, or none if that is not an array.
 fn items<'a>(json: &'a mut Value, key: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
     json.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten()
 }
 
+/// Rewrites the snapshots of one metadata file for the dataset at `root`, and then writes the updated metadata as a new
+/// file with the number `version`.
 fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &str) -> Result<Relocated, Error> {
     let old = metadata.directory();
     let (directory, name) = split_name(metadata.path);
@@ -240,9 +245,11 @@ fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &s
     Ok(Relocated { metadata: mapping.uri(&path), from: name.to_owned() })
 }
 
+/// Rewrites the manifest lists and manifests of all snapshots, and updates their URIs and size totals in `json`.
 fn rewrite_snapshots(rewriter: &mut Rewriter<'_>, json: &mut Value) -> Result<(), Error> {
     let refs = json["refs"].as_object().into_iter().flatten().map(|(_, reference)| &reference["snapshot-id"]);
     let needed: Vec<Value> = refs.chain([&json["current-snapshot-id"]]).cloned().collect();
+    // The current snapshot and those of branches and tags must be complete, so the rewriter needs them first.
     for is_needed in [true, false] {
         for snapshot in
             items(json, "snapshots").filter(|snapshot| needed.contains(&snapshot["snapshot-id"]) == is_needed)

@@ -35,6 +35,7 @@ pub enum Found {
 #[derive(Debug, Clone)]
 pub struct OldPlace(Regex);
 
+/// A regular expression for the ways in which files spell a folder or a bucket prefix.
 fn pattern(place: Place<'_>) -> String {
     match place {
         // In a binary format any byte may precede the path. A short path still needs a boundary before it, because it
@@ -58,6 +59,7 @@ impl OldPlace {
         if patterns.is_empty() { None } else { Regex::new(&format!("(?-u){}", patterns.join("|"))).ok().map(Self) }
     }
 
+    /// Searches the contents of a file for the old place. A gzip file is decompressed first.
     pub fn search(&self, data: &[u8]) -> Found {
         let mut unpacked = Vec::new();
         let is_unpacked = data.starts_with(&[0x1f, 0x8b])

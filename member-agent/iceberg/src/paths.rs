@@ -1,7 +1,7 @@
 //! Translates a table's absolute paths into paths of the dataset, and those into URIs at the new place.
 //!
-//! The old place is taken from the table itself. Its writers may have known the source by another name than Fluvial does: another
-//! scheme, a link, or a mount point in a container.
+//! The old place is taken from the table itself. Its writers may have known the source by another name than Fluvial
+//! does: another scheme, a link, or a mount point in a container.
 
 use fluvial_base::backends::{self, DefaultServer, Store};
 use fluvial_base::own_names::RELOCATED_PREFIX;
@@ -53,6 +53,7 @@ impl<'a> Mapping<'a> {
         };
         let mut old = components(old);
         let mut directory = names(directory).collect::<Vec<_>>();
+        // The first two components are the kind of store and the bucket or host, which always stay.
         while old.len() > 2 && old.last() == directory.last() {
             old.pop();
             directory.pop();
@@ -66,6 +67,7 @@ impl<'a> Mapping<'a> {
         let at_old = all.strip_prefix(&self.old[..]);
         let at_new = all.strip_prefix(&components(&self.root)[..]);
         match (at_old, at_new) {
+            // If one location lies inside the other, the longer match wins.
             (Some(rest), _) if at_new.is_none_or(|other| rest.len() <= other.len()) => {
                 Ok([&self.directory[..], rest].concat().join("/"))
             }
@@ -78,6 +80,7 @@ impl<'a> Mapping<'a> {
         if path.is_empty() { self.root.clone() } else { format!("{}/{path}", self.root) }
     }
 
+    /// The URI at the new location that corresponds to `uri`. Fails if `uri` is outside the dataset.
     pub(crate) fn moved(&self, uri: &str) -> Result<String, Error> {
         Ok(self.uri(&self.path(uri)?))
     }

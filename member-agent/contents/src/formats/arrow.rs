@@ -41,6 +41,7 @@ fn columns(schema: Option<arrow_ipc::Schema<'_>>) -> Result<Vec<Column>, Unread>
     Ok(arrow_types::columns(&schema))
 }
 
+/// Reads the columns and the number of rows of an Arrow file or stream.
 pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
     let head = file.read(0, if file.size() <= HEAD_BYTES { HEAD_BYTES } else { MESSAGE_BYTES })?;
     if head.starts_with(b"FEA1") {
@@ -68,6 +69,7 @@ struct Messages<'a> {
 }
 
 impl Messages<'_> {
+    /// Reads the columns from the footer, and extrapolates the number of rows from the first record batches.
     fn of_file(&mut self) -> Result<Header, Unread> {
         let (columns, batches) = self.footer()?;
         let total = batches.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
@@ -83,9 +85,11 @@ impl Messages<'_> {
         Ok(Header { columns, rows: Rows::extrapolate(rows, counted_bytes, total), dialect: None })
     }
 
+    /// Reads the footer of an Arrow file, and returns its columns and the extents of its record batches.
     fn footer(&self) -> Result<(Vec<Column>, Vec<Extent>), Unread> {
         let mut tail = self.file.tail(MESSAGE_BYTES)?;
         let length = tail.strip_suffix(MAGIC).and_then(<[u8]>::last_chunk::<4>).ok_or_else(damaged)?;
+        // The footer is followed by 10 bytes: 4 for its length, and the 6 of `MAGIC`.
         let length = u64::from(u32::from_le_bytes(*length)) + 10;
         check_length("footer", length, self.file.size())?;
         let _exclusive = exclusively();
@@ -101,6 +105,7 @@ impl Messages<'_> {
         Ok((columns(footer.schema())?, footer.recordBatches().iter().flatten().map(extent).collect()))
     }
 
+    /// Reads the columns from a stream's first message, and extrapolates the number of rows from the next messages.
     fn of_stream(&mut self) -> Result<Header, Unread> {
         let first = self.summary(0)?.ok_or_else(damaged)?;
         let columns = first.schema.ok_or_else(damaged)?;
@@ -126,6 +131,7 @@ impl Messages<'_> {
             self.requests += 1;
             self.file.read(offset, MESSAGE_BYTES)?
         };
+        // A message begins with an optional continuation marker and a length, of 4 bytes each.
         let start = if bytes.starts_with(&CONTINUATION) { 8 } else { 4 };
         let length = bytes.get(..start).and_then(<[u8]>::last_chunk::<4>).ok_or_else(damaged)?;
         let length = u64::from(u32::from_le_bytes(*length)) + start as u64;

@@ -7,6 +7,7 @@ pub(super) fn columns(schema: &Schema) -> Vec<Column> {
     schema.fields().iter().map(|field| Column::new(field.name(), name(field.data_type()))).collect()
 }
 
+/// Formats a field of a list or struct type, such as `id: int64 not null`.
 fn member(field: &Field) -> String {
     format!("{}: {}{}", field.name(), name(field.data_type()), if field.is_nullable() { "" } else { " not null" })
 }
@@ -20,6 +21,7 @@ const fn unit(unit: TimeUnit) -> &'static str {
     }
 }
 
+/// The name that PyArrow prints for a type.
 fn name(data_type: &DataType) -> String {
     match data_type {
         DataType::Boolean => "bool".to_owned(),

@@ -28,6 +28,7 @@ struct Body<'a> {
 }
 
 impl Body<'_> {
+    /// The records of the text when it is split at `delimiter`, without comment lines and blank lines.
     fn records(self, delimiter: u8) -> impl Iterator<Item = StringRecord> {
         let mut builder = csv::ReaderBuilder::new();
         builder.has_headers(false).flexible(true).delimiter(delimiter);
@@ -50,6 +51,7 @@ struct Shape {
 }
 
 impl Shape {
+    /// Splits the first rows at `delimiter`, and finds the number of fields that most of them have.
     fn of(body: Body<'_>, delimiter: u8) -> Self {
         let mut by_width: BTreeMap<usize, (usize, usize)> = BTreeMap::new();
         for record in body.records(delimiter).take(SHAPE_ROWS) {
@@ -103,16 +105,18 @@ fn is_header_of(line: &str, rest: &str) -> bool {
     !next.starts_with('#') && [',', '\t', ';', '|'].into_iter().filter(has_same_count).any(has_value)
 }
 
+/// Infers the dialect and the columns of a CSV or TSV text, and counts its rows. Returns `None` for an empty file.
 /// `usual` is the delimiter that the file's name suggests.
 pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread> {
     let mut body = without_preamble(file.text);
     let preamble_bytes = file.text.len() - body.text.len();
     if !file.is_whole {
+        // Drop the last line, which may be cut off.
         body.text = body.text.rfind(['\n', '\r']).map_or("", |end| &body.text[..end]);
     }
     let shape = body.delimiter.map_or_else(|| Shape::best(body, usual), |delimiter| Shape::of(body, delimiter));
-    let titles = body.records(shape.delimiter).take(SHAPE_ROWS).position(|record| !shape.is_title(&record));
-    let mut rows = body.records(shape.delimiter).skip(titles.unwrap_or(0));
+    let title_rows = body.records(shape.delimiter).take(SHAPE_ROWS).position(|record| !shape.is_title(&record));
+    let mut rows = body.records(shape.delimiter).skip(title_rows.unwrap_or(0));
     let Some(mut first) = rows.next() else {
         return if file.is_whole { Ok(None) } else { Err(Unread::invalid("its first line is too long")) };
     };
@@ -126,15 +130,15 @@ pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread
     }
     let mut types = vec![NULL; first.len()];
     let mut count = 0;
-    let mut ends_in_lines = false;
+    let mut last_field_has_line_break = false;
     for record in rows {
-        ends_in_lines = record.iter().next_back().is_some_and(|field| field.trim_end().contains('\n'));
+        last_field_has_line_break = record.iter().next_back().is_some_and(|field| field.trim_end().contains('\n'));
         if count < TYPE_ROWS {
             widen(&mut types, &record);
         }
         count += 1;
     }
-    if file.is_whole && ends_in_lines && !body.text.trim_end().ends_with('"') {
+    if file.is_whole && last_field_has_line_break && !body.text.trim_end().ends_with('"') {
         return Err(Unread::invalid("one of its quotation marks is never closed"));
     }
     let has_header = is_header(&first, &types);
@@ -142,11 +146,11 @@ pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread
         widen(&mut types, &first);
         count += 1;
     }
-    let blank = file.text[start..].len() - file.text[start..].trim_start_matches(['\r', '\n']).len();
+    let blank_bytes = file.text[start..].len() - file.text[start..].trim_start_matches(['\r', '\n']).len();
     let dialect = Dialect {
         delimiter: shape.delimiter.into(),
         encoding: file.encoding.map(str::to_owned),
-        skipped_lines: file.text[..start + blank].matches('\n').count() as u64,
+        skipped_lines: file.text[..start + blank_bytes].matches('\n').count() as u64,
         has_header,
         has_trailing_delimiter: shape.width > first.len(),
         has_comments: body.has_comments && body.text.contains("\n#") && !first[0].starts_with('#'),
@@ -156,9 +160,10 @@ pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread
     Ok(Some(Header { columns, rows: Rows::Exact(count), dialect: Some(dialect) }))
 }
 
+/// Widens the inferred type of each column so that it also holds the value in `record`.
 fn widen(types: &mut [&'static str], record: &StringRecord) {
-    for (known, value) in types.iter_mut().zip(record).filter(|(known, _)| **known != STRING) {
-        *known = wider(known, text_type(value));
+    for (column_type, value) in types.iter_mut().zip(record).filter(|(column_type, _)| **column_type != STRING) {
+        *column_type = wider(column_type, text_type(value));
     }
 }
 
@@ -168,17 +173,17 @@ fn is_header(first: &StringRecord, types: &[&str]) -> bool {
     if names_years(first) {
         return true;
     }
-    let typed = first.iter().zip(types).filter(|(_, known)| !matches!(**known, STRING | NULL));
-    let mut typed = typed.map(|(field, known)| (text_type(field), *known)).peekable();
+    let typed = first.iter().zip(types).filter(|(_, column_type)| !matches!(**column_type, STRING | NULL));
+    let mut typed = typed.map(|(field, column_type)| (text_type(field), *column_type)).peekable();
     if typed.peek().is_some() {
         // pandas writes its index as a first column without a name.
         let has_unnamed_index = first.get(0) == Some("") && types[0] == "int64";
-        return has_unnamed_index || typed.any(|(own, known)| wider(own, known) == STRING);
+        return has_unnamed_index || typed.any(|(field_type, column_type)| wider(field_type, column_type) == STRING);
     }
     // Dates, amounts and telephone numbers are often inferred as text, so recognise them by their digits.
     let is_digits = |field: &str| field.matches(char::is_numeric).count() > 2 && !field.contains(char::is_alphabetic);
     let has_value = first.iter().any(|field| is_no_name(field) || is_digits(field));
-    let is_only_row = types.iter().all(|known| *known == NULL);
+    let is_only_row = types.iter().all(|column_type| *column_type == NULL);
     let has_number = first.iter().any(|field| !matches!(text_type(field), STRING | NULL));
     !(has_value || (is_only_row && has_number))
 }
@@ -192,7 +197,8 @@ fn names_years(row: &StringRecord) -> bool {
     years.len() > 1 && is_successive && !row.iter().any(is_no_name)
 }
 
-/// Numbers the columns that have no name, and those whose name is taken.
+/// Makes column names unique. An empty name becomes `column` and its index, and a repeated name gets a suffix like
+/// `_1`.
 fn names(given: Vec<&str>) -> Vec<String> {
     let digits = given.len().saturating_sub(1).to_string().len();
     let mut taken = BTreeSet::new();

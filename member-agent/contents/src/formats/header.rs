@@ -48,6 +48,7 @@ impl Rows {
 }
 
 impl Header {
+    /// Shortens long column names and types. Fails if there are too many columns.
     pub fn within_limits(mut self) -> Result<Self, Unread> {
         if self.columns.len() > MAX_COLUMNS {
             return Err(too_many_columns());

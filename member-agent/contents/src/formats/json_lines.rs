@@ -19,6 +19,7 @@ const MAX_KEYS: usize = 200;
 /// The reason for skipping a table that is one array, as pandas writes it with `orient="records"`.
 pub(super) const IS_ARRAY: &str = "it is one JSON array, and only JSON Lines are read";
 
+/// Infers the columns of a JSON Lines text and counts its rows. Returns `None` for an empty file.
 pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
     if file.text.trim_start().strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with('{')) {
         return Err(Unread::invalid(IS_ARRAY));
@@ -37,17 +38,19 @@ pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
         let object = serde_json::from_str::<BTreeMap<String, &RawValue>>(&line);
         let object = object.map_err(|_| Unread::invalid(format!("its line {} is not a JSON object", index + 1)))?;
         let mut members: Vec<_> = object.into_iter().collect();
+        // The map has sorted the keys. The values borrow from the line, so their addresses restore its order.
         members.sort_by_key(|(_, value)| value.get().as_ptr());
         fields += members.len();
         for (key, value) in members {
             let position = keys.len();
-            let (_, known) = keys.entry(key).or_insert((position, NULL));
-            *known = wider(known, json_type(value.get()));
+            let (_, column_type) = keys.entry(key).or_insert((position, NULL));
+            *column_type = wider(column_type, json_type(value.get()));
         }
     }
     if count == 0 {
         return if file.is_whole { Ok(None) } else { Err(Unread::invalid("its first line is too long")) };
     }
+    // Sparse means that the average row has less than a tenth of the keys.
     let is_sparse = keys.len() > MAX_KEYS && fields * 10 < keys.len() * count.min(TYPE_ROWS) as usize;
     let is_map = is_sparse || keys.keys().any(|key| is_no_name(key));
     let mut keys: Vec<_> = keys.into_iter().collect();
@@ -65,6 +68,7 @@ fn without_python_numbers(line: &str) -> String {
     })
 }
 
+/// Infers the column type of one value, which is given as JSON text.
 fn json_type(value: &str) -> &'static str {
     match value.as_bytes().first() {
         Some(b'{') => "struct",

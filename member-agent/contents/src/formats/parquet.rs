@@ -14,8 +14,10 @@ use crate::source::SourceFile;
 /// How much of a file's end is read first. Most footers are shorter.
 const TAIL_BYTES: u64 = 32 << 10;
 
+/// Reads the columns and the number of rows from the footer of a Parquet file.
 pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
     let mut tail = file.tail(TAIL_BYTES)?;
+    // The file ends with 8 bytes: the length of the footer, and the magic number.
     let length = match tail.last_chunk::<8>() {
         Some([a, b, c, d, b'P', b'A', b'R', b'1']) => u64::from(u32::from_le_bytes([*a, *b, *c, *d])) + 8,
         Some([.., b'P', b'A', b'R', b'E']) => return Err(Unread::invalid("its Parquet footer is encrypted")),
@@ -48,6 +50,8 @@ fn decode(footer: &[u8]) -> Result<Header, Unread> {
     Ok(Header { columns, rows: Rows::Exact(rows), dialect: None })
 }
 
+/// Whether an entry of the footer's metadata can be passed to the library. An embedded Arrow schema must first pass
+/// verification with our size limits.
 fn is_safe_to_decode(pair: &KeyValue) -> bool {
     if pair.key != ARROW_SCHEMA_META_KEY {
         return true;

@@ -19,6 +19,7 @@ struct Tensor {
     shape: Option<Vec<u64>>,
 }
 
+/// Reads the header, which is an 8-byte length followed by a JSON object, and returns one column for each tensor.
 pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
     let damaged = || Unread::invalid("its safetensors header is damaged, or it is in another format");
     let mut head = file.read(0, HEAD_BYTES)?;

@@ -26,7 +26,8 @@ pub(super) struct Text<'a> {
     pub encoding: Option<&'static str>,
 }
 
-/// Parses a file's beginning. The parser counts the rows that it has seen.
+/// Decodes the beginning of a text file and passes it to `parse`. The rows that `parse` counts are extrapolated to the
+/// whole file.
 pub(super) fn read(
     file: &SourceFile<'_>,
     parse: impl FnOnce(&Text<'_>) -> Result<Option<Header>, Unread>,
@@ -66,6 +67,7 @@ fn decompress(head: &[u8], is_whole: bool) -> Result<(Cow<'_, [u8]>, u64), Unrea
         [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => {
             Box::new(lzma_rust2::XzReader::new_mem_limit(&mut rest, true, 1 << (MAX_WINDOW_LOG - 10)))
         }
+        // The magic number of a zstd frame, or of a skippable frame.
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
             let mut decoder = zstd::Decoder::with_buffer(&mut rest).map_err(damaged)?;
             decoder.window_log_max(MAX_WINDOW_LOG).map_err(damaged)?;
@@ -77,13 +79,14 @@ fn decompress(head: &[u8], is_whole: bool) -> Result<(Cow<'_, [u8]>, u64), Unrea
         _ => return Ok((head.into(), head.len() as u64)),
     };
     let mut text = Vec::new();
-    let ended = read_in_steps(decoder.take(MAX_TEXT_BYTES), &mut text);
+    let outcome = read_in_steps(decoder.take(MAX_TEXT_BYTES), &mut text);
     let consumed = (head.len() - rest.len()) as u64;
-    match ended {
+    match outcome {
         // The text was cut off at the limit, so never report the whole input as consumed, even if the decoder took it
         // all.
         Ok(()) if text.len() as u64 == MAX_TEXT_BYTES => Ok((text.into(), consumed.min(head.len() as u64 - 1))),
         Ok(()) => Ok((text.into(), head.len() as u64)),
+        // An error is expected when only the beginning of the compressed file was read.
         Err(_) if !is_whole && !text.is_empty() => Ok((text.into(), consumed)),
         Err(error) => Err(damaged(error)),
     }

@@ -67,7 +67,8 @@ pub(super) fn without_row_groups(footer: &[u8]) -> Option<(Vec<u8>, u64)> {
     None
 }
 
-/// The elements are listed depth first, each with the number of its children.
+/// Checks the number, depth and path lengths of a schema's elements against the limits. The elements are listed depth
+/// first, each with the number of its children.
 fn check_elements(input: &mut Input<'_>) -> Result<(), Unread> {
     let damaged = || Unread::invalid(DAMAGED);
     let (_, count) = input.list().ok_or_else(damaged)?;
@@ -76,19 +77,19 @@ fn check_elements(input: &mut Input<'_>) -> Result<(), Unread> {
         return Err(too_many_columns());
     }
     // For each open group: the children that are still to come, and the length of its path.
-    let mut open: Vec<(i64, u64)> = Vec::new();
+    let mut open_groups: Vec<(i64, u64)> = Vec::new();
     let mut path_bytes = 0;
     for _ in 0..count {
         let (name_bytes, children) = input.element().ok_or_else(damaged)?;
-        while open.pop_if(|(waiting, _)| *waiting == 0).is_some() {}
+        while open_groups.pop_if(|(children_left, _)| *children_left == 0).is_some() {}
         let mut path = name_bytes + NAME_OVERHEAD;
-        if let Some((waiting, parent_path)) = open.last_mut() {
-            *waiting -= 1;
+        if let Some((children_left, parent_path)) = open_groups.last_mut() {
+            *children_left -= 1;
             path += *parent_path;
         }
         path_bytes += path;
-        open.extend((children > 0).then_some((children, path)));
-        if open.len() > MAX_DEPTH || path_bytes > MAX_PATH_BYTES {
+        open_groups.extend((children > 0).then_some((children, path)));
+        if open_groups.len() > MAX_DEPTH || path_bytes > MAX_PATH_BYTES {
             return Err(Unread::invalid("its schema is nested too deeply, or its names are too long"));
         }
     }
@@ -108,6 +109,7 @@ impl Input<'_> {
         Some(length)
     }
 
+    /// Reads a variable-length integer, which has seven bits in each byte, the lowest first.
     fn unsigned(&mut self) -> Option<u64> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
@@ -143,14 +145,14 @@ impl Input<'_> {
         i16::try_from(*id).ok().map(|_| Some(byte & 0xf))
     }
 
-    /// The type and the number of a list's elements.
+    /// Reads the header of a list, and returns the type and the number of its elements.
     fn list(&mut self) -> Option<(u8, u64)> {
         let byte = self.byte()?;
         let count = if byte >> 4 == 0xf { self.unsigned()? } else { u64::from(byte >> 4) };
         Some((byte & 0xf, count))
     }
 
-    /// The length of a schema element's name, and the number of its children.
+    /// Reads one schema element, and returns the length of its name and the number of its children.
     fn element(&mut self) -> Option<(u64, i64)> {
         let mut id = 0;
         let mut name_bytes = 0;
@@ -166,7 +168,7 @@ impl Input<'_> {
         Some((name_bytes, children))
     }
 
-    /// The number of a row group's rows.
+    /// Reads one row group, and returns its number of rows.
     fn row_group(&mut self) -> Option<u64> {
         let mut id = 0;
         let mut rows = None;
@@ -179,6 +181,8 @@ impl Input<'_> {
         rows
     }
 
+    /// Skips one value of the Thrift type `kind`. `depth` counts the lists and structs around it, to bound the
+    /// recursion.
     fn skip(&mut self, kind: u8, depth: usize) -> Option<()> {
         match kind {
             _ if depth > MAX_DEPTH => return None,

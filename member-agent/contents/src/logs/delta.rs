@@ -88,11 +88,13 @@ impl Log {
         }
     }
 
+    /// Describes the table by replaying its log, from the newest commit back to the checkpoint.
     pub fn read(&self, sources: &Sources) -> Result<Table, Unread> {
         let first = self.checkpoint.as_ref().map_or(0, |(version, _)| version + 1);
         let has_no_gap = self.commits.iter().zip(first..).all(|((version, _), expected)| *version == expected);
         let mut replay = Replay { is_complete: has_no_gap, rows: Some(0), ..Replay::default() };
         for (_, file) in self.commits.iter().rev().chain(&self.checkpoint) {
+            // The files cannot be counted any more and the schema is known, so older entries would add nothing.
             if !replay.is_complete && replay.metadata.is_some() {
                 break;
             }
@@ -121,6 +123,7 @@ struct Replay {
 }
 
 impl Replay {
+    /// Applies the actions in one file of the log, which is a Parquet checkpoint or a JSON commit.
     fn read(&mut self, bytes: Bytes) -> Result<(), Unread> {
         if bytes.starts_with(b"PAR1") {
             return self.read_checkpoint(bytes);
@@ -131,6 +134,7 @@ impl Replay {
         Ok(())
     }
 
+    /// Applies the actions in a Parquet checkpoint. Its schema and sizes are checked first, to bound the memory.
     fn read_checkpoint(&mut self, bytes: Bytes) -> Result<(), Unread> {
         let (rest, end) = bytes.split_last_chunk::<8>().ok_or_else(|| damaged(()))?;
         let length = u32::from_le_bytes([end[0], end[1], end[2], end[3]]) as usize;
@@ -153,6 +157,7 @@ impl Replay {
         Ok(())
     }
 
+    /// Applies one action. Actions arrive newest first, so an added file counts only if no earlier call has named it.
     fn apply(&mut self, action: Action) {
         self.metadata = self.metadata.take().or(action.meta_data);
         self.is_complete &= action.sidecar.is_none() && self.decided.len() < MAX_FILES;
@@ -165,6 +170,7 @@ impl Replay {
             let id = format!("{} {} {}", file.path, vector["pathOrInlineDv"], vector["offset"]);
             self.decided.insert(Digest::of(id.as_bytes()))
         };
+        // Record a removal, so that the older action that added the file is ignored.
         action.remove.as_ref().map(&mut is_first);
         let Some(file) = action.add.filter(is_first) else { return };
         self.files += 1;
@@ -180,6 +186,7 @@ impl Replay {
             .map(|(rows, added)| rows.saturating_add(added.num_records.saturating_sub(deleted)));
     }
 
+    /// Describes the table. The counts are left out unless the whole log was replayed.
     fn table(self) -> Result<Table, Unread> {
         let metadata = self.metadata.ok_or_else(|| Unread::invalid("the end of its Delta log has no schema"))?;
         let schema: Value = serde_json::from_str(&metadata.schema_string).map_err(damaged)?;

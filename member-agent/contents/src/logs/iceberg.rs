@@ -54,9 +54,11 @@ pub(super) fn is_metadata(name: &str) -> bool {
 }
 
 impl Log {
+    /// Considers a metadata file. Only the one with the highest number and the one modified last are remembered.
     pub fn add(&mut self, path: &RelativePath, file: File) {
         let Some(number) = path.name().and_then(number) else { return };
-        let is_newer = |(known, (_, other)): &(u64, (_, File))| (number, file.mtime_ns) > (*known, other.mtime_ns);
+        let is_newer =
+            |(other_number, (_, other)): &(u64, (_, File))| (number, file.mtime_ns) > (*other_number, other.mtime_ns);
         if self.newest.as_ref().is_none_or(is_newer) {
             self.newest = Some((number, (path.clone(), file)));
         }
@@ -65,6 +67,8 @@ impl Log {
         }
     }
 
+    /// Describes the table from the metadata file with the highest number. If the file modified last belongs to a newer
+    /// table that was created in the same place, that file is used instead.
     pub fn read(&self, sources: &Sources) -> Result<Table, Unread> {
         let (_, newest) = self.newest.as_ref().ok_or_else(damaged)?;
         let _exclusive = exclusively();
@@ -84,6 +88,7 @@ fn damaged() -> Unread {
 }
 
 impl Metadata {
+    /// Reads and parses a metadata file, which may be compressed with gzip.
     fn read(sources: &Sources, file: &(RelativePath, File)) -> Result<Self, Unread> {
         let mut json = Vec::from(whole_file::read(sources, file)?);
         if json.starts_with(&[0x1f, 0x8b]) {
@@ -96,6 +101,7 @@ impl Metadata {
         serde_json::from_slice(&json).map_err(|_| damaged())
     }
 
+    /// Describes the table by its current schema and the totals of its current snapshot.
     fn table(&self) -> Table {
         let schema = self.schemas.iter().find(|schema| schema["schema-id"].as_i64() == self.current_schema_id);
         let spec = self.partition_specs.iter().find(|spec| spec["spec-id"].as_i64() == self.default_spec_id);
@@ -105,6 +111,7 @@ impl Metadata {
         let snapshot = self.snapshots.iter().find(|snapshot| Some(snapshot.snapshot_id) == self.current_snapshot_id);
         // A table without a snapshot is empty.
         let total = |name: &str| snapshot.map_or(Some(0), |snapshot| snapshot.summary.get(name)?.parse::<u64>().ok());
+        // The total includes rows that delete files have removed, so it is valid only if there are no such files.
         let rows = total("total-records").filter(|_| total("total-delete-files").unwrap_or(0) == 0);
         let note = if rows.is_some() { "" } else { "its metadata does not tell how many rows are live" };
         Table {

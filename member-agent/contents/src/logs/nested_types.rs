@@ -3,7 +3,7 @@
 use fluvial_base::contents::{Column, PartitionRange};
 use serde_json::Value;
 
-/// The columns of a schema. `is_partition` is asked about each field.
+/// The columns of a schema. `is_partition` decides for each field whether it is a partition column.
 pub(super) fn columns(schema: &Value, is_partition: impl Fn(&Value) -> bool) -> Vec<Column> {
     let column = |field: &Value| Column {
         name: field["name"].as_str().unwrap_or_default().to_owned(),
@@ -13,6 +13,7 @@ pub(super) fn columns(schema: &Value, is_partition: impl Fn(&Value) -> bool) -> 
     schema["fields"].as_array().into_iter().flatten().map(column).collect()
 }
 
+/// Formats a type of a Delta or Iceberg schema, such as `list<string>`. The two name the inner types by different keys.
 fn name(data_type: &Value) -> String {
     let inner = |delta: &str, iceberg: &str| name(data_type.get(delta).unwrap_or(&data_type[iceberg]));
     match data_type["type"].as_str() {
