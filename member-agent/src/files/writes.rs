@@ -65,6 +65,8 @@ impl Writes {
         tokio::time::timeout(CALL_TIMEOUT, Box::pin(self.carry_out(call))).await.unwrap_or_else(late)
     }
 
+    /// Performs one call of the hub on a source or Storage. Returns the data of a read, and otherwise a listing as
+    /// JSON, which is empty for a call that changes something.
     async fn carry_out(&self, SourceCall { request, secrets, data }: SourceCall) -> Result<Bytes, Problem> {
         let request: Request = serde_json::from_slice(&request)
             .map_err(|error| problem(Reason::Unsupported, format!("this agent does not know the call: {error}")))?;
@@ -102,6 +104,7 @@ impl Writes {
         Ok(json!(listing).to_string().into())
     }
 
+    /// Checks that the request may use its endpoint, and opens that as a folder or an object store.
     async fn open(&self, request: &Request, mut secrets: Secrets) -> Result<Arc<dyn Target>, Problem> {
         let Request { dataset, endpoint, .. } = request;
         self.requests

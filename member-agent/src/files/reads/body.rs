@@ -71,6 +71,7 @@ pub(super) struct Chunks {
 }
 
 impl Chunks {
+    /// Prepares to stream `range`. The digest is checked only if the range is the whole file.
     pub(super) fn new(reader: Reader, range: Range<u64>, budget: Arc<Semaphore>) -> Self {
         let digest = if range == (0..reader.file.size) { reader.file.digest } else { None };
         let check = digest.map(|digest| (digest, Box::default()));
@@ -85,6 +86,8 @@ impl Chunks {
         }
     }
 
+    /// Starts reads of the next chunks, up to the read-ahead depth. If the memory budget is used up, only one small
+    /// chunk is read at a time.
     fn read_ahead(&mut self) {
         let (size, depth) = if self.reader.is_complete() { CACHED } else { FETCHED };
         while !self.unstarted.is_empty() && self.started.len() < depth {

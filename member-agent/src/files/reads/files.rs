@@ -184,12 +184,15 @@ impl Files {
         }))
     }
 
+    /// Builds a source or copy to read from. Places with the same endpoints share one record of recent failures.
     fn place(&self, endpoints: Vec<Endpoint>, version: DatasetVersion) -> Place {
         let key = blake3::hash(serde_json::json!(endpoints).to_string().as_bytes());
         let Ok(health) = self.health.get_or_insert_with(&key, || Ok::<_, Infallible>(Arc::default()));
         Place { key, endpoints, version, health, sources: OnceCell::new() }
     }
 
+    /// Checks that the dataset may use these endpoints, and returns their open backends. Backends are reused as long as
+    /// the endpoints and secrets stay the same.
     async fn open_sources(
         &self,
         dataset: &DatasetKey,
@@ -202,7 +205,7 @@ impl Files {
         self.sources.get_or_insert_async(&key, open).await
     }
 
-    /// Answers the hub's request for a range.
+    /// Answers the hub's request for a range of a file. A request without a version reads the source as it is now.
     pub(crate) async fn read_file(self: &Arc<Self>, request: ReadFile) -> Result<Bytes, Problem> {
         let ReadFile { sources, secrets, path, offset, length, version, continued, fallbacks } = request;
         let read = async {
@@ -253,14 +256,14 @@ impl Files {
 }
 
 impl View {
-    /// See [`Trees::file`].
+    /// Finds the regular file at a path of this version, following links. See [`Trees::file`].
     pub(super) async fn stat(&self, text: &str) -> Result<(RelativePath, File), ReadError> {
         let missing = || ReadError::NotFound(format!("dataset \"{}\" has no file {text:?}", self.version.dataset.name));
         let path = RelativePath::parse(text).map_err(|_| missing())?;
         self.files.trees.file(self.version.root, path.as_str()).await?.ok_or_else(missing)
     }
 
-    /// See [`Trees::first_from`].
+    /// The first file of this version whose path is at least `from`. See [`Trees::first_from`].
     pub(super) async fn first_from(
         &self,
         from: &str,
@@ -330,6 +333,7 @@ impl View {
         })
     }
 
+    /// Reads a range from one source or copy. Fails if the data is too short, or is found to have the wrong digest.
     async fn read_at(
         &self,
         place: &Place,
@@ -372,6 +376,7 @@ impl View {
         is_intact
     }
 
+    /// Logs that `place` has delivered wrong contents for a file, so that later reads of that file prefer other places.
     fn avoid(&self, place: &Place, path: &RelativePath, file: &File) {
         let path = path.as_str();
         let uri = place.endpoints.first().map(|endpoint| endpoint.uri.to_string());
@@ -379,8 +384,9 @@ impl View {
         self.files.wrong_files.insert((place.key, file.digest), ());
     }
 
-    /// See [`Sources::open_local`]. If that fails and there are fallbacks, this returns `None`, and the caller reads
-    /// the file in ranges.
+    /// Opens the file directly if the nearest place is a directory of this machine; see [`Sources::open_local`].
+    ///
+    /// If that fails and there are fallbacks, this returns `None`, and the caller reads the file in ranges.
     async fn open_local(&self, path: &RelativePath, file: &File) -> Result<Option<fs::File>, ReadError> {
         let Some((first, fallbacks)) = self.places.split_first() else { return Ok(None) };
         let open = async {
@@ -442,6 +448,8 @@ impl Reader {
         })
     }
 
+    /// Reads a range from this machine's cache, else from the cluster's nodes, else from a source or copy. Counts the
+    /// bytes by where they came from.
     async fn read_nearest(&self, range: Range<u64>) -> Result<Bytes, ReadError> {
         if range.is_empty() {
             return Ok(Bytes::new());

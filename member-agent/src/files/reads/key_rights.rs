@@ -59,6 +59,7 @@ pub(super) struct Grants {
     calls: Semaphore,
 }
 
+/// The error for a status with which the hub definitely refuses a read. `None` if the call may succeed on a retry.
 fn refusal(status: &Status) -> Option<ReadError> {
     let message = status.message().to_owned();
     match status.code() {
@@ -128,6 +129,8 @@ impl Grants {
         Ok(listed.map_err(|status| failure(&status))?.names)
     }
 
+    /// Returns what an access key may read, from the cache or from the hub. `request` is the access key, the namespace,
+    /// the dataset and the version.
     async fn grant(&self, request: [&str; 4]) -> Result<Arc<Grant>, ReadError> {
         if self.link.is_refused() {
             return Err(ReadError::Denied(
@@ -148,6 +151,7 @@ impl Grants {
         let answer = match self.call(timeout, |mut hub| async move { hub.authorize(request).await }).await {
             Ok(answer) => answer,
             Err(status) => {
+                // The hub has failed rather than refused, so keep using the earlier answer.
                 if let Some(lease) = slot.as_mut()
                     && refusal(&status).is_none()
                 {
@@ -172,6 +176,7 @@ impl Grants {
         Ok(grant)
     }
 
+    /// Calls the hub's read service. The timeout includes the wait for one of the limited concurrent calls.
     async fn call<T, F>(&self, timeout: Duration, call: impl FnOnce(ReadServiceClient) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -193,6 +198,7 @@ impl Grant {
     }
 }
 
+/// Hashes the fields of a request. Each is preceded by its length, so that different requests cannot run together.
 fn request_hash(fields: [&str; 4]) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     for field in fields {

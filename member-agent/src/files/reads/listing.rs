@@ -27,12 +27,14 @@ pub(super) async fn list(
     bucket: &str,
     query: &Query,
 ) -> Result<(Entries, Option<String>), ReadError> {
-    let named = query.prefix.split_once('/').map(|(name, _)| name);
-    let named = named.or(Some(query.prefix.as_str()).filter(|prefix| prefix.contains('@')));
-    let mut names = match named {
+    // A prefix with `/` or `@` names one dataset. Any other prefix may match several.
+    let named_dataset = query.prefix.split_once('/').map(|(name, _)| name);
+    let named_dataset = named_dataset.or(Some(query.prefix.as_str()).filter(|prefix| prefix.contains('@')));
+    let mut names = match named_dataset {
         Some(name) => vec![name.to_owned()],
         None => grants.readable(access_key, bucket, &query.prefix).await?,
     };
+    // Sort the datasets as their keys sort, which continue with a slash.
     names.sort_by_cached_key(|name| format!("{name}/"));
     let mut entries = Entries::new();
     for name in names {
@@ -48,14 +50,15 @@ pub(super) async fn list(
             match grants.listable(access_key, bucket, &name).await {
                 Ok(view) => query.extend(&mut entries, &view, &base).await?,
                 Err(ReadError::NotFound(_)) => {}
-                Err(ReadError::Denied(_)) if named.is_none() => {}
+                // Leave out a dataset that may not be listed, unless the query names it.
+                Err(ReadError::Denied(_)) if named_dataset.is_none() => {}
                 Err(error) => return Err(error),
             }
         }
     }
-    let more = entries.len() > query.limit;
+    let has_more = entries.len() > query.limit;
     entries.truncate(query.limit);
-    let next = if more { entries.last().map(|(key, _)| key.clone()) } else { None };
+    let next = if has_more { entries.last().map(|(key, _)| key.clone()) } else { None };
     Ok((entries, next))
 }
 
@@ -72,6 +75,7 @@ impl Query {
     /// Adds the entries of the dataset whose keys begin with `base`, until there is one more than the limit.
     async fn extend(&self, entries: &mut Entries, view: &View, base: &str) -> Result<(), ReadError> {
         let fold_beyond = if self.delimiter == "/" { self.prefix.len().saturating_sub(base.len()) } else { usize::MAX };
+        // Appending NUL yields the smallest string that sorts after a key.
         let mut from = format!("{}\0", self.after).max(self.prefix.clone()).max(base.to_owned());
         while entries.len() <= self.limit
             && let Some(below) = from.strip_prefix(base)

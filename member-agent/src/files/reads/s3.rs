@@ -99,8 +99,8 @@ fn answer(view: &View, file: &File, part: Option<i32>, request: &HeaderMap) -> S
 
 /// Applies the request's `response-content-type`. The S3 library applies the other `response-*` parameters, but it lets
 /// a header that is set here win, so this one must be applied here too.
-fn override_content_type(headers: &mut HeaderMap, asked: Option<&str>) {
-    if let Some(value) = asked.and_then(|text| text.parse().ok()) {
+fn override_content_type(headers: &mut HeaderMap, requested: Option<&str>) {
+    if let Some(value) = requested.and_then(|text| text.parse().ok()) {
         headers.insert(http::header::CONTENT_TYPE, value);
     }
 }
@@ -114,6 +114,7 @@ fn encode(encoding: Option<&dto::EncodingType>, text: String) -> String {
 }
 
 impl Api {
+    /// Resolves an S3 bucket and key to a version of a dataset and a file in it, if the access key may read it.
     async fn find(
         &self,
         access_key: &str,

@@ -63,6 +63,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
+    /// Binds the TCP port of the S3 endpoint, and a Unix socket with a random name for local readers.
     pub(crate) async fn open(Config { listen, url }: Config) -> Result<Self, ListenError> {
         if url.is_none() && listen.ip().is_unspecified() {
             return Err(ListenError::NoUrl(listen));
@@ -78,6 +79,7 @@ impl Server {
         Ok(Self { endpoint, port, socket })
     }
 
+    /// Accepts connections on both listeners and serves each in a task, until `cancel` ends them all.
     pub(crate) async fn run(mut self, files: Arc<Files>, link: HubLink, cancel: CancellationToken) {
         let grants = Arc::new(Grants::new(files, link));
         let budget = Arc::new(Semaphore::new(body::BUDGET));
@@ -109,6 +111,7 @@ impl Server {
     }
 }
 
+/// Serves the S3 API on one HTTP/1 connection.
 async fn serve(stream: TcpStream, service: S3Service) -> io::Result<()> {
     stream.set_nodelay(true)?;
     socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(STALL_TIMEOUT))?;
@@ -118,6 +121,7 @@ async fn serve(stream: TcpStream, service: S3Service) -> io::Result<()> {
     http.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
 }
 
+/// Passes a GET or HEAD request to the S3 service, with a timeout. Refuses all other methods.
 async fn respond(service: S3Service, request: Request<Incoming>) -> Result<HttpResponse, HttpError> {
     // Request bodies are dropped here, because the library would buffer some of them before checking their signature.
     let error = if matches!(*request.method(), Method::GET | Method::HEAD) {

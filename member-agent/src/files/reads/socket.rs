@@ -64,6 +64,7 @@ pub(super) async fn serve(socket: UnixSeqpacket, grants: &Grants, budget: &Arc<S
                 let late = |_| Err(ReadError::unavailable(format!("the file was not ready within {limit:?}")));
                 timeout(limit, Box::pin(open(message, uid, grants, budget))).await.unwrap_or_else(late)
             }
+            // An error of the socket ends the connection. A malformed request only gets an error reply.
             Err(error) if error.raw_os_error().is_some() => return Err(error),
             Err(_) => Err(ReadError::Invalid(
                 "expected JSON with accessKeyId, secretAccessKey, namespace, dataset and path".to_owned(),
@@ -75,6 +76,8 @@ pub(super) async fn serve(socket: UnixSeqpacket, grants: &Grants, budget: &Arc<S
     }
 }
 
+/// Authenticates a request of the local user `uid`, and returns the JSON reply and the descriptor to pass with it, if
+/// there is one.
 async fn open(
     request: Request,
     uid: u32,

@@ -45,6 +45,7 @@ impl Sources {
         Ok((mount.backend.as_ref(), below))
     }
 
+    /// Reads a range of a file from its source. Fails if the file there no longer matches what the version records.
     pub(super) async fn read(
         &self,
         version: &DatasetVersion,

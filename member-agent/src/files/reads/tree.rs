@@ -46,6 +46,7 @@ impl Trees {
         Self { link, blocks, nodes: Cache::with_weighter(256, CACHED_ENTRIES, ByEntries) }
     }
 
+    /// The decoded manifest block with this hash. It is fetched from the hub if this agent does not have it.
     async fn node(&self, hash: BlockHash) -> Result<Arc<Node>, blocks::Error> {
         let load = async {
             let bytes = Box::pin(blocks::fetch(&self.link, &self.blocks, hash)).await?;
@@ -57,6 +58,7 @@ impl Trees {
     /// The first entry of a directory whose name is at least `name`.
     async fn seek(&self, directory: BlockHash, name: &str) -> Result<Option<PageEntry>, ReadError> {
         let mut current = Some(directory);
+        // The next block to the right, in which the search continues if all entries of a page sort before `name`.
         let mut following = None;
         while let Some(hash) = current {
             match &*self.node(hash).await? {
@@ -80,10 +82,10 @@ impl Trees {
 
     /// The regular file that `path` leads to, and its path without links.
     pub(super) async fn file(&self, root: Root, path: &str) -> Result<Option<(RelativePath, File)>, ReadError> {
-        let mut rest: Vec<String> = path.rsplit('/').map(str::to_owned).collect();
+        let mut remaining_names: Vec<String> = path.rsplit('/').map(str::to_owned).collect();
         let mut directories = vec![(root.block(), RelativePath::root())];
-        let mut links = 0;
-        while let (Some(name), Some((directory, above))) = (rest.pop(), directories.last()) {
+        let mut links_followed = 0;
+        while let (Some(name), Some((directory, above))) = (remaining_names.pop(), directories.last()) {
             let Ok(path) = above.join(&name) else {
                 match name.as_str() {
                     ".." => _ = directories.pop(),
@@ -94,10 +96,10 @@ impl Trees {
             };
             match self.get(*directory, &name).await?.map(|entry| entry.item) {
                 Some(Item::Directory { block, .. }) => directories.push((block.hash, path)),
-                Some(Item::File(file)) if rest.is_empty() => return Ok(Some((path, file))),
-                Some(Item::Symlink { target }) if links < MAX_LINKS && !target.starts_with('/') => {
-                    rest.extend(target.rsplit('/').map(str::to_owned));
-                    links += 1;
+                Some(Item::File(file)) if remaining_names.is_empty() => return Ok(Some((path, file))),
+                Some(Item::Symlink { target }) if links_followed < MAX_LINKS && !target.starts_with('/') => {
+                    remaining_names.extend(target.rsplit('/').map(str::to_owned));
+                    links_followed += 1;
                 }
                 _ => break,
             }

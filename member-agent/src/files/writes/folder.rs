@@ -74,10 +74,12 @@ fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+/// The error for a path that is protected from changes.
 fn reserved() -> io::Error {
     io::Error::new(ErrorKind::PermissionDenied, protected::REASON)
 }
 
+/// A text that changes when a file is replaced or modified: its identity, size and modification time.
 fn tag(attr: &Attr) -> String {
     let changed = attr.modified.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     format!("{}-{}-{}", attr.identity, attr.size, changed.as_nanos())
@@ -91,11 +93,14 @@ fn parent(path: &RelativePath) -> RelativePath {
     path.parent().unwrap_or_else(RelativePath::root)
 }
 
+/// The attributes of a new entry: the directory's owner, and `mode` plus the directory's group write permission.
 fn inherited(directory: &Attr, mode: u32) -> CreateAttrs {
     CreateAttrs { mode: mode | (directory.mode & GROUP_WRITES), owner: directory.owner }
 }
 
 impl Folder {
+    /// Opens the directory `root` for writing, after creating it if `create` is set. Fails if `access` does not allow
+    /// it.
     pub(super) async fn open(root: &Path, create: bool, access: FolderAccess) -> Result<Self, Problem> {
         let root = root.to_owned();
         blocking(move || {
@@ -112,6 +117,7 @@ impl Folder {
         .await
     }
 
+    /// Runs a file system call on this folder in a blocking thread.
     async fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce(Arc<Tree>) -> io::Result<T> + Send + 'static,
@@ -161,22 +167,26 @@ impl Tree {
         Err(ErrorKind::IsADirectory.into())
     }
 
+    /// Creates a directory and its missing parents durably, like `mkdir -p`. They inherit their owner from the nearest
+    /// existing directory.
     fn make_directories(&self, path: &RelativePath) -> io::Result<()> {
         if let Some(attr) = if_present(self.directory.stat(path))? {
             return if attr.kind == EntryKind::Directory { Ok(()) } else { Err(ErrorKind::AlreadyExists.into()) };
         }
-        let (mut at, above) = self.admit(path)?;
-        for name in path.components().skip(at.depth()) {
-            let below = child(&at, name)?;
-            match self.directory.make_directory(&below, inherited(&above, 0o755)) {
+        let (mut current, ancestor_attr) = self.admit(path)?;
+        for name in path.components().skip(current.depth()) {
+            let next = child(&current, name)?;
+            match self.directory.make_directory(&next, inherited(&ancestor_attr, 0o755)) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                made => made.and_then(|()| self.directory.sync_directory(&at))?,
+                made => made.and_then(|()| self.directory.sync_directory(&current))?,
             }
-            at = below;
+            current = next;
         }
         Ok(())
     }
 
+    /// Renames an entry durably, creating the missing parents of `to`. An existing entry there is an error unless
+    /// `replace`.
     fn move_to(&self, from: &RelativePath, to: &RelativePath, replace: bool) -> io::Result<()> {
         self.make_directories(&parent(to))?;
         match self.directory.rename(from, to, replace) {
@@ -237,18 +247,20 @@ impl Target for Folder {
         .await
     }
 
+    /// Starts an upload in a temporary file. The file gets the owner and mode of the one that it replaces, or inherits
+    /// them from its directory.
     async fn create(&self, path: RelativePath, new: NewFile) -> Result<Box<dyn Draft>, Problem> {
         let temporary = self.run(move |tree| {
             // Missing parent directories are created only at the commit, so that a failed upload leaves none behind.
-            let (at, above) = tree.admit_replacing(&path)?;
+            let (ancestor, ancestor_attr) = tree.admit_replacing(&path)?;
             let mut attrs = match if_present(tree.directory.stat(&path))? {
                 Some(old) if old.kind == EntryKind::Directory => return Err(ErrorKind::IsADirectory.into()),
                 Some(_) if new.exclusive => return Err(ErrorKind::AlreadyExists.into()),
                 Some(old) if old.kind == EntryKind::File => CreateAttrs { mode: old.mode, owner: old.owner },
-                _ => inherited(&above, 0o644),
+                _ => inherited(&ancestor_attr, 0o644),
             };
             attrs.mode = new.mode.unwrap_or(attrs.mode) & 0o777;
-            let name = child(&at, &temporary_name())?;
+            let name = child(&ancestor, &temporary_name())?;
             let how = OpenMode { write: true, exclusive: true, ..OpenMode::default() };
             let file = tree.directory.create(&name, attrs, how)?;
             Ok(Temporary { tree, file, name, path, exclusive: new.exclusive })

@@ -101,6 +101,7 @@ impl Store {
         if is_below_file { Err(io_problem(ErrorKind::NotADirectory)) } else { Ok(()) }
     }
 
+    /// Like `admit`, and also checks that `path` is not a directory.
     async fn admit_file(&self, path: &RelativePath) -> Result<(), Problem> {
         let ((), is_directory) = futures::try_join!(self.admit(path), self.is_directory(path))?;
         if is_directory { Err(io_problem(ErrorKind::IsADirectory)) } else { Ok(()) }
@@ -136,6 +137,8 @@ impl Target for Store {
         self.backend.read(&path, Some(&Tag(tag)), offset, length.into()).await.map_err(failed)
     }
 
+    /// Starts an upload, and reserves memory for one of its parts. The object keeps the mode of the one that it
+    /// replaces, unless the request sets a mode.
     async fn create(&self, path: RelativePath, new: NewFile) -> Result<Box<dyn Draft>, Problem> {
         let size = new.size.unwrap_or(0);
         let mtime_ns = Timestamp::now().as_nanosecond().try_into().unwrap_or(i64::MAX);
@@ -168,7 +171,8 @@ impl Target for Store {
         if self.is_directory(&path).await? {
             return Ok(());
         }
-        if futures::try_join!(self.admit(&path), self.object(&path))?.1.is_some() {
+        let ((), existing) = futures::try_join!(self.admit(&path), self.object(&path))?;
+        if existing.is_some() {
             return Err(io_problem(ErrorKind::AlreadyExists));
         }
         self.backend.make_directory(&path, true).await.map_err(failed)
@@ -184,6 +188,8 @@ impl Target for Store {
         self.delete(&path).await
     }
 
+    /// Renames a file or link by copying it within the store and deleting the original. Refuses directories and large
+    /// files.
     async fn rename(&self, from: RelativePath, to: RelativePath) -> Result<(), Problem> {
         let size = match self.stat(from.clone()).await? {
             _ if from == to => return Ok(()),
@@ -203,6 +209,7 @@ impl Target for Store {
 }
 
 impl Object {
+    /// Uploads the buffer as the next part. Fails if the store's limit on the number of parts is reached.
     async fn send_part(&mut self) -> Result<(), Problem> {
         if self.uploader.parts_sent() >= self.store.backend.part_limits().most {
             return Err(problem(

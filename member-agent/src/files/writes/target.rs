@@ -39,6 +39,7 @@ const MAX_SEARCHED: usize = 10_000;
 
 /// Refuses a rename after which a link would lead out of the source, because every later scan would then fail.
 pub(super) async fn check_links(target: &dyn Target, from: &RelativePath, to: &RelativePath) -> Result<(), Problem> {
+    // Only a move closer to the root can make a relative link climb out of the source.
     if to.depth() >= from.depth() || to.is_root() {
         return Ok(());
     }

@@ -49,15 +49,15 @@ impl Uploads {
         path: RelativePath,
         new: NewFile,
     ) -> Result<(), Problem> {
-        let place = self.places.clone().try_acquire_owned();
-        let place =
-            place.map_err(|_| problem(Reason::Busy, format!("the agent has {MAX_UPLOADS} uploads under way")))?;
+        let permit = self.places.clone().try_acquire_owned();
+        let permit =
+            permit.map_err(|_| problem(Reason::Busy, format!("the agent has {MAX_UPLOADS} uploads under way")))?;
         let upload =
             Upload { draft: target.create(path, new).await?, size: new.size, written: 0, early: BTreeMap::new() };
         let (sender, chunks) = mpsc::channel(CHUNKS_IN_FLIGHT);
         fluvial_runtime::spawn(async move {
             upload.run(chunks).await;
-            drop(place);
+            drop(permit);
         });
         let mut open = self.open();
         open.retain(|_, sender| !sender.is_closed());
@@ -65,6 +65,7 @@ impl Uploads {
         Ok(())
     }
 
+    /// Passes a chunk to the task of an upload, and waits until that has accepted it. `commit` marks the last chunk.
     pub(super) async fn write(&self, key: &str, offset: u64, data: Bytes, commit: bool) -> Result<(), Problem> {
         let lost =
             || problem(Reason::UploadLost, "the agent no longer has the start of the upload; send the file again");
@@ -74,6 +75,7 @@ impl Uploads {
         result.await.map_err(|_| lost())?
     }
 
+    /// Closes the channel of an upload, which makes its task discard the unfinished file.
     pub(super) fn abort(&self, key: &str) {
         self.open().remove(key);
     }
@@ -89,6 +91,8 @@ struct Upload {
 }
 
 impl Upload {
+    /// Writes chunks until one commits the file. If a chunk fails, or the writer aborts or goes silent, the file is
+    /// discarded. All waiting chunks receive the failure.
     async fn run(mut self, mut chunks: mpsc::Receiver<Chunk>) {
         let mut failure = None;
         while let Ok(Some(Chunk { offset, data, commit, done })) =
@@ -113,6 +117,8 @@ impl Upload {
         }
     }
 
+    /// Accepts a chunk, which may arrive out of order or twice, and appends all data that is now contiguous. With
+    /// `commit`, the file must then be complete, and is committed.
     async fn take(&mut self, offset: u64, data: Bytes, commit: bool) -> Result<(), Problem> {
         let end = offset.saturating_add(data.len() as u64);
         if let Some(size) = self.size.filter(|size| end > *size || (commit && end < *size)) {
