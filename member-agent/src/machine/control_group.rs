@@ -54,6 +54,7 @@ fn hierarchies(groups: &Path) -> io::Result<Vec<PathBuf>> {
     if found.is_empty() { Err(io::Error::new(io::ErrorKind::NotFound, "there are none")) } else { Ok(found) }
 }
 
+/// Whether the machine uses cgroup v2, which has a single hierarchy.
 fn is_unified(groups: &Path) -> bool {
     groups.join("cgroup.controllers").exists()
 }
@@ -75,18 +76,20 @@ pub fn join(groups: &Path, name: &str, process: u32, limits: Limits) -> io::Resu
     for hierarchy in &hierarchies {
         enter(&hierarchy.join(name), hierarchy, process).map_err(failed)?;
     }
-    for (unified, single, value) in files {
-        let file = if is_unified(groups) { unified } else { single };
+    for (v2_file, v1_file, value) in files {
+        let file = if is_unified(groups) { v2_file } else { v1_file };
         if file.is_empty() {
             continue;
         }
         let missing = || io::Error::new(io::ErrorKind::Unsupported, format!("the machine has no {file}"));
-        let there = hierarchies.iter().map(|hierarchy| hierarchy.join(name).join(file)).find(|path| path.exists());
-        fs::write(there.ok_or_else(|| failed(missing()))?, value).map_err(failed)?;
+        let control_file =
+            hierarchies.iter().map(|hierarchy| hierarchy.join(name).join(file)).find(|path| path.exists());
+        fs::write(control_file.ok_or_else(|| failed(missing()))?, value).map_err(failed)?;
     }
     Ok(())
 }
 
+/// Creates the cgroup `group` in one hierarchy if necessary, and moves the process into it.
 fn enter(group: &Path, hierarchy: &Path, process: u32) -> io::Result<()> {
     fs::create_dir_all(group)?;
     for name in NEEDED {

@@ -223,6 +223,8 @@ impl Mounts {
         supervisors.shutdown().await;
     }
 
+    /// Serves one connection from a mount process until it ends. A process whose mount is neither set up nor assigned
+    /// is asked to unmount.
     async fn connection(&self, socket: UnixSeqpacket, is_assigned: impl Fn(&str) -> bool) {
         let hello = tokio::time::timeout(HELLO, serve::hello(&socket)).await;
         let Ok(Ok(hello)) = hello else { return };
@@ -362,6 +364,8 @@ impl Mounts {
         change_placeholder(placeholder::remove, directory, source).await
     }
 
+    /// Stops supervising a mount, asks its process to unmount, and waits until the mount is gone. Unmounts it directly
+    /// if the process does not respond.
     async fn unmount(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
         let entry = self.entries().remove(id);
         if let Some(entry) = entry {
@@ -369,13 +373,13 @@ impl Mounts {
             entry.cancel.cancel();
         }
         let deadline = tokio::time::Instant::now() + UNMOUNT_TIMEOUT;
-        let half = tokio::time::Instant::now() + UNMOUNT_TIMEOUT / 3;
+        let force_after = tokio::time::Instant::now() + UNMOUNT_TIMEOUT / 3;
         while is_at(directory, source) {
             if tokio::time::Instant::now() > deadline {
                 return Err(Error::StillMounted { directory: directory.display().to_string() });
             }
             // The mount's process is dead or does not answer, so unmount from here.
-            if tokio::time::Instant::now() > half {
+            if tokio::time::Instant::now() > force_after {
                 let directory = directory.to_owned();
                 let source = source.to_owned();
                 let unmount = move || device::unmount_if(&directory, |line| is_mount_of(line, &source));
@@ -406,14 +410,15 @@ impl Mounts {
     }
 }
 
+/// Runs `change`, which places or removes the placeholder of a directory, in a blocking thread.
 async fn change_placeholder(
     change: fn(&Path, &str) -> io::Result<()>,
     directory: &Path,
     source: &str,
 ) -> Result<(), Error> {
-    let owned = directory.to_owned();
+    let owned_directory = directory.to_owned();
     let source = source.to_owned();
-    let changed = fluvial_runtime::spawn_blocking(move || change(&owned, &source)).await;
+    let changed = fluvial_runtime::spawn_blocking(move || change(&owned_directory, &source)).await;
     let changed = changed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
     changed.map_err(|source| Error::Placeholder { directory: directory.display().to_string(), source })
 }
@@ -433,13 +438,13 @@ pub async fn is_job_mount(directory: &str) -> Result<bool, Error> {
     if !Path::new(directory).starts_with(JOB_MOUNTS) {
         return Ok(false);
     }
-    let close = || {
+    let restrict = || {
         std::fs::create_dir_all(JOB_MOUNTS)?;
         std::fs::set_permissions(JOB_MOUNTS, std::fs::Permissions::from_mode(0o700))
     };
-    let closed = fluvial_runtime::spawn_blocking(close).await;
-    let closed = closed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
-    closed.map(|()| true).map_err(|source| Error::Directory { directory: JOB_MOUNTS.to_owned(), source })
+    let outcome = fluvial_runtime::spawn_blocking(restrict).await;
+    let outcome = outcome.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
+    outcome.map(|()| true).map_err(|source| Error::Directory { directory: JOB_MOUNTS.to_owned(), source })
 }
 
 /// Creates a mount point's parent directories and returns its canonical path.
@@ -472,30 +477,32 @@ struct MountSupervisor {
 }
 
 impl MountSupervisor {
+    /// Keeps the mount served: publishes the state of its process, and starts a new one with backoff whenever none
+    /// runs.
     async fn supervise(self) {
         let mut slot = self.slot.state();
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             self.await_reconnect(&mut slot).await;
-            let now = slot.borrow_and_update().clone();
-            if let Some(process) = now.process {
-                if now.serving {
+            let current = slot.borrow_and_update().clone();
+            if let Some(process) = current.process {
+                if current.serving {
                     backoff.reset();
                     self.replace_if_cut_off(process);
                 }
-                self.publish(now, None);
+                self.publish(current, None);
                 if slot.changed().await.is_err() {
                     return;
                 }
                 continue;
             }
             let mut has_served = false;
-            let ended = self.attempt(&mut slot, &mut has_served).await;
+            let outcome = self.attempt(&mut slot, &mut has_served).await;
             // A process connects before it opens its sources and mounts, so connecting is no sign of success.
             if has_served {
                 backoff.reset();
             }
-            let problem = ended.err().map(|error| error.to_string());
+            let problem = outcome.err().map(|error| error.to_string());
             self.publish(slot.borrow().clone(), problem);
             tokio::time::sleep(backoff.next_delay()).await;
         }
@@ -517,14 +524,14 @@ impl MountSupervisor {
     /// After an agent restart or a broken connection, waits for the mount's process to reconnect, unless the process is
     /// dead. It is not replaced, because a new process would not know its open files.
     async fn await_reconnect(&self, slot: &mut watch::Receiver<SlotState>) {
-        let late = tokio::time::Instant::now() + RECONNECT_GRACE;
+        let report_after = tokio::time::Instant::now() + RECONNECT_GRACE;
         while slot.borrow().process.is_none() {
             let problem = match lock_file::is_served(&self.shared.data_dir, &self.slot.id) {
                 Ok(false) => return,
                 Ok(true) => "its process is running, but has not reconnected to the agent".to_owned(),
                 Err(error) => format!("cannot check whether its process is running: {error}"),
             };
-            if tokio::time::Instant::now() > late {
+            if tokio::time::Instant::now() > report_after {
                 self.publish(slot.borrow().clone(), Some(problem));
             }
             let _ = tokio::time::timeout(LIVENESS_POLL_INTERVAL, slot.wait_for(|state| state.process.is_some())).await;
@@ -540,7 +547,8 @@ impl MountSupervisor {
         });
     }
 
-    /// Spawns a process and monitors it until it exits.
+    /// Spawns a mount process and monitors it until it exits. Sets `has_served` if the process served the mount at any
+    /// time.
     async fn attempt(&self, slot: &mut watch::Receiver<SlotState>, has_served: &mut bool) -> io::Result<()> {
         let prepared = self.slot.clone();
         fluvial_runtime::spawn_blocking(move || prepare(&prepared))
@@ -548,15 +556,15 @@ impl MountSupervisor {
             .map_err(|_| io::Error::other("the program is shutting down"))??;
         self.slot.begin();
         let mut child = self.shared.starter.spawn(&self.shared.data_dir, &self.slot)?;
-        let hello = tokio::time::sleep(HELLO);
-        tokio::pin!(hello);
+        let hello_deadline = tokio::time::sleep(HELLO);
+        tokio::pin!(hello_deadline);
         let mut connected = false;
         loop {
-            let now = slot.borrow_and_update().clone();
-            connected |= now.process.is_some();
-            *has_served |= now.serving;
-            let problem = now.ended.clone().filter(|problem| !problem.is_empty());
-            self.publish(now, problem);
+            let current = slot.borrow_and_update().clone();
+            connected |= current.process.is_some();
+            *has_served |= current.serving;
+            let problem = current.ended.clone().filter(|problem| !problem.is_empty());
+            self.publish(current, problem);
             tokio::select! {
                 exited = child.wait() => {
                     let status = exited?;
@@ -568,7 +576,7 @@ impl MountSupervisor {
                     };
                 }
                 changed = slot.changed() => if changed.is_err() { return Ok(()) },
-                () = &mut hello, if !connected => {
+                () = &mut hello_deadline, if !connected => {
                     child.start_kill()?;
                     child.wait().await?;
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "the mount process did not send its hello message"));

@@ -74,6 +74,7 @@ impl Processes {
         Self { folder: data_dir.join(FOLDER), program, user, ending: Arc::default() }
     }
 
+    /// The directory of an operation's job.
     fn of(&self, operation: &str) -> PathBuf {
         self.folder.join(operation)
     }
@@ -130,6 +131,8 @@ impl Processes {
         Ok(ProcessReport { phase, message, ..ProcessReport::default() })
     }
 
+    /// Starts the supervisor of the job in `folder`. A request to stop that an earlier shutdown has left is withdrawn
+    /// first.
     fn start(&self, folder: &Path) -> io::Result<()> {
         if fs::read_to_string(folder.join(STOP)).is_ok_and(|stop| stop == Stop::Interrupted.as_str()) {
             fs::remove_file(folder.join(STOP))?;
@@ -141,8 +144,8 @@ impl Processes {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let mut child = std::os::unix::process::CommandExt::process_group(&mut command, 0).spawn()?;
         // Wait until the supervisor takes the lock or exits, so that the next reconcile does not start another.
-        let late = Instant::now() + STOP_TIMEOUT;
-        while !is_alive(folder)? && child.try_wait()?.is_none() && Instant::now() < late {
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while !is_alive(folder)? && child.try_wait()?.is_none() && Instant::now() < deadline {
             std::thread::sleep(POLL_INTERVAL);
         }
         // Wait for the child on a thread of its own, so that it does not remain as a zombie when it exits.
@@ -208,6 +211,7 @@ fn is_alive(folder: &Path) -> io::Result<bool> {
     is_locked(&folder.join(ALIVE))
 }
 
+/// The final report of the job in `folder`, or `None` if the job has not finished.
 fn ended(folder: &Path) -> io::Result<Option<ProcessReport>> {
     match fs::read(folder.join(ENDED)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -215,15 +219,17 @@ fn ended(folder: &Path) -> io::Result<Option<ProcessReport>> {
     }
 }
 
+/// Leaves a stop request for the job's supervisor. An earlier request is not overwritten.
 fn ask_to_stop(folder: &Path, stop: Stop) -> io::Result<()> {
     if folder.join(STOP).exists() { Ok(()) } else { write(folder, STOP, stop.as_str()) }
 }
 
+/// Asks the job in `folder` to stop, and blocks until all its processes have exited or the timeout has passed.
 fn stop(folder: &Path, why: Stop) -> io::Result<()> {
     ask_to_stop(folder, why)?;
-    let late = Instant::now() + STOP_TIMEOUT;
+    let deadline = Instant::now() + STOP_TIMEOUT;
     while is_alive(folder)? {
-        if Instant::now() >= late {
+        if Instant::now() >= deadline {
             return Err(io::Error::new(
                 io::ErrorKind::TimedOut,
                 format!("timed out waiting for {} to exit", folder.display()),

@@ -1,9 +1,8 @@
 //! ⑥ Volumes: the datasets that the kubelet requests for this node's pods ([`crate::machine::csi`]).
 //!
 //! A volume is an ordinary mount that tracks the version assigned to the cluster's cache, or stays at one if it is
-//! named `NAME@REF`. It is persisted before mounting,
-//! so a restarted agent resumes it. Pods that write share a second mount, of the dataset's sources, and so do the pods
-//! of each `fsGroup`.
+//! named `NAME@REF`. It is persisted before mounting, so a restarted agent resumes it. Pods that write share a second
+//! mount, of the dataset's sources, and so do the pods of each `fsGroup`.
 //!
 //! Invariants: a directory holds one dataset; a cache is not evicted while a volume uses it
 //! ([`Volumes::until_unused`]). Deliberately absent: the hub. Pods start during a hub outage if their dataset is
@@ -220,7 +219,7 @@ impl Volumes {
     ) -> Result<Self, Error> {
         let Stores { ledger, blocks, link, .. } = stores;
         let file = data_dir.join(FILE);
-        let known: Vec<Volume> = if file.exists() {
+        let persisted: Vec<Volume> = if file.exists() {
             let text = files::read_public(&file).map_err(Error::File)?;
             let damaged = |problem| Error::Damaged { file: file.display().to_string(), problem };
             json::decode(text.as_bytes()).map_err(damaged)?.value
@@ -250,7 +249,7 @@ impl Volumes {
             cancel,
         };
         let volumes = Self { shared: Arc::new(shared) };
-        for volume in known {
+        for volume in persisted {
             volumes.follow(volume);
         }
         Ok(volumes)
@@ -303,11 +302,13 @@ impl Volumes {
     /// Mounts a dataset's sources under `folder`, writable by every pod that can reach them, and returns the path.
     /// `None` if pods cannot write to the dataset.
     pub async fn stage_writable(&self, dataset: DatasetName<'_>, folder: &Path) -> Result<Option<PathBuf>, Error> {
-        if split_reference(dataset.1).1.is_some() {
+        let (namespace, name) = dataset;
+        let (_, version) = split_reference(name);
+        if version.is_some() {
             return Ok(None);
         }
-        let Some(key) = self.shared.ledger.cached_dataset(dataset.0, dataset.1) else {
-            return Err(Error::NotAssigned { dataset: format!("{}/{}", dataset.0, dataset.1) });
+        let Some(key) = self.shared.ledger.cached_dataset(namespace, name) else {
+            return Err(Error::NotAssigned { dataset: format!("{namespace}/{name}") });
         };
         if self.shared.cache_work(&key).is_none_or(|(work, _)| work.write_targets.is_empty()) {
             return Ok(None);
@@ -328,22 +329,22 @@ impl Volumes {
     ) -> Result<Volume, Error> {
         let directory = mounts::resolve(directory).await?;
         let (namespace, name) = dataset;
-        let shown = format!("{namespace}/{name}");
+        let full_name = format!("{namespace}/{name}");
         let mut state = {
             let _guard = self.shared.staging_lock.lock().await;
-            let known = self
+            let existing = self
                 .shared
                 .staged()
                 .get(&directory)
                 .map(|staged| (staged.volume.dataset(), staged.volume_status.clone()));
-            match known {
-                Some((other, state)) if other == shown => state,
+            match existing {
+                Some((other, state)) if other == full_name => state,
                 Some((dataset, _)) => {
                     return Err(Error::Taken { directory: directory.display().to_string(), dataset });
                 }
                 None => {
                     let (work, pin) =
-                        self.shared.find(dataset).ok_or_else(|| Error::NotAssigned { dataset: shown.clone() })?;
+                        self.shared.find(dataset).ok_or_else(|| Error::NotAssigned { dataset: full_name.clone() })?;
                     let version = pin.as_ref().and_then(|pin| work.version(&pin.reference));
                     let backing = version.map_or_else(|| Backing::of(&work, writable), Backing::of_version);
                     let mount = uuid::Uuid::new_v4().to_string();
@@ -357,15 +358,15 @@ impl Volumes {
         let mounted = tokio::time::timeout_at(until, state.wait_for(|state| state.mounted)).await;
         match mounted.map(|mounted| mounted.is_ok()) {
             Ok(true) => {
-                let of = |staged: &Staged| staged.volume.clone();
-                return self.shared.staged().get(&directory).map(of).ok_or(Error::Ending);
+                let volume_of = |staged: &Staged| staged.volume.clone();
+                return self.shared.staged().get(&directory).map(volume_of).ok_or(Error::Ending);
             }
             Ok(false) => return Err(Error::Ending),
             Err(_) => {}
         }
         let problem = Some(state.borrow().problem.clone()).filter(|problem| !problem.is_empty());
         let problem = problem.unwrap_or_else(|| format!("it is not ready after {} s", WAIT_TIMEOUT.as_secs()));
-        Err(Error::NotMounted { dataset: shown, problem })
+        Err(Error::NotMounted { dataset: full_name, problem })
     }
 
     /// Unstages the volume at a directory, if any. Unstaging a dataset's last volume also removes its extra mounts.
@@ -375,17 +376,17 @@ impl Volumes {
         let Some(volume) = self.shared.staged().get(&directory).map(|staged| staged.volume.clone()) else {
             return Ok(());
         };
-        let of_it: Vec<Volume> = {
+        let siblings: Vec<Volume> = {
             let staged = self.shared.staged();
             let others = staged.values().map(|staged| &staged.volume);
             others.filter(|other| other.dataset() == volume.dataset() && other.mount != volume.mount).cloned().collect()
         };
-        if of_it.iter().all(Volume::is_extra) {
-            for extra in of_it {
+        if siblings.iter().all(Volume::is_extra) {
+            for extra in siblings {
                 self.remove_mount(&extra).await?;
                 // Remove the mount point and its parent, unless another dataset still uses the parent.
-                for made in extra.directory.ancestors().take(2) {
-                    let _ = std::fs::remove_dir(made);
+                for created in extra.directory.ancestors().take(2) {
+                    let _ = std::fs::remove_dir(created);
                 }
                 if extra.writable {
                     // The last writes may not have been reported yet. Changing the token tells the hub that pods have
@@ -400,6 +401,8 @@ impl Volumes {
         self.persist_staged(None).await
     }
 
+    /// Unmounts a volume, and removes it from the staged volumes with its holds and failed reads. The caller persists
+    /// the change.
     async fn remove_mount(&self, volume: &Volume) -> Result<(), Error> {
         self.shared.mounts.remove_mount(&volume.mount, &volume.directory, &volume.source()).await?;
         Engines::unbind_socket(&volume.dataset.uid, &volume.directory)
@@ -436,8 +439,9 @@ impl Volumes {
             Backing::Socket => mount.root.ends_with(&format!("/{}/mount", volume.dataset.uid)),
             _ => volume.source() == mount.source,
         })?;
-        let same = ours.volume.dataset() == format!("{}/{}", dataset.0, dataset.1);
-        same.then(|| ours.volume_status.borrow().clone())
+        let (namespace, name) = dataset;
+        let is_same_dataset = ours.volume.dataset() == format!("{namespace}/{name}");
+        is_same_dataset.then(|| ours.volume_status.borrow().clone())
     }
 
     /// Whether a staged volume uses the mount with this id.

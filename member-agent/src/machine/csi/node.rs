@@ -77,9 +77,9 @@ fn publish(staged: &Path, target: &Path) -> Result<(), Status> {
         return Err(Status::failed_precondition(format!("nothing is staged at {}", staged.display())));
     };
     match mounted(target).map_err(failed)? {
-        Some(there) if (&there.device, &there.root) == (&volume.device, &volume.root) => return Ok(()),
-        Some(there) => {
-            let message = format!("{} is a mount of {} ({})", target.display(), there.source, there.fs_type);
+        Some(existing) if (&existing.device, &existing.root) == (&volume.device, &volume.root) => return Ok(()),
+        Some(existing) => {
+            let message = format!("{} is a mount of {} ({})", target.display(), existing.source, existing.fs_type);
             return Err(Status::already_exists(message));
         }
         None => {}
@@ -98,18 +98,19 @@ fn unpublish(target: &Path) -> io::Result<()> {
     }
 }
 
-fn usage(found: &Statvfs) -> Vec<VolumeUsage> {
+/// Converts file system statistics to the CSI's usage figures, in bytes and in inodes.
+fn usage(stats: &Statvfs) -> Vec<VolumeUsage> {
     let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
-    let of = |total: u64, available: u64, unit: Unit| VolumeUsage {
+    let figures = |total: u64, available: u64, unit: Unit| VolumeUsage {
         available: number(available),
         total: number(total),
         used: number(total.saturating_sub(available)),
         unit: unit.into(),
     };
-    let size = found.fragment_size();
+    let size = stats.fragment_size();
     vec![
-        of(found.blocks() * size, found.blocks_available() * size, Unit::Bytes),
-        of(found.files(), found.files_available(), Unit::Inodes),
+        figures(stats.blocks() * size, stats.blocks_available() * size, Unit::Bytes),
+        figures(stats.files(), stats.files_available(), Unit::Inodes),
     ]
 }
 
@@ -142,6 +143,8 @@ impl node_server::Node for Node {
         Ok(Response::new(NodeUnstageVolumeResponse {}))
     }
 
+    /// Bind-mounts a volume into a pod. The source is the staged mount, unless the pod needs a writable or an extra
+    /// mount.
     async fn node_publish_volume(
         &self,
         request: Request<NodePublishVolumeRequest>,
@@ -189,8 +192,8 @@ impl node_server::Node for Node {
         let NodeGetVolumeStatsRequest { volume_id, volume_path } = request.into_inner();
         required("volume_id", &volume_id)?;
         let path = PathBuf::from(required("volume_path", &volume_path)?);
-        let table = path.clone();
-        let line = blocking(move || own_mount(&table)).await?;
+        let mount_point = path.clone();
+        let line = blocking(move || own_mount(&mount_point)).await?;
         let state =
             dataset(&volume_id).zip(line).and_then(|(dataset, line)| self.volumes.volume_status(dataset, &line));
         let missing = || Status::not_found(format!("volume {volume_id} is not at {volume_path}"));

@@ -119,6 +119,7 @@ async fn rewrite_authority(mut from: impl AsyncRead + Unpin, mut to: impl AsyncW
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return to.shutdown().await,
             read => read?,
         };
+        // A frame header begins with a 24-bit length, a type byte and a flags byte.
         let length = usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
         if length > BUFFER {
             return Err(io::Error::other(format!("frame of {length} bytes is too large")));

@@ -82,6 +82,7 @@ impl Source for EngineBackend {
         self.call(|mount| async move { mount.probe(Access::Read).await }).await
     }
 
+    /// Lists the engine's mount. The mount is checked before and after, so that a dead one is not listed as empty.
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         let mut attachment = self.engines.attach(&self.uid);
         let serving = attachment.ready().await.map_err(unreachable)?;

@@ -91,6 +91,7 @@ impl EngineDirectory {
         Ok(identity)
     }
 
+    /// Writes a private file at the relative path `name`, unless it already has this text.
     fn write(&self, name: &str, text: &str) -> io::Result<()> {
         if !Path::new(name).components().all(|part| matches!(part, Component::Normal(_))) {
             return Err(io::Error::other(format!("\"{name}\" is not a valid file name")));

@@ -40,6 +40,7 @@ struct Range {
 }
 
 impl Range {
+    /// Reads the range through the engine's mount and discards the data, which makes the engine cache it.
     fn read(&self) -> io::Result<()> {
         let mut file = File::open(&self.file)?;
         // Drop cached pages: reads served from the page cache would never reach the engine.
@@ -67,6 +68,7 @@ impl Prefetch<'_> {
     ) -> Result<(), TransferError> {
         let mut paths: Vec<&Path> = self.paths.iter().map(|path| Path::new(path.as_str())).collect();
         paths.sort();
+        // Drop paths that lie inside another path, so that no file is visited twice.
         paths.dedup_by(|inner, outer| inner.starts_with(outer));
         if paths.is_empty() {
             paths.push(Path::new(""));
@@ -78,6 +80,7 @@ impl Prefetch<'_> {
         Ok(())
     }
 
+    /// Counts or reads one range, and adds it to the progress. A file is counted with its first range.
     async fn visit(
         &self,
         range: Range,
@@ -110,6 +113,7 @@ impl Prefetch<'_> {
         TransferError::io("load", "the dataset's engine", &path.to_string_lossy(), error)
     }
 
+    /// Lists a file or directory of the mount, and concurrently counts or reads this worker's ranges in it.
     async fn visit_tree(
         &self,
         path: &Path,
@@ -137,6 +141,7 @@ impl Prefetch<'_> {
     /// This worker's ranges of an entry.
     fn ranges(&self, found: &Found, file: &Path) -> Vec<Range> {
         let Entry::File(entry) = &found.entry else { return Vec::new() };
+        // The path's hash picks the worker of the first range, so that small files are spread over all workers.
         let hash = *BlockHash::of(found.path.as_str().as_bytes()).as_bytes();
         let first = u64::from(u16::from_le_bytes([hash[0], hash[1]]));
         let own =

@@ -25,11 +25,14 @@ pub(super) struct Prober {
 
 impl Prober {
     pub(super) fn new() -> io::Result<Self> {
+        // This fails only if a provider is installed already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().map_err(io::Error::other)?;
         Ok(Self { http, threads: Arc::new(Semaphore::new(BLOCKED_THREADS)) })
     }
 
+    /// Runs a probe with a timeout, and returns the text of its answer. That is empty for a probe that only succeeds or
+    /// fails.
     pub(super) async fn ask(&self, probe: &Probe, mount_point: &Path) -> io::Result<String> {
         let answer = async {
             match probe.clone() {
@@ -50,6 +53,7 @@ impl Prober {
         self.http.get(url).send().await?.error_for_status()?.text().await
     }
 
+    /// Runs `call` in a blocking thread. The thread holds a permit until it ends, even if the caller has timed out.
     async fn blocking(&self, call: impl FnOnce() -> io::Result<String> + Send + 'static) -> io::Result<String> {
         let permit = self.threads.clone().acquire_owned().await.map_err(io::Error::other)?;
         fluvial_runtime::spawn_blocking(move || (call(), permit).0).await?
@@ -69,6 +73,7 @@ fn mounted(mount_point: &Path, count: usize) -> io::Result<String> {
     if is_complete { Ok(String::new()) } else { Err(io::Error::other("it has not mounted yet")) }
 }
 
+/// Sends each message to a Unix socket and reads its reply, both preceded by an 8-byte length. Returns the last reply.
 async fn exchange(path: &Path, messages: &[String]) -> io::Result<String> {
     // Connect through the directory's descriptor, because a socket's path is limited to 107 bytes.
     let directory = std::fs::File::open(path.parent().unwrap_or(path))?;

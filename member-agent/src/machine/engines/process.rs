@@ -27,6 +27,7 @@ const INHERITED: [&str; 8] =
 /// The start time of a live process, which distinguishes it from a later process with the same pid.
 fn start_time(pid: Pid) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // After the command's name come the state (`Z` for a zombie), 18 other fields, and the start time.
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     fields.next().filter(|state| *state != "Z")?;
     fields.nth(18).map(str::to_owned)
@@ -44,6 +45,7 @@ pub(super) fn is_running(directory: &EngineDirectory, role: Role) -> bool {
     group(directory, role).and_then(start_time).is_some()
 }
 
+/// Starts a component's script in a new process group, with its output appended to its log, and writes its pid file.
 pub(super) fn start(directory: &EngineDirectory, component: &Component) -> io::Result<()> {
     let role = component.role;
     let log = File::options().create(true).append(true).open(directory.file(role, "log"))?;
@@ -62,6 +64,7 @@ pub(super) fn start(directory: &EngineDirectory, component: &Component) -> io::R
         .spawn()?;
     let pid = Pid::from_raw(child.id().unwrap_or_default().cast_signed());
     let record = format!("{pid} {} {}", start_time(pid).unwrap_or_default(), boot_id());
+    // Without a pid file the process could never be found again, so kill it if the write fails.
     fs::write(directory.file(role, "pid"), record).inspect_err(|_| drop(child.start_kill()))
 }
 

@@ -211,6 +211,7 @@ impl Engines {
         device::unmount_if(at, |mount| Self::is_socket(uid, mount))
     }
 
+    /// Marks a dataset's engine as stopped, removes its mounts, and ends its processes. Its cache is kept.
     async fn stop(&self, uid: &str) -> io::Result<()> {
         let state = State { serving: Err("the engine has stopped".to_owned()), ..State::default() };
         self.instance(uid).state.send_replace(state);
@@ -231,6 +232,7 @@ impl Engines {
         let directory = self.directory(uid);
         fluvial_runtime::spawn_blocking(move || directory.remove()).await??;
         self.data_changed.send_replace(());
+        // Forget the instances that nothing uses or watches any more.
         self.instances().retain(|_, instance| Arc::strong_count(instance) > 1 || !instance.state.is_closed());
         Ok(())
     }

@@ -159,7 +159,7 @@ impl<'a> Supervisor<'a> {
         self.report.usage.clone_from(&usage);
         self.report.in_use = self.engines.config.launcher == Launcher::Pods && *self.readers.borrow() > 0;
         let state = State { serving, usage, workers };
-        self.instance.state.send_if_modified(|known| std::mem::replace(known, state.clone()) != state);
+        self.instance.state.send_if_modified(|current| std::mem::replace(current, state.clone()) != state);
         self.report.clone()
     }
 
@@ -173,7 +173,10 @@ impl<'a> Supervisor<'a> {
         }
     }
 
+    /// Installs the plan if necessary, then starts and probes its components. Returns where the engine serves, or why
+    /// it does not serve yet.
     async fn serve(&mut self, is_needed: bool) -> Result<Serving, String> {
+        // The installed plan is still valid if it has components exactly when the engine is needed here.
         let plan = match self.plan.clone().filter(|plan| plan.components.is_empty() != is_needed) {
             Some(plan) => plan,
             None => self.install(is_needed).await?,
@@ -209,7 +212,8 @@ impl<'a> Supervisor<'a> {
         Ok(Serving { access: self.definition.access, directory, devices, control_file: plan.control_file })
     }
 
-    /// The plan for this node, and its cache directory.
+    /// Renders the plan for this node, and returns it with its cache directory. Fails if the plan uses a folder that
+    /// the dataset may not use.
     fn render(&self, is_needed: bool) -> Result<(Plan, PathBuf), String> {
         let node = Node {
             name: &self.report.node,
@@ -330,10 +334,13 @@ impl<'a> Supervisor<'a> {
         self.report.exits = Some(exits);
     }
 
+    /// Succeeds if a component's process is running. Otherwise records its exit, starts it once its backoff has passed,
+    /// and returns an error that says it is starting.
     async fn keep_running(&mut self, component: &Component) -> io::Result<()> {
         let role = component.role;
         process::rotate_log(&self.directory, role)?;
         if process::is_running(&self.directory, role) {
+            // Forget the restart history once the component has stayed up for a while.
             self.restarts.retain(|of, restart| *of != role || restart.at.elapsed() < MAX_BACKOFF * 2);
             return Ok(());
         }
@@ -355,6 +362,7 @@ impl<'a> Supervisor<'a> {
         Err(io::Error::other("it is starting"))
     }
 
+    /// Probes the engine for its cache usage. `None` if a probe fails.
     async fn usage(&self) -> Option<Usage> {
         let mut answers = Vec::new();
         for probe in &self.plan.as_ref()?.usage {
@@ -363,6 +371,7 @@ impl<'a> Supervisor<'a> {
         (self.definition.usage)(&answers)
     }
 
+    /// The last line of a component's log, without secrets and shortened for a report.
     fn quote_log(&self, role: Role) -> Option<String> {
         Some(self.redact(process::last_log_line(&self.directory, role)?).chars().take(MAX_QUOTE_CHARS).collect())
     }

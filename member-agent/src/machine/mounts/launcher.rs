@@ -60,6 +60,8 @@ impl MountLauncher {
         TOKEN_VARIABLES.into_iter().filter_map(relative).collect()
     }
 
+    /// Starts the process for a mount. If it must outlive the agent's container, it also gets its own control group,
+    /// and the node's network if it needs one.
     pub(super) fn spawn(&self, data_dir: &Path, slot: &Slot) -> io::Result<Child> {
         let mut command = Command::new(&self.program);
         command.arg("serve-mount").arg("--data-dir").arg(data_dir).arg("--mount").arg(&slot.id);
@@ -88,7 +90,7 @@ impl MountLauncher {
         }
         let networks = [&format!("/proc/{process}/ns/net"), NODE_NETWORK, "/proc/self/ns/net"];
         match networks.map(|network| std::fs::metadata(network).map(|found| found.ino())) {
-            [Ok(its), Ok(node), Ok(own)] => its != node && its != own,
+            [Ok(of_process), Ok(of_node), Ok(of_agent)] => of_process != of_node && of_process != of_agent,
             _ => false,
         }
     }

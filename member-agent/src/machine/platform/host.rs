@@ -86,8 +86,8 @@ fn default_quota(dir: &Path, free: u64) -> u64 {
     {
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
             match entry.metadata() {
-                Ok(found) if found.is_dir() => folders.push(entry.path()),
-                Ok(found) => usable += found.len().min(found.blocks() * 512),
+                Ok(metadata) if metadata.is_dir() => folders.push(entry.path()),
+                Ok(metadata) => usable += metadata.len().min(metadata.blocks() * 512),
                 Err(_) => {}
             }
         }

@@ -271,7 +271,7 @@ impl Kubernetes {
 
     /// Runs the operator until the cluster leaves the fleet, then cleans up.
     pub async fn operate(self) {
-        let keep = async {
+        let maintain_installation = async {
             match &self.installation {
                 Some(installation) => {
                     if let Err(error) = installation.remove_definitions(crd::hub_kinds().collect()).await {
@@ -286,7 +286,7 @@ impl Kubernetes {
         tokio::select! {
             () = self.leaving.cancelled() => {}
             () = self.run_operator() => {}
-            () = keep => {}
+            () = maintain_installation => {}
             () = Box::pin(probe::run(&self.client, &self.control_plane)) => {}
             () = self.sweep_engine_pods() => {}
             () = Box::pin(self.sweep_receivers()) => {}
@@ -303,6 +303,8 @@ impl Kubernetes {
         Ok(())
     }
 
+    /// Removes the objects that the operator has created, retrying until none is in use. An in-cluster agent then waits
+    /// for the hub to release the cluster, and uninstalls itself.
     async fn clean_up(&self) {
         loop {
             match fluvial_operator::leave(&self.client, self.service).await {
@@ -318,12 +320,12 @@ impl Kubernetes {
         let Some(installation) = &self.installation else { return };
         // Wait until the hub has released the cluster. The hub gets the report, waits for the caches to be removed, and
         // unassigns the leave work last.
-        let let_go = async {
+        let released = async {
             while !self.ledger.with_prefix("leave/").is_empty() || !self.engine_datasets().is_empty() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let _ = tokio::time::timeout(LEAVE_TIMEOUT, let_go).await;
+        let _ = tokio::time::timeout(LEAVE_TIMEOUT, released).await;
         while let Err(error) = installation.remove().await {
             tracing::error!(error = &error as &dyn std::error::Error, "the agent is not uninstalled yet");
             tokio::time::sleep(RETRY_DELAY).await;
@@ -358,13 +360,13 @@ impl Kubernetes {
             _ => None,
         };
         for endpoint in work.endpoints() {
-            let is_for = if target == Some(endpoint) { User::Writer } else { User::Reader };
-            let own = endpoint.secrets.values().filter(|reference| reference.cluster == self.cluster);
-            for reference in own {
+            let user = if target == Some(endpoint) { User::Writer } else { User::Reader };
+            let local_secrets = endpoint.secrets.values().filter(|reference| reference.cluster == self.cluster);
+            for reference in local_secrets {
                 let namespace = &work.dataset().namespace;
                 match work {
                     Work::Engine(work) if endpoint.uri.is_engine() => self.authorize_engine(work).await?,
-                    _ => self.authorize(namespace, is_for, endpoint, &reference.name).await?,
+                    _ => self.authorize(namespace, user, endpoint, &reference.name).await?,
                 }
                 let value = self.secret(namespace, reference).await?;
                 secrets.0.insert(Endpoint::secret_id(reference), value);
@@ -406,26 +408,28 @@ impl Kubernetes {
         self.remembered().targets.remove(operation);
     }
 
+    /// Reads one value of a Secret of this cluster, from a short-lived cache or from the API server. The caller must
+    /// have authorized its use.
     async fn secret(&self, namespace: &str, reference: &SecretKeySelector) -> Result<String, Problem> {
         let SecretKeySelector { name, key, .. } = reference;
-        let named = (namespace.to_owned(), name.clone());
+        let cache_key = (namespace.to_owned(), name.clone());
         let text = |data: &BTreeMap<String, ByteString>| String::from_utf8(data.get(key)?.0.clone()).ok();
-        let known = self
+        let cached = self
             .remembered()
             .secrets
-            .get(&named)
+            .get(&cache_key)
             .filter(|(at, _)| at.elapsed() < SECRET_TTL)
             .and_then(|(_, data)| text(data));
-        if let Some(value) = known {
+        if let Some(value) = cached {
             return Ok(value);
         }
-        let found = Api::<Secret>::namespaced(self.client.clone(), namespace).get_opt(name).await;
-        let found = found.map_err(|error| self.secret_problem(&error, namespace, name))?;
-        let data = found.and_then(|secret| secret.data).unwrap_or_default();
+        let secret_object = Api::<Secret>::namespaced(self.client.clone(), namespace).get_opt(name).await;
+        let secret_object = secret_object.map_err(|error| self.secret_problem(&error, namespace, name))?;
+        let data = secret_object.and_then(|secret| secret.data).unwrap_or_default();
         let value = text(&data);
         let mut remembered = self.remembered();
         remembered.secrets.retain(|_, (at, _)| at.elapsed() < SECRET_TTL);
-        remembered.secrets.insert(named, (Instant::now(), data));
+        remembered.secrets.insert(cache_key, (Instant::now(), data));
         value.ok_or_else(|| {
             let message = format!("Secret {namespace}/{name} of this cluster has no text value for key \"{key}\"");
             problem(Reason::NotFound, message, true)
@@ -462,9 +466,9 @@ impl Kubernetes {
     }
 
     /// Checks that an object of the namespace opens this location with the Secret `name`.
-    async fn authorize(&self, namespace: &str, is_for: User, endpoint: &Endpoint, name: &str) -> Result<(), Problem> {
-        let asked = (namespace.to_owned(), is_for, endpoint.clone());
-        let is_allowed = || self.remembered().allowed.get(&asked).is_some_and(|at| at.elapsed() < ALLOWED);
+    async fn authorize(&self, namespace: &str, user: User, endpoint: &Endpoint, name: &str) -> Result<(), Problem> {
+        let request_key = (namespace.to_owned(), user, endpoint.clone());
+        let is_allowed = || self.remembered().allowed.get(&request_key).is_some_and(|at| at.elapsed() < ALLOWED);
         if is_allowed() {
             return Ok(());
         }
@@ -481,11 +485,11 @@ impl Kubernetes {
         // sent.
         let is_same = |source: Endpoint| Endpoint { path: endpoint.path.clone(), ..source }.is_same(endpoint);
         let is_read = datasets.iter().flat_map(mount_endpoints).any(is_same);
-        let (kind, is_there) = match is_for {
+        let (kind, is_used) = match user {
             User::Reader => (Dataset::INFO.kind, is_read || self.is_moved(namespace, endpoint, &[]).await?),
             User::Writer => (DataMigrate::INFO.kind, self.is_moved(namespace, endpoint, &datasets).await?),
         };
-        if !is_there {
+        if !is_used {
             let uri = &endpoint.uri;
             let message = format!("no {kind} in namespace {namespace} of this cluster uses Secret {name} for {uri}");
             return Err(problem(Reason::AccessDenied, message, true));
@@ -494,24 +498,24 @@ impl Kubernetes {
         let read = datasets.iter().flat_map(mount_endpoints).map(|place| (namespace.to_owned(), User::Reader, place));
         let mut remembered = self.remembered();
         remembered.allowed.retain(|_, at| at.elapsed() < ALLOWED);
-        remembered.allowed.extend(read.chain([asked]).map(|allowed| (allowed, Instant::now())));
+        remembered.allowed.extend(read.chain([request_key]).map(|allowed| (allowed, Instant::now())));
         Ok(())
     }
 
-    /// Whether a DataMigrate of this cluster names the endpoint `place`, or copies into a dataset in `filled` whose
-    /// sources contain it.
+    /// Whether a DataMigrate of this cluster names the endpoint `place`, or copies into one of the datasets `filled`
+    /// that has a source which contains `place`.
     async fn is_moved(&self, namespace: &str, place: &Endpoint, filled: &[Dataset]) -> Result<bool, Problem> {
-        let has_it = |mount: &Endpoint| {
+        let contains_place = |mount: &Endpoint| {
             mount.uri.contains(&place.uri) && (&mount.options, &mount.secrets) == (&place.options, &place.secrets)
         };
-        let names_it = |mut migrate: DataMigrate| {
+        let uses_place = |mut migrate: DataMigrate| {
             migrate.restrict_to(&self.cluster);
-            let into = migrate.spec.to.dataset.as_ref();
-            let mut into = filled.iter().filter(|dataset| into.is_some_and(|into| into.name == dataset.metadata.name));
+            let target = migrate.spec.to.dataset.as_ref();
+            let mut targets = filled.iter().filter(|dataset| target.is_some_and(|to| to.name == dataset.metadata.name));
             external::ends(&migrate).any(|end| end.is_same(place))
-                || into.any(|dataset| mount_endpoints(dataset).iter().any(has_it))
+                || targets.any(|dataset| mount_endpoints(dataset).iter().any(contains_place))
         };
-        Ok(self.all(namespace).await?.into_iter().any(names_it))
+        Ok(self.all(namespace).await?.into_iter().any(uses_place))
     }
 }
 
@@ -556,18 +560,20 @@ fn refusal(error: &blocks::Error) -> Refusal {
 
 #[dyn_async]
 impl Agent for Kubernetes {
+    /// Registers one of the cluster's Datasets with the hub, and returns the name that it has there.
     async fn offer(&self, offer: &DatasetRegistration) -> Result<String, Refusal> {
         const OP: &str = "offer a dataset";
-        let named = (offer.namespace.clone(), offer.name.clone());
+        let local_name = (offer.namespace.clone(), offer.name.clone());
         let offer = DatasetRegistration { cluster_uid: self.cluster_uid().await?, ..offer.clone() };
         let offer = serde_json::to_vec(&offer).map_err(|error| Refusal::Final(error.to_string()))?.into();
         let call = async |mut client: blocks::Client| client.offer(Offering { offer }).await;
-        let taken = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
-        let name = taken.into_inner().name;
-        self.remembered().hub_names.insert(named, name.clone());
+        let response = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
+        let name = response.into_inner().name;
+        self.remembered().hub_names.insert(local_name, name.clone());
         Ok(name)
     }
 
+    /// Registers one of the cluster's operations with the hub, and returns its status there.
     async fn operate(&self, offer: &OperationRegistration) -> Result<Value, Refusal> {
         const OP: &str = "offer an operation";
         let unreadable = |error: serde_json::Error| Refusal::Final(error.to_string());
@@ -577,6 +583,8 @@ impl Agent for Kubernetes {
         serde_json::from_slice(&state.get_ref().status).map_err(unreadable)
     }
 
+    /// Sends the hub the names of all Datasets and operations that the cluster still has, so that it unregisters the
+    /// others. Also drops this agent's records of deleted Datasets.
     async fn keep_offers(&self, names: &[NamespacedName], operations: &[NamespacedName]) -> Result<(), Refusal> {
         const OP: &str = "send the inventory";
         let offered =
@@ -584,13 +592,13 @@ impl Agent for Kubernetes {
         let existing: HashSet<&NamespacedName> = names.iter().collect();
         let [names, operations] = [names, operations].map(|named| named.iter().map(offered).collect());
         let call = async |mut client: blocks::Client| client.keep_offers(Offered { names, operations }).await;
-        let kept = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
-        let is_there = |(namespace, _): &NamespacedName, reported: &FluidStatus| {
+        let response = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
+        let still_exists = |(namespace, _): &NamespacedName, reported: &FluidStatus| {
             existing.contains(&(namespace.clone(), reported.name.clone()))
         };
-        self.fluid_statuses().retain(|known_as, reported| is_there(known_as, reported));
+        self.fluid_statuses().retain(|known_as, reported| still_exists(known_as, reported));
         self.remembered().hub_names.retain(|named, _| existing.contains(named));
-        let let_go = kept.into_inner().let_go;
+        let let_go = response.into_inner().let_go;
         if let_go > 0 {
             tracing::info!(let_go, "the hub unregistered objects that were deleted from the cluster");
         }
@@ -605,7 +613,7 @@ impl Agent for Kubernetes {
     }
 
     fn record_claims(&self, by_cache: HashMap<String, CacheClaims>) {
-        self.claims.send_if_modified(|known| std::mem::replace(known, by_cache) != *known);
+        self.claims.send_if_modified(|current| std::mem::replace(current, by_cache) != *current);
     }
 
     fn record_unmet(&self, by_machine: Unmet) {
@@ -620,6 +628,8 @@ impl Agent for Kubernetes {
         })
     }
 
+    /// The state of each dataset that is assigned to this cluster, from its cache, scan and engine work. `None` until a
+    /// hub has filled the ledger.
     fn dataset_states(&self) -> Option<BTreeMap<NamespacedName, DatasetState>> {
         if self.ledger.position().cursor == 0 {
             return None;
@@ -643,9 +653,9 @@ impl Agent for Kubernetes {
                     };
                     state.lacks_exporter = claims.any(|uri| exporter(uri).is_none());
                     state.cache = Some(cache.clone());
-                    if let Some(Report::Cache(held)) = report {
-                        state.worker_capacities = self.workers.capacities(&cache.dataset.uid, &held.nodes);
-                        state.cache_report = Some(held.clone());
+                    if let Some(Report::Cache(cache_report)) = report {
+                        state.worker_capacities = self.workers.capacities(&cache.dataset.uid, &cache_report.nodes);
+                        state.cache_report = Some(cache_report.clone());
                     }
                 }
                 (Work::Engine(work), report) => {
@@ -669,6 +679,7 @@ impl Agent for Kubernetes {
         }
     }
 
+    /// A stream that yields whenever the assignments, reports, nodes, mounts or engine pods change.
     fn changes(&self) -> BoxStream<'static, ()> {
         let changes = self.ledger.changes();
         let report_changes = self.ledger.report_changes();

@@ -56,6 +56,7 @@ pub(super) fn hidden_paths(work: &ProcessWork) -> Vec<PathBuf> {
     }
     let granted: Vec<_> = outermost(work.folder_access.granted().unwrap_or_default()).map(real_path).collect();
     let system: Vec<_> = file_view::system_paths().iter().map(|path| real_path(path)).collect();
+    // Hide a folder only if it lies in a system path, contains none, and does not overlap a granted folder.
     paths.extend(work.hidden_folders.iter().map(|folder| real_path(Path::new(folder))).filter(|folder| {
         system.iter().any(|path| folder.starts_with(path))
             && !system.iter().chain(&granted).any(|path| path.starts_with(folder))
@@ -74,8 +75,8 @@ fn open_data_dirs() -> BTreeSet<PathBuf> {
     let descriptors =
         entries(protected::PROC.into()).filter(is_fluvial).flat_map(|process| entries(process.join("fd")));
     let files = descriptors.filter_map(|descriptor| fs::read_link(descriptor).ok());
-    let known = files.filter(|file| file.ends_with("files.db") || file.ends_with("agent.lock"));
-    known.filter_map(|file| Some(file.parent()?.to_owned())).filter(|directory| is_data_dir(directory)).collect()
+    let marker_files = files.filter(|file| file.ends_with("files.db") || file.ends_with("agent.lock"));
+    marker_files.filter_map(|file| Some(file.parent()?.to_owned())).filter(|directory| is_data_dir(directory)).collect()
 }
 
 /// Opens a path in a mounted dataset, and fails if it leads out of the dataset. A symbolic link there could otherwise
@@ -146,6 +147,8 @@ struct Namespaces {
 }
 
 impl Namespaces {
+    /// Moves this thread into new mount, PID and IPC namespaces, and builds the job's view there: hides the closed
+    /// paths, mounts the home directory and the datasets, and limits the capabilities.
     fn enter(home: &Path, orders: &JobSpec) -> io::Result<Self> {
         let home = std::path::absolute(home)?;
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC).map_err(unavailable)?;
@@ -208,10 +211,10 @@ impl Namespaces {
         self.mount_table.read_to_end(&mut table)?;
         let mounts = listed_below(&String::from_utf8_lossy(&table), Path::new("/"));
         let covers = mounts.iter().filter(|mount| mount.source == COVER).map(|mount| &mount.directory);
-        let settled: HashSet<&Path> = covers.chain(&self.own_mounts).map(PathBuf::as_path).collect();
+        let covered_or_own: HashSet<&Path> = covers.chain(&self.own_mounts).map(PathBuf::as_path).collect();
         let foreign =
             mounts.iter().filter(|mount| mount.fs_type == FS_TYPE && mount.source.split('/').next() != Some(namespace));
-        let visible = foreign.filter(|mount| !mount.directory.ancestors().any(|above| settled.contains(above)));
+        let visible = foreign.filter(|mount| !mount.directory.ancestors().any(|above| covered_or_own.contains(above)));
         // Try all of them before returning an error, so that one failure does not leave the rest visible.
         let covered: Vec<_> = visible.map(|mount| cover(&mount.directory)).collect();
         covered.into_iter().collect()

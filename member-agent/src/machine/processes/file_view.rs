@@ -90,6 +90,7 @@ pub(super) fn change_root(root: &Path, granted: &[String]) -> io::Result<()> {
     let real: BTreeMap<_, _> =
         named.iter().filter_map(|(path, writes)| Some((path.canonicalize().ok()?, *writes))).collect();
     for (path, is_writable) in &real {
+        // Skip a path that the mount of a parent already shows with at least the same access.
         if path.ancestors().skip(1).any(|above| real.get(above) >= Some(is_writable)) {
             continue;
         }

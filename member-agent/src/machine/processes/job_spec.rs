@@ -94,6 +94,7 @@ impl JobSpec {
         }
     }
 
+    /// Completes the spec from a script processor. The script runs with `/bin/sh` unless the processor names a command.
     fn with_script(self, script: &ScriptProcessor) -> Result<Self, Problem> {
         let volumes = script.volumes.iter().flatten().map(|volume| Value::Object(volume.0.clone()));
         check_volumes("script.volumes", &volumes.collect::<Vec<_>>())?;
@@ -111,6 +112,8 @@ impl JobSpec {
         })
     }
 
+    /// Completes the spec from a pod template, which must have exactly one container with a command. Fails for features
+    /// that need a pod.
     fn with_job(self, job: &JobProcessor) -> Result<Self, Problem> {
         let pod = job.pod_spec.clone().unwrap_or_default().0;
         let list =
@@ -161,6 +164,7 @@ fn check_volumes(field: &str, volumes: &[Value]) -> Result<(), Problem> {
     if other { Err(unsupported(field, why)) } else { Ok(()) }
 }
 
+/// Collects the names and values of environment variables. Fails for one with `valueFrom`, naming `field` in the error.
 fn environment(field: &str, variables: &[EnvVar]) -> Result<BTreeMap<String, String>, Problem> {
     let read = |variable: &EnvVar| {
         let text = |name: &str| variable.0.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();

@@ -138,25 +138,25 @@ pub fn supervise(folder: &Path) -> io::Result<()> {
 
 /// Runs the job with retries. Returns `None` if it was interrupted.
 fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> {
-    let mut started = runs(folder);
+    let mut runs_started = runs(folder);
     // An earlier supervisor has started the last permitted run, and has recorded no result.
-    if started > orders.retries {
+    if runs_started > orders.retries {
         let message = "the machine or its agent stopped while it was running: its outcome is unknown";
         return Ok(Some(failed(Reason::Interrupted, message.to_owned())));
     }
-    let until = orders.timeout_seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
+    let deadline = orders.timeout_seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
     let log = File::options().create(true).append(true).open(folder.join(LOG))?;
-    let mut begins = 0;
+    let mut log_start = 0;
     // This is called throughout every wait, so it also keeps the log from growing without limit.
     let mut poll_stop = || {
-        begins = trim(&log, begins).unwrap_or(begins);
+        log_start = trim(&log, log_start).unwrap_or(log_start);
         match Stop::requested(folder) {
             Some(stop) => Some(Termination::Stopped(stop)),
-            None if until.is_some_and(|until| Instant::now() >= until) => Some(Termination::Late),
+            None if deadline.is_some_and(|deadline| Instant::now() >= deadline) => Some(Termination::Late),
             None => None,
         }
     };
-    let over = |over| match over {
+    let report_of = |termination| match termination {
         Termination::Stopped(Stop::Interrupted) => None,
         Termination::Stopped(Stop::Cancelled) => {
             let message = "it was stopped".to_owned();
@@ -171,7 +171,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
         }
     };
     if let Some(stop) = poll_stop() {
-        return Ok(over(stop));
+        return Ok(report_of(stop));
     }
     enter(folder, orders)?;
     let warnings = warnings(orders);
@@ -181,16 +181,16 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
     let oom_kills = || control_group::oom_kills(Path::new(GROUPS), &group(folder));
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
-        started += 1;
+        runs_started += 1;
         // Count the run before it starts, so that a crash cannot give the job more runs than it is allowed.
-        write(folder, RUNS, &started.to_string())?;
+        write(folder, RUNS, &runs_started.to_string())?;
         // The control group counts the kills of all runs, so only an increase belongs to this run.
         let earlier_kills = oom_kills();
         let status = match once(folder, orders, &log, &mut poll_stop)? {
             Ok(status) => status,
-            Err(stop) => return Ok(over(stop)),
+            Err(stop) => return Ok(report_of(stop)),
         };
-        let mut message = describe(status, started);
+        let mut message = describe(status, runs_started);
         if let Some(limit) = orders.limits.memory_bytes
             && oom_kills() > earlier_kills
         {
@@ -201,14 +201,14 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
             let result = result(folder)?;
             return Ok(Some(ProcessReport { phase: ProcessPhase::Done, message, result, ..ProcessReport::default() }));
         }
-        if started > orders.retries {
+        if runs_started > orders.retries {
             return Ok(Some(failed(Reason::ExitCode, message)));
         }
-        let again = Instant::now() + backoff.next_delay();
+        let retry_at = Instant::now() + backoff.next_delay();
         // Sleep in short steps, so that a stop request or the deadline also ends the backoff.
-        while Instant::now() < again {
+        while Instant::now() < retry_at {
             if let Some(stop) = poll_stop() {
-                return Ok(over(stop));
+                return Ok(report_of(stop));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -248,6 +248,7 @@ enum Termination {
     Late,
 }
 
+/// Says how a run ended, with the number of the attempt if it was not the first.
 fn describe(status: ExitStatus, runs: u32) -> String {
     let times = if runs > 1 { format!(" in attempt {runs}") } else { String::new() };
     match (status.code(), status.signal()) {
@@ -297,7 +298,8 @@ fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs one attempt.
+/// Starts the job's command and waits for it, pausing it on request. Returns its exit status, or the reason from
+/// `poll_stop` for which it was terminated.
 fn once(
     folder: &Path,
     orders: &JobSpec,
@@ -328,6 +330,7 @@ fn once(
         Ok(started) => started,
         Err(error) => {
             let why = format!("start {program}: {error}");
+            // The command could not be started, so reset the count of runs.
             write(folder, RUNS, "0")?;
             return Err(io::Error::new(error.kind(), why));
         }
@@ -341,9 +344,9 @@ fn once(
             is_paused = !is_paused;
             signal(&child, if is_paused { Signal::SIGSTOP } else { Signal::SIGCONT });
         }
-        if let Some(over) = poll_stop() {
+        if let Some(termination) = poll_stop() {
             end(&mut child)?;
-            break Err(over);
+            break Err(termination);
         }
         std::thread::sleep(POLL_INTERVAL);
     };

@@ -26,6 +26,8 @@ impl Backing {
         if version.sources.iter().any(|source| source.uri.is_engine()) { Self::Cached } else { Self::Native }
     }
 
+    /// The backing of a volume that follows the current version, depending on whether an external engine serves the
+    /// dataset or is one of its sources.
     pub(super) fn of(work: &CacheWork, writable: bool) -> Self {
         let has_engine = |endpoints: &[Endpoint]| endpoints.iter().any(|endpoint| endpoint.uri.is_engine());
         match work.external.as_ref().and_then(|external| engines::definition(&external.engine)) {

@@ -58,6 +58,7 @@ impl Volumes {
         root.parse().ok().map(|root| (root, tier))
     }
 
+    /// Starts loading a version in the background, and returns a watch on the progress.
     fn begin(&self, dataset: DatasetKey, root: Root, tier: LoadTier) -> watch::Receiver<LoadProgress> {
         let (updates, state) = watch::channel(LoadProgress::default());
         let volumes = self.clone();
@@ -68,6 +69,8 @@ impl Volumes {
         state
     }
 
+    /// Prefetches a version into the cache, retrying after transient errors and publishing its progress. It ends as
+    /// done even if data is missing, which is only logged.
     async fn load(&self, dataset: DatasetKey, root: Root, tier: LoadTier, updates: watch::Sender<LoadProgress>) {
         let page_cache = tier == LoadTier::PageCache;
         let request =

@@ -45,6 +45,8 @@ struct VolumeReconciler {
 type MountView = Option<(MountContent, watch::Receiver<MountState>)>;
 
 impl VolumeReconciler {
+    /// Updates the mount whenever the ledger or the engine changes, and again after a failure. In between, it publishes
+    /// the mount's state.
     async fn run(self) {
         let mut changes = self.shared.ledger.changes();
         let mut view = None;
@@ -52,7 +54,7 @@ impl VolumeReconciler {
         let mut engine = (*backing != Backing::Native).then(|| self.shared.engines.attach(&dataset.uid));
         loop {
             changes.borrow_and_update();
-            let again = match self.update(&mut view, engine.as_mut()).await {
+            let retry_delay = match self.update(&mut view, engine.as_mut()).await {
                 Ok(()) => None,
                 Err(problem) => {
                     tracing::warn!(dataset = self.volume.dataset(), "a volume is waiting: {problem}");
@@ -63,9 +65,9 @@ impl VolumeReconciler {
             loop {
                 tokio::select! {
                     _ = changes.changed() => break,
-                    () = after(again) => break,
+                    () = after(retry_delay) => break,
                     Some(Ok(())) = async { Some(engine.as_mut()?.state.changed().await) } => break,
-                    now = next_change(&mut view) => self.publish(now),
+                    mount_state = next_change(&mut view) => self.publish(mount_state),
                 }
             }
         }
@@ -101,11 +103,11 @@ impl VolumeReconciler {
             return self.apply(view, version(pin.root)).await;
         }
         let Some((work, secrets)) = assigned else { return Ok(()) };
-        let is_lent = work
+        let may_use_identities = work
             .write_targets
             .iter()
             .all(|target| target.identity_refusal(target.mount_access(&work.read_only_paths)).is_none());
-        let content = if *writable && is_lent && !work.write_targets.is_empty() {
+        let content = if *writable && may_use_identities && !work.write_targets.is_empty() {
             if Backing::of(&work, true) == Backing::Forwarded {
                 // An external engine now serves the dataset. Leave the mount as it is, so that running pods keep
                 // writing to the sources.
@@ -127,6 +129,7 @@ impl VolumeReconciler {
         self.apply(view, content).await
     }
 
+    /// Makes the volume's mount show `content`, unless it already does. The manifest of a version is pulled first.
     async fn apply(&self, view: &mut MountView, content: MountContent) -> Result<(), String> {
         let Volume { dataset, mount, .. } = &self.volume;
         if view.as_ref().is_some_and(|(now, _)| *now == content) {
@@ -162,6 +165,8 @@ impl VolumeReconciler {
         guard
     }
 
+    /// Publishes the mount's state: its failed read, its writes, the hold that it has confirmed, and the volume's
+    /// status.
     fn publish(&self, state: MountState) {
         self.shared.failed_reads.send_if_modified(|all| {
             let before = match state.slot.failed_read.clone() {
@@ -183,15 +188,16 @@ impl VolumeReconciler {
             let own = holds.get_mut(&self.volume.dataset.cache_id());
             own.is_some_and(|own| std::mem::replace(own, state.slot.held.clone()) != state.slot.held)
         });
-        let now = VolumeStatus { mounted: state.slot.serving, problem: state.problem.unwrap_or_default() };
+        let new_status = VolumeStatus { mounted: state.slot.serving, problem: state.problem.unwrap_or_default() };
         self.volume_status.send_if_modified(|status| {
-            let changed = *status != now;
-            *status = now;
+            let changed = *status != new_status;
+            *status = new_status;
             changed
         });
     }
 }
 
+/// Sleeps for `pause`, or forever if it is `None`.
 async fn after(pause: Option<Duration>) {
     match pause {
         Some(pause) => tokio::time::sleep(pause).await,

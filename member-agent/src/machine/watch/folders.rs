@@ -41,6 +41,7 @@ pub(crate) struct Place {
     mounts: Vec<MountLine>,
 }
 
+/// For each source, the directory that its path leads to now, with its inode and the mounts that affect it.
 pub(crate) fn places(sources: &[Endpoint]) -> Vec<Place> {
     let table = mounted_below(Path::new("/")).unwrap_or_default();
     let place = |source: &Endpoint| {
@@ -62,6 +63,8 @@ struct Folder {
 }
 
 impl Folder {
+    /// Prepares a source for watching. Fails if it is protected, follows links, or has a file system on which inotify
+    /// can miss changes.
     fn new(source: &Endpoint, Place { root, mounts, .. }: &Place) -> Result<Self, String> {
         let uri = &source.uri;
         protected::check(&source.folder_access, root).map_err(|why| format!("{uri} is refused: {why}"))?;
@@ -92,12 +95,13 @@ impl Folder {
         let skips = |is_directory| !below.is_empty() && self.patterns.skips(&below, is_directory);
         let is_skipped = match kind {
             EventKind::Create(CreateKind::Folder) | EventKind::Remove(RemoveKind::Folder) => skips(true),
+            // These events do not say whether the path is a directory.
             EventKind::Modify(ModifyKind::Name(_) | ModifyKind::Metadata(_)) => skips(true) && skips(false),
             _ => skips(false),
         };
-        let valid = below.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
-        let exactly = if valid.is_empty() || valid.len() < below.len() { "" } else { "/." };
-        (!is_skipped).then(|| format!("{}/{valid}{exactly}", self.top).trim_matches('/').to_owned())
+        let valid_part = below.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+        let suffix = if valid_part.is_empty() || valid_part.len() < below.len() { "" } else { "/." };
+        (!is_skipped).then(|| format!("{}/{valid_part}{suffix}", self.top).trim_matches('/').to_owned())
     }
 }
 
@@ -115,6 +119,8 @@ fn explain(error: notify::Error) -> String {
     format!("the folders cannot be watched: {why}")
 }
 
+/// Adds the paths of one inotify event to the inbox. Returns an interruption if the watch may no longer see every
+/// change.
 fn handle(folders: &[Folder], inbox: &Inbox, event: notify::Result<Event>) -> Result<(), Interruption> {
     // Ignore a failure to watch a directory that listings do not show. It needs no watch, and the other directories are
     // still watched.

@@ -28,13 +28,13 @@ impl Inbox {
         self.batches.locked()
     }
 
-    /// See [`Batches::add`].
+    /// Adds a changed path, and wakes the reader. See [`Batches::add`].
     pub(super) fn add(&self, path: String, is_unfinished: bool) {
         self.batches().add(path, is_unfinished, self.created.elapsed());
         self.added.notify_one();
     }
 
-    /// See [`Batches::count`].
+    /// Counts a file that was created or removed. See [`Batches::count`].
     pub(super) fn count(&self, is_removed: bool) {
         self.batches().count(is_removed, self.created.elapsed());
     }

@@ -41,6 +41,7 @@ impl Subscriber {
     pub(crate) async fn pull(&self, wait_seconds: u64) -> Result<bool, QueueError> {
         let mut messages = self.queue.receive(wait_seconds).await?;
         let has_any = !messages.is_empty();
+        // Keep only the messages that are to be deleted from the queue.
         messages
             .retain(|message| self.hand_out(message) || message.deliveries >= MAX_DELIVERIES || self.queue.is_fifo());
         self.queue.delete(&messages).await.map(|()| has_any)

@@ -48,8 +48,8 @@ impl Kubernetes {
     /// Checks that a Dataset and a runtime of this cluster ask for exactly these mounts, this engine and these
     /// settings. Each of them can decide where a secret is sent.
     pub(super) async fn authorize_engine(&self, work: &EngineWork) -> Result<(), Problem> {
-        let asked = EngineWork { topology: None, ..work.clone() };
-        if self.remembered().engines.get(&asked).is_some_and(|at| at.elapsed() < ALLOWED) {
+        let request_key = EngineWork { topology: None, ..work.clone() };
+        if self.remembered().engines.get(&request_key).is_some_and(|at| at.elapsed() < ALLOWED) {
             return Ok(());
         }
         if !self.is_engine_requested(work).await? {
@@ -62,10 +62,12 @@ impl Kubernetes {
         }
         let mut remembered = self.remembered();
         remembered.engines.retain(|_, at| at.elapsed() < ALLOWED);
-        remembered.engines.insert(asked, Instant::now());
+        remembered.engines.insert(request_key, Instant::now());
         Ok(())
     }
 
+    /// Whether this cluster has a Dataset with the work's mounts, and a runtime of the same name with its engine and
+    /// settings.
     async fn is_engine_requested(&self, work: &EngineWork) -> Result<bool, Problem> {
         let dataset = Dataset::from_value(&self.named_object(&Dataset::INFO, work).await?);
         let (Ok(mut dataset), Some(definition)) = (dataset, engines::definition(&work.engine)) else {
@@ -108,6 +110,7 @@ impl Kubernetes {
                 continue;
             }
             let orphans = &pods.datasets() - &self.engine_datasets();
+            // Remove only the pods that were already orphaned in the previous round.
             let removals = orphans.intersection(&suspects).map(|uid| pods.remove(uid));
             for error in futures::future::join_all(removals).await.into_iter().filter_map(Result::err) {
                 tracing::warn!(error = chain(&error), "failed to delete the pods of a removed engine");

@@ -67,6 +67,7 @@ fn name(work: &LoadWork) -> String {
     format!("fluvial-{}", work.operation)
 }
 
+/// The Fluid DataLoad that loads the work's paths of `dataset`, or all of it if there are none.
 fn desired_object(work: &LoadWork, dataset: &str, kind: &ApiResource) -> Value {
     let namespace = &work.dataset.namespace;
     let all = [String::new()];
@@ -86,14 +87,14 @@ fn desired_object(work: &LoadWork, dataset: &str, kind: &ApiResource) -> Value {
 /// Converts Fluid's DataLoad status to a report. Fluid reports no progress, so the cached size is used.
 fn report(work: &LoadWork, dataset: &FluidStatus, status: &Value) -> LoadReport {
     let last = status["conditions"].as_array().and_then(|conditions| conditions.last());
-    let received = last.and_then(|condition| condition["message"].as_str()).unwrap_or_default();
+    let fluid_message = last.and_then(|condition| condition["message"].as_str()).unwrap_or_default();
     let phase = match status["phase"].as_str() {
         Some("Complete") => LoadPhase::Done,
         Some("Failed") => LoadPhase::Failed,
         _ => LoadPhase::Loading,
     };
     let failed = || {
-        let why = if received.is_empty() { "no reason given" } else { received };
+        let why = if fluid_message.is_empty() { "no reason given" } else { fluid_message };
         problem(Reason::FluidFailed, format!("Fluid has not loaded it: {why}"), false)
     };
     let only_cached = work.page_cache && phase == LoadPhase::Done;

@@ -68,17 +68,17 @@ impl Gate {
 
     /// Resolves a PVC to its dataset, under the name by which the pod is to mount it: `NAME` or `NAME@REF`.
     async fn dataset_of(&self, namespace: &str, claim: &str) -> Result<DatasetKey, Status> {
-        let away = |error: kube::Error| Status::unavailable(format!("ask the API server: {}", chain(&error)));
+        let unreachable = |error: kube::Error| Status::unavailable(format!("ask the API server: {}", chain(&error)));
         // Retryable: the PVC may be bound soon.
         let not_yet = || Status::unavailable(format!("claim {namespace}/{claim} is not (yet) the claim of a dataset"));
         let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), namespace);
         // The name comes from the pod and becomes part of a URL path, so verify the returned object.
-        let is_it = |found: &PersistentVolumeClaim| {
+        let is_requested_claim = |found: &PersistentVolumeClaim| {
             found.name_any() == claim && found.namespace().as_deref() == Some(namespace)
         };
-        let found = claims.get_opt(claim).await.map_err(away)?.filter(is_it).ok_or_else(not_yet)?;
+        let found = claims.get_opt(claim).await.map_err(unreachable)?.filter(is_requested_claim).ok_or_else(not_yet)?;
         let volume = found.spec.as_ref().and_then(|spec| spec.volume_name.clone()).ok_or_else(not_yet)?;
-        let volume = Api::<PersistentVolume>::all(self.client.clone()).get_opt(&volume).await.map_err(away)?;
+        let volume = Api::<PersistentVolume>::all(self.client.clone()).get_opt(&volume).await.map_err(unreachable)?;
         let handle = volume.and_then(|volume| handle(&volume, &found.uid()?)).ok_or_else(not_yet)?;
         let (namespace, name) = csi::dataset(&handle).ok_or_else(not_yet)?;
         let dataset = self.ledger.cached_dataset(namespace, split_reference(name).0).ok_or_else(not_yet)?;
@@ -113,6 +113,8 @@ fn machine(user: &UserInfo, account: &str) -> Result<String, Status> {
 
 #[tonic::async_trait]
 impl JoinService for Gate {
+    /// Authenticates a pod by its token and gets it a certificate from a hub: as an exporter of its namespace's claims,
+    /// as a reader of one claim's dataset, or as the agent of its node.
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let busy = |_| Status::unavailable("too many pods are joining at once: try again");
         let _permit = self.permits.try_acquire().map_err(busy)?;
@@ -122,16 +124,17 @@ impl JoinService for Gate {
             || namespace(&user).ok_or_else(|| Status::permission_denied("the token does not belong to a pod"));
         if gives_claims {
             let namespace = namespace()?.to_owned();
-            let rest = v1::AdmitNodeRequest { csr, namespace: namespace.clone(), ..v1::AdmitNodeRequest::default() };
-            return Ok(Response::new(v1::JoinResponse { namespace, ..self.admit(rest).await? }));
+            let admission =
+                v1::AdmitNodeRequest { csr, namespace: namespace.clone(), ..v1::AdmitNodeRequest::default() };
+            return Ok(Response::new(v1::JoinResponse { namespace, ..self.admit(admission).await? }));
         }
         if !claim.is_empty() {
             let namespace = namespace()?;
             let dataset = self.dataset_of(namespace, &claim).await?;
-            let reported = serde_json::to_vec(&dataset).map_err(|error| Status::internal(error.to_string()))?;
-            let rest = v1::AdmitNodeRequest { csr, dataset: dataset.uid, ..v1::AdmitNodeRequest::default() };
-            let admitted = self.admit(rest).await?;
-            return Ok(Response::new(v1::JoinResponse { dataset: reported.into(), ..admitted }));
+            let dataset_json = serde_json::to_vec(&dataset).map_err(|error| Status::internal(error.to_string()))?;
+            let admission = v1::AdmitNodeRequest { csr, dataset: dataset.uid, ..v1::AdmitNodeRequest::default() };
+            let admitted = self.admit(admission).await?;
+            return Ok(Response::new(v1::JoinResponse { dataset: dataset_json.into(), ..admitted }));
         }
         let machine = machine(&user, &self.account)?;
         if node != machine {

@@ -94,19 +94,20 @@ impl Installation {
             return Ok(());
         }
         let secret = self.secrets().get(MEMBER).await.map_err(api("read the agent's Secret"))?;
-        let kept: BTreeMap<String, String> = secret.data.unwrap_or_default().into_iter().filter_map(text).collect();
+        let stored: BTreeMap<String, String> = secret.data.unwrap_or_default().into_iter().filter_map(text).collect();
         for name in FILES {
-            if let Some(text) = kept.get(name) {
+            if let Some(text) = stored.get(name) {
                 write(&data_dir.join(name), name, text).map_err(Error::File)?;
             }
         }
-        if kept.contains_key("agent.json") {
+        if stored.contains_key("agent.json") {
             return Ok(());
         }
-        let given = |key| kept.get(key).filter(|text| !text.is_empty()).cloned().ok_or(Error::Incomplete { key });
-        let hub = given("hub")?;
-        let token = given("token");
-        let (token, service_account) = match (token, given("hub-pin")) {
+        let setting = |key| stored.get(key).filter(|text| !text.is_empty()).cloned().ok_or(Error::Incomplete { key });
+        let hub = setting("hub")?;
+        let token = setting("token");
+        // Without a join token, the cluster joins with its service account's token, to a hub that is pinned.
+        let (token, service_account) = match (token, setting("hub-pin")) {
             (Err(_), Ok(pin)) => (String::new(), Some((TOKEN_FILE.into(), pin.trim().parse().map_err(Error::Pin)?))),
             (token, _) => (token?, None),
         };
@@ -114,7 +115,7 @@ impl Installation {
         // cluster.
         let system = Api::<Namespace>::all(self.client.clone()).get("kube-system").await;
         let system = system.map_err(api("look up the namespace kube-system"))?;
-        let cluster = given("cluster").ok().or_else(|| system.labels().get(NAME_LABEL).cloned());
+        let cluster = setting("cluster").ok().or_else(|| system.labels().get(NAME_LABEL).cloned());
         let key = dir.key().map_err(Error::Identity)?.to_pem();
         self.patch_secret(&json!({ KEY: key.expose_secret() })).await?;
         let token = SecretString::from(token);
@@ -164,34 +165,34 @@ impl Installation {
         };
         let identity: serde_json::Map<String, Value> = FILES.into_iter().map(read).collect::<Result<_, Error>>()?;
         let Some(given) = self.join_settings(dir)? else { return Ok(()) };
-        let result = json!({ "data": given });
+        let settings = json!({ "data": given });
         self.patch_secret(&identity.into()).await?;
         let maps = Api::<ConfigMap>::namespaced(self.client.clone(), &self.namespace);
-        let result = maps.patch(MEMBER, &PatchParams::default(), &Patch::Merge(result)).await;
+        let result = maps.patch(MEMBER, &PatchParams::default(), &Patch::Merge(settings)).await;
         result.map(drop).map_err(api("publish the nodes' join settings"))
     }
 
     /// Saves the identity after each renewal, and sets the owner references. Never returns.
     pub async fn keep(&self, data_dir: &Path) {
-        let mut kept = None;
-        let mut owned = false;
+        let mut saved_certificate = None;
+        let mut has_set_owners = false;
         loop {
             let certificate = std::fs::read(data_dir.join("cert.pem")).ok();
-            if kept != certificate {
+            if saved_certificate != certificate {
                 let stored = match DataDir::open(data_dir) {
                     Ok(dir) => self.store(&dir).await,
                     Err(error) => Err(Error::Identity(error)),
                 };
                 match stored {
-                    Ok(()) => kept = certificate,
+                    Ok(()) => saved_certificate = certificate,
                     Err(error) => {
                         tracing::error!(error = &error as &dyn std::error::Error, "cannot save the identity");
                     }
                 }
             }
-            if !owned {
+            if !has_set_owners {
                 match self.own().await {
-                    Ok(()) => owned = true,
+                    Ok(()) => has_set_owners = true,
                     Err(error) => {
                         let error = &error as &dyn std::error::Error;
                         tracing::warn!(error, "the installed objects are not yet owned by their namespace");
@@ -227,9 +228,9 @@ impl Installation {
                 continue;
             }
             let objects = Api::<DynamicObject>::all_with(self.client.clone(), &fluvial_operator::resource(info));
-            let some =
+            let first_page =
                 objects.list(&ListParams::default().limit(1)).await.map_err(api("look for objects of a kind"))?;
-            if some.items.is_empty() {
+            if first_page.items.is_empty() {
                 gone(definitions.delete(&name, &DeleteParams::default()).await, "delete a definition")?;
             } else {
                 let scope = if info.scope == Scope::Namespaced { "in some namespace" } else { "in the cluster" };
@@ -256,6 +257,7 @@ impl Installation {
     }
 }
 
+/// The result of a deletion, in which an object that is already gone counts as success.
 fn gone<T>(deleted: kube::Result<T>, op: &'static str) -> Result<(), Error> {
     match deleted {
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
@@ -267,6 +269,7 @@ fn text((key, value): (String, k8s_openapi::ByteString)) -> Option<(String, Stri
     Some((key, String::from_utf8(value.0).ok()?))
 }
 
+/// Writes the identity file `name`. The private key is readable only by its owner.
 fn write(file: &Path, name: &str, text: &str) -> Result<(), files::Error> {
     if name == KEY { files::write_secret(file, &text.into()) } else { files::write_public(file, text) }
 }

@@ -10,8 +10,8 @@ use tokio::time::{sleep, timeout};
 const INTERVAL: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Keeps `found` up to date. Never returns.
-pub(super) async fn run(client: &Client, found: &watch::Sender<Option<ControlPlane>>) {
+/// Probes the API server periodically, and publishes its version and health in `status`. Never returns.
+pub(super) async fn run(client: &Client, status: &watch::Sender<Option<ControlPlane>>) {
     let mut version = String::new();
     loop {
         let probe = async {
@@ -19,7 +19,7 @@ pub(super) async fn run(client: &Client, found: &watch::Sender<Option<ControlPla
             client.request_text(http::Request::get("/readyz").body(Vec::new()).ok()?).await.ok()
         };
         let healthy = matches!(timeout(TIMEOUT, probe).await, Ok(Some(_)));
-        found.send_replace(Some(ControlPlane { version: version.clone(), healthy }));
+        status.send_replace(Some(ControlPlane { version: version.clone(), healthy }));
         sleep(INTERVAL).await;
     }
 }

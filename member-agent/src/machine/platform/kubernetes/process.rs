@@ -46,8 +46,8 @@ impl Kubernetes {
             let message = "a job must not use the service account of an agent, which has its cloud identity".to_owned();
             return Err(problem(Reason::AccessDenied, message, false));
         }
-        let all = self.processes(namespace);
-        let existing = all.get_opt(name).await.map_err(|error| api_problem(&error))?;
+        let processes = self.processes(namespace);
+        let existing = processes.get_opt(name).await.map_err(|error| api_problem(&error))?;
         if existing.as_ref().is_some_and(|existing| !belongs_to_work(existing, work)) {
             let message = format!("the cluster has another DataProcess {name} in namespace {namespace}");
             return Err(problem(Reason::NameTaken, message, false));
@@ -56,15 +56,15 @@ impl Kubernetes {
             let message = format!("DataProcess {name} was deleted from the cluster while it was running");
             return Err(problem(Reason::Deleted, message, false));
         }
-        let is_reported = |existing: &DynamicObject| {
+        let is_up_to_date = |existing: &DynamicObject| {
             let spec = &existing.data["spec"];
             (!work.cancel || spec["cancel"] == true) && spec["pause"] != true
         };
-        let existing = match existing.filter(is_reported) {
+        let existing = match existing.filter(is_up_to_date) {
             Some(existing) => existing,
             None => {
-                let made = all.patch(name, &apply_params(), &Patch::Apply(desired_object(work))).await;
-                made.map_err(|error| refused(&error))?
+                let applied = processes.patch(name, &apply_params(), &Patch::Apply(desired_object(work))).await;
+                applied.map_err(|error| refused(&error))?
             }
         };
         let object =
@@ -85,12 +85,12 @@ impl Kubernetes {
 
     /// Pauses a job, if it has started.
     pub async fn pause_process(&self, work: &ProcessWork) -> Result<(), Problem> {
-        let all = self.processes(&work.dataset.namespace);
-        let existing = all.get_opt(&work.name).await.map_err(|error| api_problem(&error))?;
+        let processes = self.processes(&work.dataset.namespace);
+        let existing = processes.get_opt(&work.name).await.map_err(|error| api_problem(&error))?;
         if existing.is_some_and(|existing| belongs_to_work(&existing, work)) {
             let mut paused = desired_object(work);
             paused["spec"]["pause"] = json!(true);
-            let result = all.patch(&work.name, &apply_params(), &Patch::Apply(paused)).await;
+            let result = processes.patch(&work.name, &apply_params(), &Patch::Apply(paused)).await;
             result.map_err(|error| refused(&error))?;
         }
         Ok(())
@@ -98,12 +98,12 @@ impl Kubernetes {
 
     /// Stops and deletes an unassigned job.
     pub async fn remove_process(&self, work: &ProcessWork) -> Result<(), Problem> {
-        let all = self.processes(&work.dataset.namespace);
-        let existing = all.get_opt(&work.name).await.map_err(|error| api_problem(&error))?;
+        let processes = self.processes(&work.dataset.namespace);
+        let existing = processes.get_opt(&work.name).await.map_err(|error| api_problem(&error))?;
         if existing.is_some_and(|existing| belongs_to_work(&existing, work)) {
-            match all.delete(&work.name, &DeleteParams::foreground()).await {
+            match processes.delete(&work.name, &DeleteParams::foreground()).await {
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
-                gone => drop(gone.map_err(|error| api_problem(&error))?),
+                deleted => drop(deleted.map_err(|error| api_problem(&error))?),
             }
         }
         Ok(())
@@ -111,10 +111,10 @@ impl Kubernetes {
 
     /// Returns the logs of a job's pods, starting at `offset`.
     pub async fn process_log(&self, operation: &str, offset: u64, length: u32) -> Result<Vec<u8>, Problem> {
-        let of_it = ListParams::default().labels(&format!("{OPERATION}={operation}"));
+        let selector = ListParams::default().labels(&format!("{OPERATION}={operation}"));
         // Read the pods as untyped objects, because the parser for `Pod` adds much code and only one field is needed.
-        let all = Api::<DynamicObject>::all_with(self.client.clone(), &ApiResource::erase::<Pod>(&()));
-        let mut pods = all.list(&of_it).await.map_err(|error| api_problem(&error))?.items;
+        let all_pods = Api::<DynamicObject>::all_with(self.client.clone(), &ApiResource::erase::<Pod>(&()));
+        let mut pods = all_pods.list(&selector).await.map_err(|error| api_problem(&error))?.items;
         pods.sort_by_key(|pod| pod.metadata.creation_timestamp.clone());
         let end = (offset + u64::from(length)).min(MAX_LOG);
         let mut text = Vec::new();
@@ -125,11 +125,11 @@ impl Kubernetes {
             }
             let container = pod.data["spec"]["containers"][0]["name"].as_str().map(str::to_owned);
             let limit_bytes = i64::try_from(left).ok();
-            let part = LogParams { container, limit_bytes, ..LogParams::default() };
+            let params = LogParams { container, limit_bytes, ..LogParams::default() };
             let namespace = pod.namespace().unwrap_or_default();
             let pods = Api::<Pod>::namespaced(self.client.clone(), &namespace);
             // Read as bytes: a log need not be UTF-8, and the limit can split a character.
-            match pods.log_stream(&pod.name_any(), &part).await {
+            match pods.log_stream(&pod.name_any(), &params).await {
                 Ok(log) => {
                     let read = std::pin::pin!(log).read_to_end(&mut text).await;
                     read.map_err(|error| problem(Reason::Unreachable, format!("read a pod's log: {error}"), true))?;
@@ -149,6 +149,8 @@ fn belongs_to_work(object: &DynamicObject, work: &ProcessWork) -> bool {
     object.annotations().get(OPERATION) == Some(&work.operation)
 }
 
+/// The DataProcess that runs the hub's job in this cluster. Its annotations name the operation, the datasets and their
+/// versions.
 fn desired_object(work: &ProcessWork) -> serde_json::Value {
     let mut dataset = json!({ "name": work.dataset.name, "mountPath": work.mount_path });
     if !work.sub_path.is_empty() {
