@@ -69,17 +69,17 @@ impl Denials {
 
     /// Adds denials, which take effect before they are persisted. Blocks on a disk write if the list changed.
     pub fn add(&self, denied: &v1::Denied) {
-        let mut new = (*self.list.current()).clone();
+        let mut updated = (*self.list.current()).clone();
         for v1::DeniedIdentity { identity, before_ns } in &denied.identities {
             let before = Timestamp::from_nanosecond(i128::from(*before_ns)).unwrap_or(Timestamp::MAX);
-            let known = new.identities.entry(identity.clone()).or_insert(before);
-            *known = before.max(*known);
+            let cutoff = updated.identities.entry(identity.clone()).or_insert(before);
+            *cutoff = before.max(*cutoff);
         }
-        if new == *self.list.current() {
+        if updated == *self.list.current() {
             return;
         }
-        let text = json::encode(&new.identities).expect("strings and times serialize to JSON");
-        self.list.replace(new);
+        let text = json::encode(&updated.identities).expect("strings and times serialize to JSON");
+        self.list.replace(updated);
         self.changed.send_modify(|changes| *changes += 1);
         if let Err(error) = files::write_public(&self.file, &text) {
             // A failure is only logged: the denials apply until the agent exits, and the hub sends them again.

@@ -75,6 +75,8 @@ impl Dialler {
         tokio::time::timeout(CONNECT_TIMEOUT, connect).await?
     }
 
+    /// Runs the TLS handshake on `stream` with the current certificate. The peer must prove the identity `expected`,
+    /// and must not be denied.
     async fn handshake(&self, stream: Stream, expected: &Identity, alpn: &[u8]) -> io::Result<TlsStream<Stream>> {
         let bundle = self.credentials.current().bundle.clone();
         let domain = self.trust_domain.clone();
@@ -99,6 +101,7 @@ impl Dialler {
         splice::join(self.dial_hub().await?, &request.encode_to_vec()).await
     }
 
+    /// Opens a TLS connection for a splice to the hub that has last accepted this agent's session.
     async fn dial_hub(&self) -> io::Result<TlsStream<Stream>> {
         let address = self.splices.hub().ok_or_else(|| io::Error::other("this agent has not reached a hub yet"))?;
         let name = connect::server_name(&address).map_err(io::Error::other)?;

@@ -41,6 +41,7 @@ pub(crate) async fn probe_proxy(address: &str) -> Option<io::Result<()>> {
 struct Proxy(Proxies);
 
 impl Proxy {
+    /// The proxy through which `address` is reached, or `None` if it is reached directly.
     fn route(&self, address: &str) -> Option<Intercept> {
         let uri: Uri = format!("https://{address}").parse().ok()?;
         let url = self.0.for_tunnel(uri.host()?, uri.port_u16().unwrap_or(443))?;
@@ -48,6 +49,8 @@ impl Proxy {
         Matcher::builder().https(url).build().intercept(&uri)
     }
 
+    /// Connects through the proxy if there is one for `address`. If the proxy fails or is slow, a direct connection is
+    /// tried too. The error names both failures.
     async fn connect(&self, address: &str) -> io::Result<Stream> {
         let Some(proxy) = self.route(address) else { return fluvial_runtime::connect(address).await };
         let mut proxied = Box::pin(tunnel(&proxy, address));
@@ -55,29 +58,29 @@ impl Proxy {
             let connected = tokio::time::timeout(DIRECT_TIMEOUT, fluvial_runtime::connect(address)).await;
             connected.unwrap_or_else(|_| Err(io::Error::other("no answer")))
         };
-        let (by_proxy, without) = match tokio::time::timeout(HEAD_START, &mut proxied).await {
+        let (proxy_error, direct_error) = match tokio::time::timeout(HEAD_START, &mut proxied).await {
             Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(by_proxy)) => match direct.await {
+            Ok(Err(proxy_error)) => match direct.await {
                 Ok(stream) => return Ok(stream),
-                Err(without) => (by_proxy, without),
+                Err(direct_error) => (proxy_error, direct_error),
             },
             Err(_) => match direct.await {
                 Ok(stream) => return Ok(stream),
-                Err(without) => match proxied.await {
+                Err(direct_error) => match proxied.await {
                     Ok(stream) => return Ok(stream),
-                    Err(by_proxy) => (by_proxy, without),
+                    Err(proxy_error) => (proxy_error, direct_error),
                 },
             },
         };
-        Err(io::Error::other(format!("{by_proxy}; without the proxy: {without}")))
+        Err(io::Error::other(format!("{proxy_error}; without the proxy: {direct_error}")))
     }
 }
 
 /// Asks the proxy for a connection to `address`.
 async fn tunnel(proxy: &Intercept, address: &str) -> io::Result<Stream> {
     let url = proxy.uri();
-    let at = format!("{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(80));
-    let ask = async {
+    let proxy_address = format!("{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(80));
+    let handshake = async {
         if url.scheme_str() != Some("http") {
             return Err(io::Error::other("its URL must begin with http://"));
         }
@@ -86,7 +89,7 @@ async fn tunnel(proxy: &Intercept, address: &str) -> io::Result<Stream> {
             request.extend([b"Proxy-Authorization: ", credentials.as_bytes(), b"\r\n"].concat());
         }
         request.extend(b"\r\n");
-        let mut stream = fluvial_runtime::connect(&at).await?;
+        let mut stream = fluvial_runtime::connect(&proxy_address).await?;
         stream.write_all(&request).await?;
         // Read one byte at a time, because whatever follows the proxy's answer belongs to the TLS handshake.
         let mut answer = Vec::new();
@@ -97,11 +100,13 @@ async fn tunnel(proxy: &Intercept, address: &str) -> io::Result<Stream> {
         }
         check_answer(&String::from_utf8_lossy(&answer)).map(|()| stream).map_err(io::Error::other)
     };
-    let asked = tokio::time::timeout(PROXY_TIMEOUT, ask).await;
-    let asked = asked.unwrap_or_else(|_| Err(io::Error::other(format!("no answer within {PROXY_TIMEOUT:?}"))));
-    asked.map_err(|error| io::Error::other(format!("the proxy {at} (HTTPS_PROXY): {error}")))
+    let outcome = tokio::time::timeout(PROXY_TIMEOUT, handshake).await;
+    let outcome = outcome.unwrap_or_else(|_| Err(io::Error::other(format!("no answer within {PROXY_TIMEOUT:?}"))));
+    outcome.map_err(|error| io::Error::other(format!("the proxy {proxy_address} (HTTPS_PROXY): {error}")))
 }
 
+/// Checks that the proxy's response to `CONNECT` has a 2xx status. Otherwise the error says what to change, if that is
+/// known.
 fn check_answer(answer: &str) -> Result<(), String> {
     let mut words = answer.split_whitespace();
     let status =

@@ -27,6 +27,7 @@ pub struct Inspector {
 }
 
 impl Inspector {
+    /// Measures this machine, tests its connections to the hubs and nodes, and collects the nodes' own measurements.
     pub async fn describe(&self, agent: &AgentFile) -> Machine {
         // Only the cluster's agent probes the hubs. A node needs to reach only that agent, and has shown that it does
         // by receiving this question.
@@ -57,6 +58,7 @@ struct HubProbe {
     proxy_failure: Option<String>,
 }
 
+/// Tries to reach a hub the way the agent does: through the proxy if there is one, and otherwise directly.
 async fn probe_hub(address: &str) -> HubProbe {
     let proxy_failure = match tokio::time::timeout(CONNECT_TIMEOUT, outbound::probe_proxy(address)).await {
         Ok(None) => {

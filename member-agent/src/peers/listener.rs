@@ -151,6 +151,7 @@ pub struct AgentHandler {
 }
 
 impl AgentHandler {
+    /// The status with which a request for `path` is refused, or `None` if the peer may make it.
     fn refusal(&self, peer: &Peer, path: &str) -> Option<tonic::Status> {
         let service = path.strip_prefix('/').and_then(|rest| rest.split('/').next()).unwrap_or_default();
         if service == JOIN && self.rules.accepts_joins {
@@ -188,6 +189,7 @@ impl RequestHandler for AgentHandler {
         })
     }
 
+    /// Accepts a reverse connection from another cluster's agent, if one is expected for the operation `purpose`.
     fn reversed(&self, peer: &Peer, purpose: &str) -> Option<DuplexStream> {
         match &peer.verified.as_ref()?.identity {
             Identity::Cluster { name } => self.awaited.take(name, purpose),

@@ -173,7 +173,7 @@ impl Nodes {
 
     /// Capacity and usage of every connected node.
     pub fn usage(&self) -> Vec<NodeUsage> {
-        self.table().nodes.values().flat_map(|known| known.report.nodes.clone()).collect()
+        self.table().nodes.values().flat_map(|node| node.report.nodes.clone()).collect()
     }
 
     /// Returns a node's report for this generation, or `None` if it is disconnected or has not reported.
@@ -190,8 +190,8 @@ impl Nodes {
         if needed.is_empty() {
             return None;
         }
-        let message = self.table().nodes.iter().filter(|(name, _)| is_involved(name)).find_map(|(name, known)| {
-            let AgentReport { version, features: offered, .. } = &known.report;
+        let message = self.table().nodes.iter().filter(|(name, _)| is_involved(name)).find_map(|(name, state)| {
+            let AgentReport { version, features: offered, .. } = &state.report;
             features::too_old(format_args!("the agent of node \"{name}\" (version {version})"), offered, &needed)
         })?;
         Some(Problem { reason: Reason::AgentTooOld, message, retrying: true })
@@ -199,7 +199,7 @@ impl Nodes {
 
     /// Each connected node's latest report on its own part of an engine.
     pub fn engine_reports(&self, id: &str) -> Vec<NodeReport> {
-        let own = |(name, known): (&String, &NodeState)| match &known.reports.get(id)?.report {
+        let own = |(name, state): (&String, &NodeState)| match &state.reports.get(id)?.report {
             Report::Engine(report) => report.nodes.iter().find(|node| node.node == *name).cloned(),
             _ => None,
         };
@@ -230,6 +230,7 @@ impl Nodes {
         let workers = self.shared.workers.as_ref()?;
         let has_operator = self.shared.kubernetes.as_ref().is_some_and(Kubernetes::serves_datasets);
         let unmet = workers.subscribe_unmet().borrow().clone();
+        // The operator has not evaluated the nodes' rules yet.
         if has_operator && unmet.is_none() {
             return None;
         }
@@ -363,6 +364,7 @@ impl Nodes {
     fn volume_writers(&self, ledger: &Ledger, id: &str) -> Option<VolumeWriters> {
         let entry = ledger.entry(id)?;
         let Work::Cache(work) = &entry.assignment.work else { return None };
+        // A dataset without write targets has no writers.
         work.write_targets.first()?;
         let earlier = entry.last_report.as_deref().and_then(writers_of).into_iter().flat_map(|writers| &writers.nodes);
         let exists = |node: &&String| !self.shared.workers.as_ref().is_some_and(|workers| workers.is_deleted(node));
@@ -421,8 +423,8 @@ impl Nodes {
 
     /// Reports the result of one of a cache's probes.
     pub(crate) async fn record_probe(&self, id: &str, key: &str, reach: Reach) {
-        if let Some(known) = self.table().reach.get_mut(id).and_then(|probes| probes.get_mut(key)) {
-            *known = reach;
+        if let Some(recorded) = self.table().reach.get_mut(id).and_then(|probes| probes.get_mut(key)) {
+            *recorded = reach;
         }
         if let Err(error) = self.remerge_reports(vec![id.to_owned()]).await {
             tracing::error!(error = &error as &dyn std::error::Error, "failed to record the result of a probe");
@@ -442,7 +444,7 @@ impl Nodes {
         let mut table = self.table();
         table.own.remove(id);
         table.reach.remove(id);
-        table.nodes.values_mut().for_each(|known| drop(known.reports.remove(id)));
+        table.nodes.values_mut().for_each(|node| drop(node.reports.remove(id)));
     }
 
     /// Ends every session and waits for that.
@@ -473,16 +475,16 @@ impl Nodes {
     /// Publishes the peer list if it changed.
     fn share(&self) {
         let own = self.shared.own.locked().clone();
-        let node = |(name, known): (&String, &NodeState)| {
-            let media = known.report.nodes.iter().flat_map(|node| &node.media);
+        let node = |(name, state): (&String, &NodeState)| {
+            let media = state.report.nodes.iter().flat_map(|node| &node.media);
             let capacity_bytes = media.map(|medium| medium.capacity_bytes).fold(0, u64::saturating_add);
-            let filters = known.report.supports(features::SOURCE_FILTERS);
+            let filters = state.report.supports(features::SOURCE_FILTERS);
             Node {
                 name: name.clone(),
-                address: known.report.address.clone(),
+                address: state.report.address.clone(),
                 capacity_bytes,
                 filters,
-                keeps_links: known.report.supports(features::EXACT_MIRRORS),
+                keeps_links: state.report.supports(features::EXACT_MIRRORS),
                 ..Node::default()
             }
         };
@@ -491,9 +493,9 @@ impl Nodes {
             workers.mark(&mut sharing, self.shared.began.elapsed() > RECONNECT_WINDOW);
         }
         sharing.extend(self.table().exporters.values().cloned());
-        self.shared.sharing.send_if_modified(|known| {
-            let changed = *known != sharing;
-            *known = sharing;
+        self.shared.sharing.send_if_modified(|published| {
+            let changed = *published != sharing;
+            *published = sharing;
             changed
         });
     }
@@ -517,24 +519,24 @@ impl Table {
 
     /// Merges this machine's cache report `own` with the nodes'. `caches` is whether this machine caches too.
     fn merge_caches(&self, id: &str, mut own: CacheReport, caches: bool) -> CacheReport {
-        let others = self.nodes.values().filter_map(|known| match &known.reports.get(id)?.report {
+        let others = self.nodes.values().filter_map(|state| match &state.reports.get(id)?.report {
             Report::Cache(report) => Some(report),
             _ => None,
         });
         own.written = self.written.get(id).cloned().unwrap_or_default();
         own.failed_read =
-            self.failed_reads.iter().find(|((of, _), _)| of == id).map(|(_, read)| Box::new(read.clone()));
+            self.failed_reads.iter().find(|((cache_id, _), _)| cache_id == id).map(|(_, read)| Box::new(read.clone()));
         own.reach = self.reach.get(id).cloned().unwrap_or_default();
         let mut others = others.peekable();
         if !caches && others.peek().is_some() {
             // This machine does not cache, so it must not delay readiness.
-            let skip = |held: &mut CacheReport| {
-                if held.problem.is_none() && held.phase == CachePhase::Filling {
-                    held.phase = CachePhase::Ready;
+            let mark_ready = |cache: &mut CacheReport| {
+                if cache.problem.is_none() && cache.phase == CachePhase::Filling {
+                    cache.phase = CachePhase::Ready;
                 }
             };
-            skip(&mut own);
-            own.versions.iter_mut().for_each(skip);
+            mark_ready(&mut own);
+            own.versions.iter_mut().for_each(mark_ready);
         }
         merge(own, others)
     }
@@ -544,7 +546,7 @@ impl Table {
         if workers.is_empty() && own.problem.is_some() {
             return own;
         }
-        let reported = |node: &Node| match self.nodes.get(&node.name).and_then(|known| known.reports.get(id)) {
+        let reported = |node: &Node| match self.nodes.get(&node.name).and_then(|state| state.reports.get(id)) {
             _ if node.is_cluster_agent => own.clone(),
             Some(StoredReport { report: Report::Load(load), generation: at, .. }) if *at == generation => load.clone(),
             // The node has not started the load.

@@ -79,6 +79,8 @@ fn status(error: &EngineError) -> Status {
 impl ShareService for RangeServer {
     type ReadSharedStream = ResponseStream<v1::SharedChunk>;
 
+    /// Streams a range of a cached file to another node, or to a reader pod of that dataset. The response holds a
+    /// permit until it is dropped, which bounds the buffered data.
     async fn read_shared(
         &self,
         request: Request<v1::ReadSharedRequest>,
@@ -89,13 +91,13 @@ impl ShareService for RangeServer {
         {
             return Err(Status::permission_denied("this pod is only allowed to read another dataset"));
         }
-        let asked = request.into_inner();
-        let path = RelativePath::parse(&asked.path).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let root = asked.root.parse().map_err(|_| Status::invalid_argument("the root is invalid"))?;
-        let tag = Some(asked.tag).filter(|tag| !tag.is_empty());
-        let uid = asked.uid;
-        let offset = asked.offset;
-        let length = asked.length;
+        let message = request.into_inner();
+        let path = RelativePath::parse(&message.path).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let root = message.root.parse().map_err(|_| Status::invalid_argument("the root is invalid"))?;
+        let tag = Some(message.tag).filter(|tag| !tag.is_empty());
+        let uid = message.uid;
+        let offset = message.offset;
+        let length = message.length;
         let range = SharedRange { uid, root, path, digest: None, tag, offset, length };
         let permit = self
             .permits

@@ -10,7 +10,8 @@
 //! their own cluster's agent.
 //!
 //! A Kubernetes cluster uses the same protocol for storage its agent cannot see ([`exported`]): PVCs through an
-//! exporter pod, and host directories through a node. A sync into a PVC ([`claim_target`]) sends its [`writes`] to a pod too.
+//! exporter pod, and host directories through a node. A sync into a PVC ([`claim_target`]) sends its [`writes`] to a
+//! pod too.
 //!
 //! Invariants: only the assigned cluster can read, only the assigned sources, and only while the assignment lasts; data
 //! exported without an assignment is served only within the cluster; a read returns exactly the file version that was

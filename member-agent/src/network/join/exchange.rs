@@ -119,29 +119,28 @@ pub(super) fn persist_response(
 ) -> Result<Joined, Error> {
     newcomer.is_of(&answer.cluster)?;
     let JoiningAgent { dir, known, cluster, node } = newcomer;
-    let wrong = |why: &str| Error::Answer { why: why.to_owned() };
+    let unusable = |why: &str| Error::Answer { why: why.to_owned() };
     if cluster.is_some_and(|asked| asked != answer.cluster) {
-        return Err(wrong("it is for another cluster, not the one asked for"));
+        return Err(unusable("it is for another cluster, not the one asked for"));
     }
-    let roots = fluvial_certs::bundle::parse_roots(&answer.ca).map_err(|_| wrong("its roots cannot be read"))?;
+    let roots = fluvial_certs::bundle::parse_roots(&answer.ca).map_err(|_| unusable("its roots cannot be read"))?;
     if pin.is_some_and(|pin| pin.find_in(&roots).is_none()) {
-        return Err(wrong("the pinned authority is not among its roots"));
+        return Err(unusable("the pinned authority is not among its roots"));
     }
     let is_repeated = known.is_some();
     let member = member.or_else(|| known.as_ref().and_then(|known| known.member.clone()));
     let instance = known.map_or_else(|| uuid::Uuid::new_v4().to_string(), |known| known.instance);
     let JoinResponse { cluster, trust_domain, hubs, dataset, namespace, certificate, ca, .. } = answer;
     let reads = if dataset.is_empty() { Ok(None) } else { serde_json::from_slice(&dataset).map(Some) };
-    let reads = reads.map_err(|_| wrong("its dataset cannot be read"))?;
+    let reads = reads.map_err(|_| unusable("its dataset cannot be read"))?;
     let claims_of = Some(namespace).filter(|namespace| !namespace.is_empty());
     let agent = AgentFile { cluster, trust_domain, hubs, instance, node, member, reads, claims_of };
     let former_roots = dir.bundle().ok().map(|bundle| bundle.roots().to_vec());
     dir.set_certificate(&agent, &certificate, &ca).map_err(Error::Identity)?;
     // A repeated join may be to another fleet, so leave a marker that makes the agent forget its position in the hubs'
     // history. Pods join at every start, without a pin, so they leave the marker only if all CAs are new.
-    if is_repeated
-        && (pin.is_some() || former_roots.is_none_or(|former| !former.iter().any(|root| roots.contains(root))))
-    {
+    let has_only_new_roots = || former_roots.is_none_or(|former| !former.iter().any(|root| roots.contains(root)));
+    if is_repeated && (pin.is_some() || has_only_new_roots()) {
         dir.note_join().map_err(Error::Identity)?;
     }
     dir.set_agent(&agent).map_err(Error::Identity)?;

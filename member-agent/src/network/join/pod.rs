@@ -70,6 +70,8 @@ pub fn join_as_pod<'a>(config: &'a PodConfig) -> BoxFuture<'a, Result<(), Error>
     .boxed()
 }
 
+/// Reads one of the pod's join settings from the directory `given`, without surrounding white space. It must not be
+/// empty.
 fn read(given: &Path, name: &str) -> Result<String, Error> {
     let file = given.join(name);
     let text = std::fs::read_to_string(&file).and_then(|text| {

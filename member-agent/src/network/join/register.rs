@@ -63,7 +63,7 @@ pub fn register(
                 Ok(joined) => return Ok(joined),
                 Err(error) => error,
             };
-            let waits = match &error {
+            let should_retry = match &error {
                 Error::AwaitsApproval { .. } => true,
                 // With a deadline, a user is probably watching the command. So fail at once if the first request cannot
                 // reach the hub, since the address may be wrong.
@@ -72,13 +72,13 @@ pub fn register(
                 }
                 _ => false,
             };
-            if !waits || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            if !should_retry || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Err(error);
             }
-            let now = fluvial_model::causes::chain(&error);
-            if now != reason {
-                on_wait(&now);
-                reason = now;
+            let new_reason = fluvial_model::causes::chain(&error);
+            if new_reason != reason {
+                on_wait(&new_reason);
+                reason = new_reason;
             }
             let next = Instant::now() + backoff.next_delay();
             tokio::time::sleep_until(deadline.map_or(next, |deadline| next.min(deadline))).await;

@@ -63,6 +63,8 @@ impl Cluster for CopyClient {
         self.nodes.names()
     }
 
+    /// Starts a node's part of the copy, and returns its replies to `orders`. The error says why the node cannot take
+    /// part.
     async fn connect(&self, node: &str, settings: Settings, orders: mpsc::Receiver<Order>) -> Result<Replies, String> {
         let report = self.nodes.agent_report(node).ok_or(NO_SESSION)?;
         if let Some(why) = reach::obstacle(&report, &self.needs, self.sources.iter().chain([&self.target])) {

@@ -36,9 +36,10 @@ pub(super) fn obstacle<'a>(
     if node.address.is_empty() {
         return Some("it does not listen: run it with --listen".to_owned());
     }
-    let own = ends.find(|end| is_loopback(end.server()) || is_loopback(end.uri.authority()))?;
-    (!is_loopback(&node.address))
-        .then(|| format!("{} is at a loopback address, which on another machine means another server", own.uri))
+    let loopback_end = ends.find(|end| is_loopback(end.server()) || is_loopback(end.uri.authority()))?;
+    (!is_loopback(&node.address)).then(|| {
+        format!("{} is at a loopback address, which on another machine means another server", loopback_end.uri)
+    })
 }
 
 #[cfg(test)]

@@ -37,6 +37,7 @@ impl CopyServer {
         Self { copies: Arc::new(Semaphore::new(COPIES)), memory, context }
     }
 
+    /// Opens the sources and the target of a copy on this node. Refuses a copy that may not be spread over nodes.
     fn open(&self, Start { sources, target, settings }: Start, secrets: &Secrets) -> Result<NodeJob, String> {
         if !reach::can_be_shared(&sources, &target) {
             return Err("a node copies only from servers to object stores".to_owned());
@@ -53,6 +54,7 @@ impl CopyServer {
 impl CopyService for CopyServer {
     type TakePartStream = ResponseStream<v1::CopyMessage>;
 
+    /// Works on a copy for the cluster's agent. The first message describes the copy, and the later ones are orders.
     async fn take_part(
         &self,
         request: Request<Streaming<v1::CopyMessage>>,

@@ -55,6 +55,7 @@ enum Caller {
     Exporter(String),
 }
 
+/// Identifies the caller by its verified certificate. Refuses anyone who is not a node or pod of `cluster`.
 fn caller<T>(cluster: &str, request: &Request<T>) -> Result<Caller, Status> {
     let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
     match peer.map(|verified| &verified.identity) {
@@ -79,6 +80,7 @@ fn permission_denied(cluster: &str) -> Status {
     Status::permission_denied(format!("only a node of cluster \"{cluster}\" may call this method"))
 }
 
+/// Logs a failure of the ledger, and returns a status that makes the node try again.
 fn refused(error: &crate::state::ledger::Error) -> Status {
     tracing::error!(error = error as &dyn std::error::Error, "cannot send assignments to a node");
     Status::unavailable("the cluster's agent cannot use its ledger: try again")
@@ -118,10 +120,10 @@ impl AgentService for Nodes {
         request: Request<Streaming<v1::Block>>,
     ) -> Result<Response<v1::PutBlocksResponse>, Status> {
         node(&self.shared.cluster, &request)?;
-        let mut given = request.into_inner();
+        let mut incoming = request.into_inner();
         let mut blocks = Vec::new();
         let mut bytes = 0;
-        while let Some(block) = given.message().await? {
+        while let Some(block) = incoming.message().await? {
             if blocks.len() == blocks::BLOCKS_PER_CALL || bytes >= blocks::BYTES_PER_CALL {
                 return Err(Status::invalid_argument("too many blocks in one call"));
             }
@@ -168,6 +170,7 @@ impl AgentService for Nodes {
         Err(Status::unimplemented("only a cluster's agent can admit nodes"))
     }
 
+    /// Returns the requested manifest blocks to a node or pod. Blocks that this agent lacks are fetched from the hub.
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
         caller(&self.shared.cluster, &request)?;
         let v1::BlockRequest { hash: name, more } = request.into_inner();
@@ -213,6 +216,7 @@ struct Session {
 }
 
 impl Session {
+    /// Serves the session, sends the caller the error that has ended it, if any, and then deregisters the caller.
     async fn run(mut self, inbound: Streaming<v1::AgentMessage>) {
         let ended = Box::pin(self.serve(inbound)).await;
         if let Err(status) = ended {
@@ -243,7 +247,7 @@ impl Session {
         let mut sharing = shared.sharing.subscribe();
         let mut unmet = shared.workers.as_ref().map(|workers| workers.subscribe_unmet());
         let mut denied = shared.denied.changed();
-        // This makes the loop below send the current denials at once.
+        // This makes the loop below send the current denials immediately.
         denied.mark_changed();
         let mut machine_questions = shared.machine_questions.subscribe();
         let position = shared.ledger.position();
@@ -258,7 +262,7 @@ impl Session {
         tracing::info!(node = self.node, "session established with a node");
         // Send the peer list before any cache assignment.
         self.send_node_list(&mut sharing).await?;
-        let mut reported = Instant::now();
+        let mut node_list_sent_at = Instant::now();
         self.assign(Scope::All).await?;
         // The node drops every assignment that a full sync has not mentioned, so name those that could not be sent.
         let kept = self.withheld();
@@ -284,9 +288,9 @@ impl Session {
                 _ = secrets.tick(), if shared.kubernetes.is_some() => {
                     self.assign(Scope::All).await?;
                 }
-                Ok(()) = others(&mut sharing, reported) => {
+                Ok(()) = node_list_due(&mut sharing, node_list_sent_at) => {
                     self.send_node_list(&mut sharing).await?;
-                    reported = Instant::now();
+                    node_list_sent_at = Instant::now();
                     self.assign(Scope::ChangesAndScans).await?;
                 }
                 Some(Ok(())) = async { Some(unmet.as_mut()?.changed().await) } => {
@@ -344,13 +348,13 @@ impl Session {
                 table.exporters.insert(self.number, exporter);
             }
             Caller::Node(name) => {
-                if table.nodes.get(name).is_some_and(|known| known.report.instance != report.instance) {
+                if table.nodes.get(name).is_some_and(|state| state.report.instance != report.instance) {
                     return Err(Status::already_exists(format!(
                         "another machine is node \"{name}\" of this cluster: give each node a unique name"
                     )));
                 }
-                let known = NodeState { session: self.number, report, reports: HashMap::new() };
-                table.nodes.insert(name.clone(), known);
+                let state = NodeState { session: self.number, report, reports: HashMap::new() };
+                table.nodes.insert(name.clone(), state);
                 table.disconnected.remove(name);
             }
         }
@@ -362,7 +366,7 @@ impl Session {
 
     /// Deregisters the caller, unless a newer session has replaced this one.
     async fn leave(&self) {
-        let message = {
+        let affected_ids = {
             let mut table = self.nodes.table();
             if table.readers.remove(&self.number).is_some() {
                 drop(table);
@@ -374,15 +378,15 @@ impl Session {
                 self.nodes.share();
                 return;
             }
-            if table.nodes.get(&self.node).is_none_or(|known| known.session != self.number) {
+            if table.nodes.get(&self.node).is_none_or(|state| state.session != self.number) {
                 return;
             }
             table.record_disconnection(&self.node);
-            table.nodes.remove(&self.node).map(|known| known.reports.into_keys().collect::<Vec<_>>())
+            table.nodes.remove(&self.node).map(|state| state.reports.into_keys().collect::<Vec<_>>())
         };
         self.nodes.share();
-        let message = [message.unwrap_or_default(), self.nodes.loads(), self.withheld()].concat();
-        if let Err(error) = self.nodes.remerge_reports(message).await {
+        let affected_ids = [affected_ids.unwrap_or_default(), self.nodes.loads(), self.withheld()].concat();
+        if let Err(error) = self.nodes.remerge_reports(affected_ids).await {
             tracing::error!(error = &error as &dyn std::error::Error, "failed to record a node's disconnection");
         }
     }
@@ -395,14 +399,15 @@ impl Session {
             .map_err(|_| Status::deadline_exceeded("the node is not accepting messages"))
     }
 
+    /// Sends the caller the part of the peer list that it may see.
     async fn send_node_list(&self, sharing: &mut watch::Receiver<Vec<Node>>) -> Result<(), Status> {
         // Pods must not see other namespaces' PVCs.
-        let concerns = |node: &&Node| match self.caller {
+        let is_visible = |node: &&Node| match self.caller {
             Caller::Node(_) => true,
             Caller::Reader(_) => node.claims.is_empty(),
             Caller::Exporter(_) => false,
         };
-        let nodes = serde_json::to_vec(&sharing.borrow_and_update().iter().filter(concerns).collect::<Vec<_>>());
+        let nodes = serde_json::to_vec(&sharing.borrow_and_update().iter().filter(is_visible).collect::<Vec<_>>());
         let nodes = nodes.map_err(|error| Status::internal(error.to_string()))?;
         self.publish(Outbound::Nodes(nodes.into())).await
     }
@@ -499,6 +504,7 @@ impl Session {
         Ok(())
     }
 
+    /// Handles one message from a node or pod. The reports of a pod are acknowledged, but not stored.
     async fn receive(&mut self, message: Inbound) -> Result<(), Status> {
         match message {
             Inbound::Heartbeat(heartbeat) => self.publish(Outbound::Heartbeat(heartbeat)).await?,
@@ -508,8 +514,8 @@ impl Session {
             }
             Inbound::AgentReport(report) => {
                 let report = read_report(&report)?;
-                if let Some(known) = self.nodes.table().nodes.get_mut(&self.node) {
-                    known.report = report;
+                if let Some(state) = self.nodes.table().nodes.get_mut(&self.node) {
+                    state.report = report;
                 }
                 self.nodes.share();
                 self.nodes.shared.changed.send_modify(|changes| *changes += 1);
@@ -517,8 +523,8 @@ impl Session {
             Inbound::Report(v1::WorkReport { id, generation, sequence, report }) => {
                 let report = Report::from_json(&report)
                     .map_err(|error| Status::invalid_argument(format!("a report cannot be read: {error}")))?;
-                if let Some(known) = self.nodes.table().nodes.get_mut(&self.node) {
-                    known.reports.insert(id.clone(), StoredReport { generation, sequence, report });
+                if let Some(state) = self.nodes.table().nodes.get_mut(&self.node) {
+                    state.reports.insert(id.clone(), StoredReport { generation, sequence, report });
                 }
                 self.nodes.remerge_reports(vec![id.clone()]).await.map_err(|error| refused(&error))?;
                 let stored = v1::Ack { id, generation, refused: String::new() };
@@ -545,9 +551,12 @@ impl Session {
 }
 
 /// Waits until the peer list has changed and the rate limit allows resending it.
-async fn others(list: &mut watch::Receiver<Vec<Node>>, reported: Instant) -> Result<(), watch::error::RecvError> {
+async fn node_list_due(
+    list: &mut watch::Receiver<Vec<Node>>,
+    last_sent: Instant,
+) -> Result<(), watch::error::RecvError> {
     let count = u32::try_from(list.borrow().len()).unwrap_or(u32::MAX);
-    tokio::time::sleep_until(reported + NODE_LIST_DELAY_PER_NODE * count).await;
+    tokio::time::sleep_until(last_sent + NODE_LIST_DELAY_PER_NODE * count).await;
     list.changed().await
 }
 

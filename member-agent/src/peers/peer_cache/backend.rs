@@ -86,6 +86,7 @@ impl NodesBackend {
     }
 }
 
+/// Presents an entry of the manifest as a source would list it: with a tag, and without a digest.
 fn found(path: RelativePath, entry: Entry, tag: &Tag) -> Found {
     let entry = match entry {
         Entry::File(file) => Entry::File(File { digest: None, ..file }),
@@ -118,6 +119,7 @@ impl Source for NodesBackend {
         Ok(found(path.clone(), self.entry(path)?, &self.tag))
     }
 
+    /// Reads the whole parts that cover the range from the nodes, and returns the requested bytes of them.
     async fn read(
         &self,
         path: &RelativePath,
@@ -128,11 +130,11 @@ impl Source for NodesBackend {
         let Entry::File(file) = self.entry(path)? else { return Ok(Bytes::new()) };
         let end = offset.saturating_add(length).min(file.size);
         // Nodes serve only whole parts.
-        let first = offset / PART_BYTES * PART_BYTES;
-        let last = end.next_multiple_of(PART_BYTES).min(file.size);
-        let mut at = first;
+        let aligned_start = offset / PART_BYTES * PART_BYTES;
+        let aligned_end = end.next_multiple_of(PART_BYTES).min(file.size);
+        let mut at = aligned_start;
         let mut data = BytesMut::new();
-        while at < last {
+        while at < aligned_end {
             let range = SharedRange {
                 uid: self.uid.clone(),
                 root: self.root,
@@ -140,14 +142,15 @@ impl Source for NodesBackend {
                 digest: file.digest,
                 tag: None,
                 offset: at,
-                length: (last.min(range_end(at)) - at).min(RANGE_BYTES),
+                length: (aligned_end.min(range_end(at)) - at).min(RANGE_BYTES),
             };
             data.extend_from_slice(&self.ask(&range).await?);
             at += range.length;
         }
-        let within = |at: u64| usize::try_from(at.saturating_sub(first)).unwrap_or(usize::MAX).min(data.len());
-        let from = within(offset);
-        let to = within(end);
+        let index_of =
+            |at: u64| usize::try_from(at.saturating_sub(aligned_start)).unwrap_or(usize::MAX).min(data.len());
+        let from = index_of(offset);
+        let to = index_of(end);
         Ok(data.freeze().slice(from..to.max(from)))
     }
 }

@@ -74,22 +74,25 @@ impl Sharing {
     /// The range's owner among reachable nodes, or `None` if it is this node.
     fn owner(&self, range: &SharedRange) -> Option<Node> {
         let now = Instant::now();
-        let asked: Vec<Node> = {
-            let mut known = self.known();
-            known.left_out.retain(|_, until| *until > now);
-            let keep =
+        let candidates: Vec<Node> = {
+            let mut connections = self.known();
+            connections.left_out.retain(|_, until| *until > now);
+            let workers_with_data =
                 self.workers.of(&range.uid).into_iter().filter(|node| self.workers.has_folders(node, &range.uid));
-            let answers = |node: &Node| node.name == self.own || !node.address.is_empty();
-            keep.filter(|node| answers(node) && !known.left_out.contains_key(&node.name)).collect()
+            let is_reachable = |node: &Node| node.name == self.own || !node.address.is_empty();
+            workers_with_data
+                .filter(|node| is_reachable(node) && !connections.left_out.contains_key(&node.name))
+                .collect()
         };
         let digest = range.digest.as_ref().map(|digest| digest.as_bytes());
         let file = peer_cache::file_key(digest, &range.uid, &range.root.to_string(), range.path.as_str());
-        peer_cache::owner(&asked, &file, range.offset).filter(|node| node.name != self.own).cloned()
+        peer_cache::owner(&candidates, &file, range.offset).filter(|node| node.name != self.own).cloned()
     }
 
+    /// The channel to a node or exporter pod. It is reused as long as the address stays the same.
     fn channel(&self, node: &Node) -> Option<Channel> {
-        let mut known = self.known();
-        if let Some((address, channel)) = known.channels.get(&node.name)
+        let mut connections = self.known();
+        if let Some((address, channel)) = connections.channels.get(&node.name)
             && *address == node.address
         {
             return Some(channel.clone());
@@ -101,8 +104,8 @@ impl Sharing {
             None => Identity::Node { cluster, name: node.name.clone() },
         };
         let channel = self.dialler.channel(&node.address, &identity).ok()?;
-        known.channels.retain(|name, _| self.workers.has_node(name));
-        known.channels.insert(node.name.clone(), (node.address.clone(), channel.clone()));
+        connections.channels.retain(|name, _| self.workers.has_node(name));
+        connections.channels.insert(node.name.clone(), (node.address.clone(), channel.clone()));
         Some(channel)
     }
 
@@ -165,17 +168,19 @@ impl Sharing {
     pub(super) async fn read_from_owner(&self, range: &SharedRange) -> Option<(String, Result<Bytes, Status>)> {
         let node = self.owner(range)?;
         let channel = self.channel(&node)?;
-        let given = Self::ask(channel, range).await;
-        if let Err(status) = &given {
+        let outcome = Self::ask(channel, range).await;
+        if let Err(status) = &outcome {
             tracing::debug!(node = node.name, why = status.message(), "a node failed to serve a range that it owns");
-            let silent = [Code::Unavailable, Code::Unknown, Code::DeadlineExceeded, Code::PermissionDenied];
-            if silent.contains(&status.code()) {
+            let unresponsive = [Code::Unavailable, Code::Unknown, Code::DeadlineExceeded, Code::PermissionDenied];
+            if unresponsive.contains(&status.code()) {
                 self.exclude_node(&node.name, UNRESPONSIVE_BACKOFF);
             }
         }
-        Some((node.name, given))
+        Some((node.name, outcome))
     }
 
+    /// Requests a range from the node behind `channel`, and collects its chunks. Each wait has a timeout, which is
+    /// longer before the first chunk.
     pub(super) async fn ask(channel: Channel, range: &SharedRange) -> Result<Bytes, Status> {
         let late = |within: Duration| Status::deadline_exceeded(format!("no answer within {within:?}"));
         let request = v1::ReadSharedRequest {
@@ -187,8 +192,8 @@ impl Sharing {
             length: range.length,
         };
         let mut client = ShareServiceClient::new(channel);
-        let asked = tokio::time::timeout(FIRST, client.read_shared(request));
-        let mut chunks = asked.await.map_err(|_| late(FIRST))??.into_inner();
+        let call = tokio::time::timeout(FIRST, client.read_shared(request));
+        let mut chunks = call.await.map_err(|_| late(FIRST))??.into_inner();
         let length = usize::try_from(range.length).unwrap_or(usize::MAX);
         let mut data = BytesMut::with_capacity(length);
         let mut within = FIRST;
@@ -210,8 +215,8 @@ impl Peers for Sharing {
     }
 
     async fn read(&self, range: &SharedRange) -> Option<FromPeer> {
-        let (node, given) = self.read_from_owner(range).await?;
-        Some(FromPeer { node, data: given.ok()? })
+        let (node, outcome) = self.read_from_owner(range).await?;
+        Some(FromPeer { node, data: outcome.ok()? })
     }
 
     fn distrust(&self, node: &str) {

@@ -156,6 +156,7 @@ impl RelayBackend {
         answer.map(tonic::Response::into_inner).map_err(|status| self.failed(op, path, &status))
     }
 
+    /// Waits for the next message of a streamed response, with a timeout. `None` at the end of the stream.
     async fn next<T>(
         &self,
         op: &'static str,
@@ -248,6 +249,7 @@ impl RelayBackend {
         Ok(Some((found.entry, self.attributes_of(result.attributes), data)))
     }
 
+    /// The entry of a file, if the file still has this tag. Otherwise fails with `Changed`.
     fn entry_of_version(&self, found: Found, tag: &Tag) -> Result<Entry, TransferError> {
         if found.tag != *tag {
             return Err(TransferError::Changed { backend: self.name.clone(), path: found.path.to_string() });
@@ -329,6 +331,8 @@ impl Relay for RelayBackend {
         self.connections.wire_bytes()
     }
 
+    /// Has the other agent split a range into chunks and hash them, so that the data need not be sent. `None` if that
+    /// agent is too old for this.
     async fn chunks(&self, asked: &ChunkRequest) -> Result<Option<Chunks>, TransferError> {
         const OP: &str = "hash";
         let ChunkRequest { path, tag, range, average_size, part_size } = asked;
@@ -421,7 +425,8 @@ impl Source for RelayBackend {
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         let request = v1::RelayReadRequest { stat_first: true, ..self.read_request(path, None, size) };
         let (found, data) = self.read_all(path, request).await?;
-        Ok((found.ok_or_else(|| self.invalid_entry("read", path))?.0, data))
+        let (found, _attributes) = found.ok_or_else(|| self.invalid_entry("read", path))?;
+        Ok((found, data))
     }
 
     fn take_skipped(&self) -> Vec<ReportedFile> {
@@ -441,6 +446,7 @@ impl Source for RelayBackend {
         Ok(self.attributes_of(if_implemented(sent)?))
     }
 
+    /// Has the other agent compute a file's digest. `None` if it is too old for this, or sends no digest.
     async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
         const OP: &str = "hash";
         let request = v1::RelayDigestRequest {

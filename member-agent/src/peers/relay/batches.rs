@@ -100,21 +100,23 @@ async fn receive(
     mut client: RelayServiceClient,
     request: v1::RelayBatchRequest,
 ) -> Result<(Vec<Answer>, u64), Status> {
-    let asked: Vec<u64> = request.ranges.iter().map(|range| range.length).collect();
-    let most = asked.iter().sum::<u64>() as usize;
+    let requested_lengths: Vec<u64> = request.ranges.iter().map(|range| range.length).collect();
+    let max_bytes = requested_lengths.iter().sum::<u64>() as usize;
     let mut response = connections.wait(SILENCE, client.read_batch(request)).await?.into_inner();
     let mut results = None;
-    let mut contents = Vec::with_capacity(most);
+    let mut contents = Vec::with_capacity(max_bytes);
     let mut arrived = 0;
     while let Some(mut frame) = connections.wait(SILENCE, response.message()).await? {
         arrived += size_on_wire(&frame);
         results.get_or_insert(std::mem::take(&mut frame.results));
-        let data = frames::decode(frame).filter(|data| contents.len() + data.len() <= most);
+        let data = frames::decode(frame).filter(|data| contents.len() + data.len() <= max_bytes);
         contents.extend_from_slice(&data.ok_or_else(malformed)?);
     }
-    Ok((divide(&asked, results.unwrap_or_default(), contents.into())?, arrived))
+    Ok((divide(&requested_lengths, results.unwrap_or_default(), contents.into())?, arrived))
 }
 
+/// Splits the data of a batch into one answer for each range. `asked` has the requested lengths. Fails if the results
+/// fit neither those nor the data.
 fn divide(asked: &[u64], results: Vec<v1::RelayResult>, mut contents: Bytes) -> Result<Vec<Answer>, Status> {
     if results.len() != asked.len()
         || results.iter().zip(asked).any(|(result, asked)| result.length > *asked)

@@ -219,6 +219,7 @@ impl StorageBackend for ClaimTarget {
         PartLimits { smallest: 1024, most: u64::MAX, in_order: false }
     }
 
+    /// Writes a file with one call if it fits into a message, and otherwise as an upload of one part.
     async fn put(
         &self,
         path: &RelativePath,
@@ -286,6 +287,7 @@ impl StorageBackend for ClaimTarget {
         Ok(!answer.results.is_empty())
     }
 
+    /// Sends a part in pieces that each fit into a message, and returns the receipt of the last piece.
     async fn put_part(
         &self,
         path: &RelativePath,

@@ -18,7 +18,8 @@ use super::reverse::{CONNECTIONS, Rank, ReverseConnections};
 use crate::network::connect;
 use crate::network::dial::{self, Dialler};
 
-/// How long a direct connection is awaited if the last one failed. It is still tried, since the network may be mended.
+/// How long a direct connection is awaited if the last one failed. It is still tried, since the network may have
+/// recovered.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of HTTP/2 pings. It is very long, because the connection's [`Line`] decides when it is dead.
 const PING_TIMEOUT: Duration = Duration::from_hours(1);
@@ -75,6 +76,8 @@ struct PeerConnector {
 }
 
 impl PeerConnector {
+    /// Makes one connection to the other agent: directly if possible, and otherwise through a hub if the relay allows
+    /// that. After a direct failure, the direct attempt gets only a short time.
     async fn connect(self: Arc<Self>, rank: Rank) -> io::Result<Box<dyn Connection>> {
         let cluster = &self.relay.cluster;
         if self.address.is_none() && self.relay.never_dials {
@@ -105,6 +108,7 @@ impl PeerConnector {
         }
     }
 
+    /// Connects without a hub: dials the other agent, or waits for its reverse connection if it cannot be dialled.
     async fn directly(&self, rank: Rank) -> io::Result<Box<dyn Connection>> {
         let address = match &self.address {
             Some(address) if !self.is_reversed.load(Ordering::Relaxed) => address,
@@ -114,12 +118,14 @@ impl PeerConnector {
         match Box::pin(self.dialler.dial(address, &identity, ALPN_H2)).await {
             Ok(dialled) => Ok(Box::new(dialled)),
             Err(error) if self.relay.never_dials => Err(io::Error::other(format!("dial {address}: {error}"))),
-            Err(error) => {
-                self.accept(rank).await.map_err(|silent| io::Error::other(format!("dial {address}: {error}; {silent}")))
-            }
+            Err(error) => self
+                .accept(rank)
+                .await
+                .map_err(|reverse_error| io::Error::other(format!("dial {address}: {error}; {reverse_error}"))),
         }
     }
 
+    /// Waits for a reverse connection, and records whether one came, so that the next attempt knows whether to dial.
     async fn accept(&self, rank: Rank) -> io::Result<Box<dyn Connection>> {
         let accepted = self.awaited.next(&self.relay.cluster, &self.operation, rank).await;
         self.is_reversed.store(accepted.is_ok(), Ordering::Relaxed);

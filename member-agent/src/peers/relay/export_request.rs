@@ -28,6 +28,7 @@ impl ExportRequest {
         serde_json::json!(self).to_string()
     }
 
+    /// Parses a request. Text that is not a JSON object is a plain path, as older agents send it.
     pub(super) fn decode(text: &str) -> Result<Self, Status> {
         if !text.starts_with('{') {
             return Ok(Self { path: text.to_owned(), ..Self::default() });

@@ -130,7 +130,7 @@ impl ExportedBackend {
 
     /// Returns the current exporter's name and a relay to it.
     fn relay(&self, is_listing: bool) -> Result<(String, RelayBackend), TransferError> {
-        let (exporter, none) = match &self.namespace {
+        let (exporter, why_missing) = match &self.namespace {
             Some(namespace) => (
                 self.sharing.exporter_of(&format!("{namespace}/{}", self.path)),
                 "no pod exports the claim to read from (yet): check the namespace's Deployments with the label \
@@ -144,7 +144,7 @@ impl ExportedBackend {
         let (exporter, channel) = exporter.ok_or_else(|| TransferError::Unreachable {
             op: "reach",
             backend: self.name.clone(),
-            why: none.to_owned(),
+            why: why_missing.to_owned(),
         })?;
         let request = self.request_for(&exporter, is_listing)?;
         let connections = Arc::new(Connections::single(&request, channel));
@@ -197,7 +197,8 @@ impl Source for ExportedBackend {
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         // A listing is not retried here, because entries that were sent cannot be taken back. The caller starts it
         // again.
-        self.relay(true)?.1.list(detail, found).await
+        let (_exporter, relay) = self.relay(true)?;
+        relay.list(detail, found).await
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {

@@ -1,7 +1,7 @@
 //! Encodes the data of a batch as frames. A frame is compressed with zstd if a sample of it compresses well.
 //!
-//! In an array of floating-point numbers, the bytes with the exponents compress well and the others hardly at all. So the
-//! sample is also tried with its bytes grouped by their position in numbers of two and of four bytes.
+//! In an array of floating-point numbers, the bytes with the exponents compress well and the others hardly at all. So
+//! the sample is also tried with its bytes grouped by their position in numbers of two and of four bytes.
 
 use bytes::Bytes;
 use fluvial_proto::v1;
@@ -40,7 +40,7 @@ pub(crate) fn encoded_size(contents: Bytes) -> u64 {
     encode(contents, true).iter().map(|frame| frame.data.len() as u64).sum()
 }
 
-/// Returns `None` for a frame that is damaged or expands to more than a frame holds.
+/// Returns the data of a frame, decompressed. `None` for a frame that is damaged or expands to more than a frame holds.
 pub(super) fn decode(frame: v1::RelayFrame) -> Option<Bytes> {
     if !frame.zstd {
         return Some(frame.data);
@@ -78,6 +78,7 @@ fn compress(data: &[u8], stride: usize) -> Option<Bytes> {
     (smaller.len() * 10 <= data.len() * 9).then(|| smaller.into())
 }
 
+/// Every `stride`-th byte of the data, beginning at index `first`.
 fn group(data: &[u8], first: usize, stride: usize) -> Vec<u8> {
     data.iter().skip(first).step_by(stride).copied().collect()
 }

@@ -1,8 +1,8 @@
-//! Notices that the way to another agent has gone silent, and then ends all connections that take it.
+//! Detects that a route to another agent (a *line*) has gone silent, and then ends all connections that use it.
 //!
-//! Timeouts of HTTP/2 pings cannot do that: on a slow line, the answer to a ping queues behind megabytes of data, and on a
-//! dead one each connection would find out by itself. So pings only make the other agent talk, and any byte on any
-//! connection shows that the line works.
+//! Timeouts of HTTP/2 pings cannot do that: on a slow line, the answer to a ping queues behind megabytes of data, and
+//! on a dead one each connection would find out by itself. So pings only make the other agent send something, and any
+//! byte on any connection shows that the line works.
 
 use std::io;
 use std::pin::Pin;
@@ -21,7 +21,7 @@ const LINE_SILENCE: Duration = Duration::from_secs(15);
 /// One connection is dead if it has received nothing for this long, whatever the others do.
 const CONNECTION_SILENCE: Duration = Duration::from_secs(60);
 
-/// One way to another agent: the direct one, or that through a hub. Clones share state.
+/// One route to another agent: the direct one, or the one through a hub. Clones share state.
 #[derive(Clone)]
 pub(super) struct Line(Arc<Mutex<State>>);
 

@@ -82,7 +82,7 @@ impl ReverseConnections {
         if !self.port {
             return Err(io::Error::other("this agent has no port for incoming connections"));
         }
-        let _no_more = WaiterGuard(self);
+        let _remove_waiter = WaiterGuard(self);
         let (sender, receiver) = oneshot::channel();
         self.all().entry((cluster.to_owned(), operation.to_owned())).or_default().push((rank, sender));
         let dialled = tokio::time::timeout(DIAL_TIMEOUT, receiver).await;

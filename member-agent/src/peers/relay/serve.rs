@@ -57,18 +57,18 @@ pub struct Claims {
 
 impl Claims {
     /// Where the claim of `CLAIM/DIR` is mounted.
-    fn mount_point(&self, asked: &str) -> PathBuf {
-        self.folder.join(asked.split('/').next().unwrap_or_default())
+    fn mount_point(&self, export: &str) -> PathBuf {
+        self.folder.join(export.split('/').next().unwrap_or_default())
     }
 
     /// The directory `CLAIM/DIR`, if it is exported.
-    fn directory(&self, asked: &str) -> Result<PathBuf, Status> {
-        if !self.given.contains(asked) {
-            return Err(Status::permission_denied(format!("this pod does not give access to {asked}")));
+    fn directory(&self, export: &str) -> Result<PathBuf, Status> {
+        if !self.given.contains(export) {
+            return Err(Status::permission_denied(format!("this pod does not give access to {export}")));
         }
-        let folder = self.folder.join(asked);
-        if !is_below(&folder, &self.mount_point(asked)) {
-            return Err(Status::permission_denied(format!("{asked} leads outside its claim")));
+        let folder = self.folder.join(export);
+        if !is_below(&folder, &self.mount_point(export)) {
+            return Err(Status::permission_denied(format!("{export} leads outside its claim")));
         }
         Ok(folder)
     }
@@ -85,22 +85,23 @@ pub enum StaticExports {
 }
 
 impl StaticExports {
+    /// Opens the exported directory that a request names, or refuses it. `None` if this agent has no static exports.
     fn open(&self, request: &ExportRequest, receiving: &Receiving) -> Option<Result<Arc<dyn Reader>, Status>> {
-        let asked = &request.path;
+        let export = &request.path;
         match self {
             Self::Nothing => None,
-            Self::Folders(_, engines) if let Some(uid) = asked.strip_prefix(ENGINE_EXPORT) => {
+            Self::Folders(_, engines) if let Some(uid) = export.strip_prefix(ENGINE_EXPORT) => {
                 Some(Ok(Arc::new(ReadOnly(EngineBackend { engines: engines.clone(), uid: uid.to_owned() }))))
             }
-            Self::Folders(Some(allowed), _) if !is_below(Path::new(asked), allowed) => {
-                Some(Err(Status::permission_denied(format!("{asked} is not below {}", allowed.display()))))
+            Self::Folders(Some(allowed), _) if !is_below(Path::new(export), allowed) => {
+                Some(Err(Status::permission_denied(format!("{export} is not below {}", allowed.display()))))
             }
-            Self::Folders(allowed, _) => Some(request.open(Path::new(asked), allowed.clone())),
-            Self::Claims(claims) => Some(claims.directory(asked).and_then(|folder| {
+            Self::Folders(allowed, _) => Some(request.open(Path::new(export), allowed.clone())),
+            Self::Claims(claims) => Some(claims.directory(export).and_then(|folder| {
                 if claims.is_writable {
                     return receiving.backend(&folder).map(|target| target as Arc<dyn Reader>);
                 }
-                request.open(&folder, Some(claims.mount_point(asked)))
+                request.open(&folder, Some(claims.mount_point(export)))
             })),
         }
     }
@@ -167,6 +168,8 @@ impl Relays {
         self.register(operation, cluster, sources, &self.forwarding)
     }
 
+    /// Starts serving an operation's sources to `peer`, with at most half of `buffers`. Calls under an earlier
+    /// registration of the operation are cancelled.
     fn register(&self, operation: &str, peer: &str, sources: Vec<Arc<dyn Reader>>, buffers: &Buffers) -> Served {
         let serving = Arc::new(Serving {
             peer: peer.to_owned(),
@@ -174,9 +177,9 @@ impl Relays {
             over: CancellationToken::new(),
             buffers: buffers.half(),
         });
-        let before = self.all().insert(operation.to_owned(), serving.clone());
-        if let Some(before) = before {
-            before.over.cancel();
+        let replaced = self.all().insert(operation.to_owned(), serving.clone());
+        if let Some(replaced) = replaced {
+            replaced.over.cancel();
         }
         Served { relays: self.clone(), operation: operation.to_owned(), serving }
     }
@@ -190,12 +193,15 @@ impl Relays {
         let caller = peer.map(|verified| &verified.identity);
         let serving = self.all().get(operation).cloned();
         // Unauthorized callers get the same error, so they cannot tell whether the operation exists.
-        let none = || Status::unavailable(format!("operation {operation} is not served to this caller (yet)"));
-        let serving = serving.ok_or_else(none)?;
+        let not_served = || Status::unavailable(format!("operation {operation} is not served to this caller (yet)"));
+        let serving = serving.ok_or_else(not_served)?;
         // A node passes only if its own cluster is the peer. The listener has already refused other clusters' nodes.
-        if !matches!(caller, Some(Identity::Cluster { name } | Identity::Node { cluster: name, .. }) if *name == serving.peer)
-        {
-            return Err(none());
+        let is_peer = matches!(
+            caller,
+            Some(Identity::Cluster { name } | Identity::Node { cluster: name, .. }) if *name == serving.peer
+        );
+        if !is_peer {
+            return Err(not_served());
         }
         let backend = usize::try_from(source).ok().and_then(|at| serving.sources.get(at)).cloned();
         let backend = backend.ok_or_else(|| Status::invalid_argument(format!("there is no source {source}")))?;
@@ -215,6 +221,8 @@ struct Reading {
 }
 
 impl Reading {
+    /// Reads the next chunk of the response; `None` at the end. The first chunk also carries the file's metadata, if
+    /// that was requested.
     async fn next(mut self) -> Result<Option<(v1::RelayChunk, Self)>, Status> {
         let found = self.found.take();
         let attributes = self.attributes.take();
@@ -261,11 +269,12 @@ impl RelayService for Relays {
     type ReadBatchStream = ResponseStream<v1::RelayFrame>;
     type CutStream = ResponseStream<v1::RelayCuts>;
 
+    /// Streams the listing of a source in pages. The listing runs in a task that ends when the response is dropped.
     async fn list(&self, request: Request<v1::RelayListRequest>) -> Result<Response<Self::ListStream>, Status> {
-        let asked = request.get_ref();
-        let source = self.source(&request, &asked.operation, asked.source)?;
-        let detail = if asked.tags_only || asked.prefer_tags { Detail::Tags } else { Detail::Full };
-        let with_skipped = asked.with_skipped;
+        let message = request.get_ref();
+        let source = self.source(&request, &message.operation, message.source)?;
+        let detail = if message.tags_only || message.prefer_tags { Detail::Tags } else { Detail::Full };
+        let with_skipped = message.with_skipped;
         // Discard the skipped files that an interrupted listing has left behind, since they may be out of date.
         source.backend.take_skipped();
         let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
@@ -288,34 +297,38 @@ impl RelayService for Relays {
         Ok(Response::new(Box::pin(pages.try_flatten())))
     }
 
+    /// Describes one entry of a source. For the root, or if the caller asks for a directory, the directory's recorded
+    /// mode is looked up first.
     async fn stat(&self, request: Request<v1::RelayStatRequest>) -> Result<Response<v1::RelayEntry>, Status> {
-        let asked = request.get_ref();
-        let source = self.source(&request, &asked.operation, asked.source)?;
-        let path = path_from_wire(&asked.path)?;
-        let mode = if path.is_root() || asked.directory {
+        let message = request.get_ref();
+        let source = self.source(&request, &message.operation, message.source)?;
+        let path = path_from_wire(&message.path)?;
+        let mode = if path.is_root() || message.directory {
             source.during(source.backend.directory_mode(&path)).await?
         } else {
             None
         };
         let found = match mode {
             Some(mode) => Found { path, entry: Entry::Directory { mode }, tag: Tag(String::new()) },
-            None if asked.directory => return Err(Status::not_found("the source records no mode for it")),
+            None if message.directory => return Err(Status::not_found("the source records no mode for it")),
             None => source.during(source.backend.describe(&path)).await?,
         };
         Ok(Response::new(to_wire(found)))
     }
 
+    /// Streams a range of a file in chunks, on request with its metadata. A small file that the caller has listed is
+    /// read with a single call to the backend.
     async fn read(&self, request: Request<v1::RelayReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let asked = request.get_ref();
-        let source = self.source(&request, &asked.operation, asked.source)?;
-        let path = path_from_wire(&asked.path)?;
-        let mut tag = tag_from_wire(&asked.tag);
+        let message = request.get_ref();
+        let source = self.source(&request, &message.operation, message.source)?;
+        let path = path_from_wire(&message.path)?;
+        let mut tag = tag_from_wire(&message.tag);
         if let Some(tag) = tag.clone()
-            && asked.listed
-            && asked.length <= CHUNK
+            && message.listed
+            && message.length <= CHUNK
         {
             let (entry, attributes, data) =
-                source.reading(source.backend.read_listed(&path, &tag, asked.length)).await?;
+                source.reading(source.backend.read_listed(&path, &tag, message.length)).await?;
             let found = Some(to_wire(Found { path, entry, tag }));
             let attributes = Some(attributes_to_wire(attributes));
             return Ok(Response::new(Box::pin(futures::stream::iter([Ok(v1::RelayChunk {
@@ -326,19 +339,19 @@ impl RelayService for Relays {
         }
         let mut found = None;
         let mut attributes = None;
-        if asked.stat_first {
-            let seen = source.during(source.backend.describe(&path)).await?;
-            if asked.listed {
-                if tag.as_ref() != Some(&seen.tag) {
+        if message.stat_first {
+            let described = source.during(source.backend.describe(&path)).await?;
+            if message.listed {
+                if tag.as_ref() != Some(&described.tag) {
                     return Err(changed(&path));
                 }
                 attributes = Some(attributes_to_wire(source.during(source.backend.attributes(&path)).await?));
             }
-            tag = Some(seen.tag.clone());
-            found = Some(to_wire(seen));
+            tag = Some(described.tag.clone());
+            found = Some(to_wire(described));
         }
-        let at = asked.offset;
-        let left = asked.length;
+        let at = message.offset;
+        let left = message.length;
         let reading = Reading { source, path, tag, found, attributes, at, left };
         Ok(Response::new(Box::pin(futures::stream::try_unfold(reading, Reading::next))))
     }
@@ -347,33 +360,34 @@ impl RelayService for Relays {
         &self,
         request: Request<v1::RelayBatchRequest>,
     ) -> Result<Response<Self::ReadBatchStream>, Status> {
-        let asked = request.get_ref();
-        if asked.ranges.is_empty() && asked.operation.starts_with(SHARED_CONNECTIONS) {
+        let message = request.get_ref();
+        if message.ranges.is_empty() && message.operation.starts_with(SHARED_CONNECTIONS) {
             // The caller is testing a connection, which belongs to no single operation.
             return Ok(Response::new(Box::pin(futures::stream::empty())));
         }
-        let source = self.source(&request, &asked.operation, asked.source)?;
+        let source = self.source(&request, &message.operation, message.source)?;
         source.read_batch(request.into_inner()).await.map(Response::new)
     }
 
+    /// Splits a range of a file into chunks and streams their hashes, so that the caller need not read the data.
     async fn cut(&self, request: Request<v1::RelayCutRequest>) -> Result<Response<Self::CutStream>, Status> {
-        let asked = request.get_ref();
-        let source = self.source(&request, &asked.operation, asked.source)?;
-        let range = asked.range.as_ref().ok_or_else(|| Status::invalid_argument("the request names no range"))?;
+        let message = request.get_ref();
+        let source = self.source(&request, &message.operation, message.source)?;
+        let range = message.range.as_ref().ok_or_else(|| Status::invalid_argument("the request names no range"))?;
         let chunker = Chunker::new(ChunkRequest {
             path: path_from_wire(&range.path)?,
             tag: tag_from_wire(&range.tag),
             range: range.offset..range.offset.saturating_add(range.length),
-            average_size: asked.average_size,
-            part_size: asked.part_size,
+            average_size: message.average_size,
+            part_size: message.part_size,
         });
         Ok(Response::new(source.cut(chunker.map_err(|error| status(&error))?)))
     }
 
     async fn get_owners(&self, request: Request<v1::RelayOwnersRequest>) -> Result<Response<v1::RelayOwners>, Status> {
-        let asked = request.get_ref();
-        let source = self.source(&request, &asked.operation, asked.source)?;
-        let paths: Vec<_> = asked.paths.iter().map(|path| path_from_wire(path)).collect::<Result<_, _>>()?;
+        let message = request.get_ref();
+        let source = self.source(&request, &message.operation, message.source)?;
+        let paths: Vec<_> = message.paths.iter().map(|path| path_from_wire(path)).collect::<Result<_, _>>()?;
         let tree = source.backend.as_owners().ok_or_else(|| Status::failed_precondition("its files have no owners"))?;
         let owners = source.during(tree.owners(&paths)).await?.into_iter().map(owner_to_wire).collect();
         Ok(Response::new(v1::RelayOwners { owners }))
@@ -400,18 +414,20 @@ impl RelayService for Relays {
         &self,
         request: Request<v1::RelayStatRequest>,
     ) -> Result<Response<v1::RelayAttributes>, Status> {
-        let asked = request.get_ref();
-        let source = self.source(&request, &asked.operation, asked.source)?;
-        let attributes = source.during(source.backend.attributes(&path_from_wire(&asked.path)?)).await?;
+        let message = request.get_ref();
+        let source = self.source(&request, &message.operation, message.source)?;
+        let attributes = source.during(source.backend.attributes(&path_from_wire(&message.path)?)).await?;
         Ok(Response::new(attributes_to_wire(attributes)))
     }
 
+    /// Computes a file's digest. An empty message is sent after each chunk, so that the caller does not time out on a
+    /// large file.
     async fn digest(&self, request: Request<v1::RelayDigestRequest>) -> Result<Response<Self::DigestStream>, Status> {
-        let asked = request.get_ref();
-        let source = self.source(&request, &asked.operation, asked.source)?;
-        let path = path_from_wire(&asked.path)?;
-        let tag = Some(Tag(asked.tag.clone()));
-        let reading = Reading { source, path, tag, found: None, attributes: None, at: 0, left: asked.size };
+        let message = request.get_ref();
+        let source = self.source(&request, &message.operation, message.source)?;
+        let path = path_from_wire(&message.path)?;
+        let tag = Some(Tag(message.tag.clone()));
+        let reading = Reading { source, path, tag, found: None, attributes: None, at: 0, left: message.size };
         let progress = futures::stream::try_unfold(Some((reading, Box::default())), |state| async move {
             let Some((reading, hasher)) = state else { return Ok(None) };
             reading.hash_next(hasher).await.map(Some)

@@ -49,6 +49,8 @@ impl Buffers {
         half
     }
 
+    /// Waits until memory for `bytes` is free, in this share and in the pool that it belongs to. A request for more
+    /// than the share takes all of it.
     async fn reserve(&self, bytes: u64) -> Result<Vec<OwnedSemaphorePermit>, Status> {
         let chunks = bytes.div_ceil(CHUNK).min(self.chunks as u64) as u32;
         let mut permits = Vec::new();
@@ -111,6 +113,7 @@ impl Source {
             |status| (v1::RelayResult { failure: Some(failure_to_wire(&status)), ..Default::default() }, Bytes::new());
         let reads = stream::iter(ranges).map(|range| self.read_range(range)).buffered(at_once);
         let (results, contents): (Vec<_>, Vec<_>) = reads.map(|read| read.unwrap_or_else(failed)).unzip().await;
+        // Concatenate the data of the ranges. A single range needs no copy.
         let contents = <[Bytes; 1]>::try_from(contents).map_or_else(|many| many.concat().into(), |[only]| only);
         let mut frames = fluvial_runtime::spawn_blocking(move || frames::encode(contents, accepts_stride))
             .await
@@ -122,6 +125,7 @@ impl Source {
         })))
     }
 
+    /// Reads one range of a batch, with the file's metadata if the range is marked as listed.
     async fn read_range(&self, range: v1::RelayRange) -> Result<(v1::RelayResult, Bytes), Status> {
         let path = path_from_wire(&range.path)?;
         let mut result = v1::RelayResult::default();

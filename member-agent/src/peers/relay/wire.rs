@@ -33,7 +33,7 @@ pub(super) fn path_from_wire(text: &str) -> Result<RelativePath, Status> {
     RelativePath::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-/// An empty tag stands for any version.
+/// Decodes a tag. An empty one becomes `None`, which accepts any version of the file.
 pub(super) fn tag_from_wire(text: &str) -> Option<Tag> {
     (!text.is_empty()).then(|| Tag(text.to_owned()))
 }

@@ -71,6 +71,7 @@ pub(super) struct Receiving {
 }
 
 impl Receiving {
+    /// The backend for the receiving directory. It is opened at the first call, and then reused.
     pub(super) fn backend(&self, folder: &Path) -> Result<Arc<dyn StorageBackend>, Status> {
         let mut open = self.open.locked();
         if let Some(backend) = &*open {
@@ -95,6 +96,7 @@ impl Receiving {
     }
 }
 
+/// Performs one write call on the claim's directory, and encodes its result for the cluster's agent.
 async fn carry_out(
     target: &dyn StorageBackend,
     call: Call,
@@ -137,6 +139,7 @@ async fn carry_out(
     result.map_err(|error| status(&error))
 }
 
+/// Applies changes of ownership, and returns the new tag of each file. A tag that the backend does not return is empty.
 async fn set_owners(
     target: &dyn StorageBackend,
     sent: Vec<(String, String, Ownership)>,
