@@ -92,25 +92,27 @@ impl Runner {
         }
     }
 
+    /// Starts the task that performs an assignment or cleans up after it, and records it as running.
     fn spawn(&mut self, id: String, generation: u64, task_kind: TaskKind) {
         let dispatcher = self.dispatcher.clone();
         let cancel = CancellationToken::new();
         let running = Running { id: id.clone(), generation, task_kind, stopping: false };
         let token = cancel.clone();
-        let of = id.clone();
+        let assignment_id = id.clone();
         let rotation = self.rotation.clone();
         let task = self.tasks.spawn(async move {
             let work = async {
                 match task_kind {
                     TaskKind::Working => {
-                        token.run_until_cancelled(Box::pin(rotation.record(&of))).await;
-                        dispatcher.work(&of, generation, token).await
+                        token.run_until_cancelled(Box::pin(rotation.record(&assignment_id))).await;
+                        dispatcher.work(&assignment_id, generation, token).await
                     }
-                    TaskKind::Cleaning => match token.run_until_cancelled(dispatcher.caches.until_evictable(&of)).await
-                    {
-                        Some(true) => dispatcher.clean(&of, generation, token).await,
-                        _ => Outcome::Stopped,
-                    },
+                    TaskKind::Cleaning => {
+                        match token.run_until_cancelled(dispatcher.caches.until_evictable(&assignment_id)).await {
+                            Some(true) => dispatcher.clean(&assignment_id, generation, token).await,
+                            _ => Outcome::Stopped,
+                        }
+                    }
                 }
             };
             let calls = PendingCalls::default();
@@ -119,7 +121,7 @@ impl Runner {
             // as pausing a job.
             if !calls.wait(PENDING_TIMEOUT).await {
                 tracing::warn!(
-                    id = of,
+                    id = assignment_id,
                     "stopped work is still blocked after {PENDING_TIMEOUT:?}; continuing without it"
                 );
             }

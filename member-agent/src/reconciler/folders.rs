@@ -16,6 +16,7 @@ use fluvial_transfer::access::protected::{self, Protected, real_path};
 
 use crate::state::locate::{check_folder, is_below};
 
+/// The problem for a directory that is refused because it overlaps the path `protected`.
 fn reserved(directory: &Path, protected: &Path) -> Problem {
     let inside =
         if directory.starts_with(protected) { String::new() } else { format!(" because of {}", protected.display()) };
@@ -50,6 +51,7 @@ pub(super) fn check_users_mount_point(access: &FolderAccess, directory: &Path) -
     let real = device::mount_point(directory).unwrap_or_else(|_| real_path(directory));
     let parent = real.parent().unwrap_or(&real);
     let jobs = real_path(Path::new(JOB_MOUNTS));
+    // The mount points of jobs need no grant.
     if parent == jobs && directory.starts_with(JOB_MOUNTS) {
         return Ok(());
     }
@@ -67,11 +69,11 @@ pub(super) fn check_users_mount_point(access: &FolderAccess, directory: &Path) -
 /// caching node.
 pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Option<Problem> {
     let problem = |reason: Reason, message: String| Problem { reason, message, retrying: false };
-    let is_hidden = |uri: &&Uri| allowed.is_some_and(|allowed| !is_below(Path::new(uri.path()), allowed));
-    let kept = work.endpoints().flat_map(|endpoint| &endpoint.version).filter(|version| !version.is_present);
-    let areas = kept.map(|version| &version.area).chain(work.target_area());
+    let is_outside_allowed = |uri: &&Uri| allowed.is_some_and(|allowed| !is_below(Path::new(uri.path()), allowed));
+    let kept_versions = work.endpoints().flat_map(|endpoint| &endpoint.version).filter(|version| !version.is_present);
+    let areas = kept_versions.map(|version| &version.area).chain(work.target_area());
     let mut folders = work.endpoints().map(|endpoint| &endpoint.uri).chain(areas).filter(|uri| uri.is_folder());
-    if let Some(uri) = folders.find(is_hidden) {
+    if let Some(uri) = folders.find(is_outside_allowed) {
         let allowed = allowed.unwrap_or(Path::new("/")).display();
         let message = format!("{uri} is not below {allowed}, the only host directory that this cluster allows");
         return Some(problem(Reason::AccessDenied, message));
@@ -90,8 +92,8 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
     }
     // This agent has no access to the nodes' directories. Nodes can read sources for it, but cannot write targets for
     // it.
-    let mut others = work.endpoints().skip(work.sources().len()).map(|endpoint| &endpoint.uri);
-    let uri = others.find(|uri| uri.is_folder())?;
+    let mut written_uris = work.endpoints().skip(work.sources().len()).map(|endpoint| &endpoint.uri);
+    let uri = written_uris.find(|uri| uri.is_folder())?;
     let message = format!(
         "{uri} is a host directory, which this cluster's agent cannot access: use a location in an object store"
     );

@@ -40,6 +40,8 @@ pub fn gather(ledger: &Ledger, due: &Due, ended: &Ended) -> Vec<Assigned> {
     entries.iter().map(|entry| assigned(entry, ended)).collect()
 }
 
+/// Summarizes a ledger entry for the plan. It is settled if its task has completed in this process, or if its last
+/// report is final for this generation.
 fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
     let assignment = &entry.assignment;
     let report = entry.last_report.as_deref();

@@ -89,7 +89,7 @@ impl From<TransferError> for WorkError {
 
 impl From<BackupError> for WorkError {
     fn from(error: BackupError) -> Self {
-        let word = match error {
+        let failure_reason = match error {
             BackupError::Transfer(error) => return error.into(),
             BackupError::WrongPassword { .. } => Reason::WrongPassword,
             BackupError::NoRepository { .. } | BackupError::NoSnapshot { .. } | BackupError::NoPath { .. } => {
@@ -103,13 +103,13 @@ impl From<BackupError> for WorkError {
             BackupError::Ambiguous { .. } => Reason::Invalid,
             BackupError::Repository { .. } | BackupError::File { .. } => Reason::Internal,
         };
-        Self::new(word, &error, error.is_transient())
+        Self::new(failure_reason, &error, error.is_transient())
     }
 }
 
 impl From<EngineError> for WorkError {
     fn from(error: EngineError) -> Self {
-        let word = match &error {
+        let failure_reason = match &error {
             EngineError::Stopped { .. } => return Self::Cancelled,
             EngineError::Source { source, .. } => match source.as_ref() {
                 TransferError::Cancelled { .. } => return Self::Cancelled,
@@ -131,7 +131,7 @@ impl From<EngineError> for WorkError {
             | EngineError::Index { .. } => Reason::Internal,
             EngineError::TierFailed { .. } => Reason::CacheFailed,
         };
-        Self::new(word, &error, error.is_transient())
+        Self::new(failure_reason, &error, error.is_transient())
     }
 }
 
@@ -278,6 +278,7 @@ pub fn progress(progress: &Progress) -> kinds::Progress {
         nodes: progress.nodes,
     }
 }
+
 /// Builds a mount's status report.
 pub(super) fn mount(root: &str, state: &MountState) -> MountReport {
     let problem = state.problem.clone().map(|message| Problem { reason: Reason::Mount, message, retrying: true });

@@ -46,6 +46,8 @@ impl Rotation {
         })
     }
 
+    /// The assignment's secrets, with the current values of the cluster's Secrets. `None` if one of them cannot be
+    /// read.
     async fn current(&self, Assignment { work, mut secrets, .. }: Assignment) -> Option<Secrets> {
         if let Some(kubernetes) = &self.kubernetes {
             kubernetes.complete(&work, &mut secrets).await.ok()?;

@@ -133,6 +133,7 @@ impl Dispatcher {
         }
     }
 
+    /// Builds the report of a failed attempt and writes it to the ledger. If that fails too, the error is only logged.
     async fn record_failure(&self, id: &str, generation: u64, work: &Work, problem: Problem) {
         let report = self.failure(id, work, problem).await;
         let _permit = self.core.failure_permits.take(&work.dataset().namespace).await;
@@ -319,10 +320,11 @@ impl Dispatcher {
             }
             Work::Cache(cache) => {
                 // The report replaces the last one, so it must still say what the cache holds.
-                let held = self.caches.cache_status(&cache.dataset.uid).await.ok().flatten();
-                let held = held.unwrap_or_else(|| CacheReport { root: cache.root.clone(), ..CacheReport::default() });
+                let status = self.caches.cache_status(&cache.dataset.uid).await.ok().flatten();
+                let status =
+                    status.unwrap_or_else(|| CacheReport { root: cache.root.clone(), ..CacheReport::default() });
                 let phase = if problem.retrying { CachePhase::Filling } else { CachePhase::Failed };
-                Report::Cache(CacheReport { phase, problem: Some(problem), ..held })
+                Report::Cache(CacheReport { phase, problem: Some(problem), ..status })
             }
             Work::Contents(work) => reading::contents::failed(work, problem),
             Work::Engine(engine) => self.engines.engine_failed(id, engine, problem),
@@ -393,6 +395,7 @@ impl Dispatcher {
         Ok(Report::Leave(LeaveReport { left: true, problem: None }))
     }
 
+    /// Makes one attempt to remove what an unassigned piece of work has left behind.
     async fn clean_up_work(&self, id: &str) -> Result<(), WorkError> {
         let Some(assignment) = self.core.ledger.assignment(id) else { return Ok(()) };
         match assignment.work.underlying() {
@@ -471,10 +474,10 @@ fn is_polled(work: &Work, problem: &Problem) -> bool {
 /// Sleeps with exponential backoff. Returns false if cancelled.
 async fn wait(backoff: &mut Backoff, cancel: &CancellationToken) -> bool {
     // Jitter, so that tasks that failed together do not retry together.
-    let now = backoff.next_delay().mul_f64(rand::random_range(0.5..1.0));
+    let delay = backoff.next_delay().mul_f64(rand::random_range(0.5..1.0));
     tokio::select! {
         () = cancel.cancelled() => false,
-        () = tokio::time::sleep(now) => true,
+        () = tokio::time::sleep(delay) => true,
     }
 }
 

@@ -111,21 +111,21 @@ impl CacheRoutes {
         {
             return Ok(());
         }
-        let known = last_report(&self.core, &id).unwrap_or_default().reach;
-        let probe = |key: &String, alternatives, kind, unknown| Probe {
+        let reported_reach = last_report(&self.core, &id).unwrap_or_default().reach;
+        let probe = |key: &String, alternatives, kind, initial_reach| Probe {
             core: self.core.clone(),
             id: id.clone(),
             key: key.clone(),
             alternatives,
             kind,
-            reach: known.get(key).cloned().unwrap_or(unknown),
+            reach: reported_reach.get(key).cloned().unwrap_or(initial_reach),
         };
         let mut probes = Vec::new();
         for (key, Place { alternatives, is_replaced }) in places {
-            let unknown =
+            let initial_reach =
                 if is_replaced { Reach::Failed("an earlier probe failed".to_owned()) } else { Reach::Probing };
             let kind = if work.write_targets.is_empty() { Kind::Place } else { Kind::WrittenPlace };
-            probes.push(probe(&key, alternatives, kind, unknown));
+            probes.push(probe(&key, alternatives, kind, initial_reach));
         }
         let mut forwarded = Vec::new();
         for (operation, relayed) in BTreeMap::from_iter(work.relays().map(|relayed| (&relayed.operation, relayed))) {
@@ -203,6 +203,7 @@ impl Probe {
         }
     }
 
+    /// Probes the alternatives in order until one is reached. Otherwise returns the first failure.
     async fn attempt(&self) -> Reach {
         let mut failure = None;
         for sources in &self.alternatives {

@@ -26,18 +26,19 @@ impl JobTasks {
         loop {
             let has_started = work.has_started
                 || reported.as_ref().is_some_and(|last: &ProcessReport| last.phase == ProcessPhase::Running);
-            let now = self.reconcile_process(work, has_started, since.elapsed()).await?;
-            if !matches!(now.phase, ProcessPhase::Waiting | ProcessPhase::Running) {
-                return Ok(Report::Process(ProcessReport { unreadable: self.unreadable_mounts(work), ..now }));
+            let current = self.reconcile_process(work, has_started, since.elapsed()).await?;
+            if !matches!(current.phase, ProcessPhase::Waiting | ProcessPhase::Running) {
+                return Ok(Report::Process(ProcessReport { unreadable: self.unreadable_mounts(work), ..current }));
             }
-            if reported.as_ref() != Some(&now) {
-                self.core.publish(id, generation, Report::Process(now.clone())).await?;
-                reported = Some(now);
+            if reported.as_ref() != Some(&current) {
+                self.core.publish(id, generation, Report::Process(current.clone())).await?;
+                reported = Some(current);
             }
             tokio::time::sleep(pause).await;
         }
     }
 
+    /// The job's mounts that could not read a file, by directory, each with the cause.
     fn unreadable_mounts(&self, work: &ProcessWork) -> BTreeMap<String, String> {
         let directories = std::iter::once(&work.directory).chain(work.others.iter().map(|other| &other.directory));
         let with_cause =
@@ -53,6 +54,8 @@ impl JobTasks {
         }
     }
 
+    /// Starts a job if necessary and returns its status: in the Kubernetes cluster if the agent manages one, and
+    /// otherwise on this host.
     async fn reconcile_process(
         &self,
         work: &ProcessWork,

@@ -1,4 +1,4 @@
-//! Tells a source that has no files from one whose filter selects none of them.
+//! Distinguishes a source that has no files from one whose filter selects none of them.
 
 use fluvial_model::claim::DIRECTORY;
 use fluvial_model::protocol::desired::{MigrateWork, Task};

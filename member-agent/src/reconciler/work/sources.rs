@@ -52,6 +52,8 @@ impl Core {
         OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(backend)) }
     }
 
+    /// Opens one source with the backend that reaches it from this agent: the cluster's cache, an engine's mount,
+    /// another node or pod that exports it, or the source's own backend.
     pub(super) fn open_files(&self, dataset: &DatasetKey, mount: &SourceMount) -> Result<OpenMount, WorkError> {
         if let Some(root) = mount.location.uri.strip_prefix(CACHE_PREFIX) {
             return Ok(self.open_cache(dataset, root.parse()?));
@@ -100,6 +102,8 @@ impl Core {
         self.identify_folders(check, uris).await
     }
 
+    /// Identifies each of these folders, and fails if one differs from the folder that was recorded. An agent that does
+    /// not cache has no access to them, and returns none.
     async fn identify_folders(&self, check: &FolderCheck, uris: Vec<Uri>) -> Result<Vec<SourceFolder>, WorkError> {
         if uris.is_empty() || !self.env.caches {
             return Ok(Vec::new());

@@ -67,6 +67,7 @@ pub(super) fn reported(report: &Report) {
         {
             attempt.stage = Some(Span { parent: Some(attempt.span.id), ..attempt.span.trace.span(name) });
         }
+        // Keep the assignment's id, which is the first attribute, and replace the progress.
         attempt.span.attributes.truncate(1);
         let files = copy.progress.files_done;
         let bytes = copy.progress.bytes_done;

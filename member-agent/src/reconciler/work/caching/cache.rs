@@ -46,6 +46,8 @@ impl CacheTasks {
         }
     }
 
+    /// Waits until this node has gained or lost the host directories that `rules` describe. `lacked` says whether it
+    /// lacked them before.
     async fn until_folders_change(&self, rules: &[String], lacked: bool) {
         let mut nodes = self.workers.changed();
         while self.workers.fails_any(rules) == lacked {
@@ -60,6 +62,8 @@ impl CacheTasks {
         }
     }
 
+    /// Prepares a cache, and then fills and monitors it. If Fluid or an external engine serves the dataset, their
+    /// status is reported instead. An agent that does not cache only returns a report.
     async fn fill_and_follow(
         &self,
         id: &str,
@@ -81,20 +85,20 @@ impl CacheTasks {
             self.engine.verify(uid, &work.verification).await?;
         }
         if !self.core.env.caches {
-            let mut held = self.cache_status(uid).await?.unwrap_or_default();
-            for version in &mut held.versions {
+            let mut status = self.cache_status(uid).await?.unwrap_or_default();
+            for version in &mut status.versions {
                 if work.versions.iter().any(|placed| placed.root == version.root && !placed.on_demand) {
                     version.phase = CachePhase::Filling;
                 }
             }
-            let phase = if work.on_demand { held.phase } else { CachePhase::Filling };
-            return Ok(Report::Cache(CacheReport { phase, nodes: Vec::new(), ..held }));
+            let phase = if work.on_demand { status.phase } else { CachePhase::Filling };
+            return Ok(Report::Cache(CacheReport { phase, nodes: Vec::new(), ..status }));
         }
         // A damaged file is removed from the cache, which then has to be filled again.
         let mut damage = self.engine.damage();
         loop {
-            let known = damage.borrow_and_update().get(uid).copied();
-            let damaged = async { damage.wait_for(|counts| counts.get(uid).copied() != known).await.is_ok() };
+            let damage_count = damage.borrow_and_update().get(uid).copied();
+            let damaged = async { damage.wait_for(|counts| counts.get(uid).copied() != damage_count).await.is_ok() };
             tokio::select! {
                 ended = Box::pin(self.fill(id, generation, work, &request, others.clone())) => return ended,
                 true = damaged => {}
@@ -120,7 +124,7 @@ impl CacheTasks {
         tokio::pin!(load);
         // After a failure, report progress only once more bytes are cached than before, so that the hub keeps showing
         // the failure until then.
-        let failed_at = if self.cache_has_failed(id, generation) {
+        let bytes_at_failure = if self.cache_has_failed(id, generation) {
             Some(self.cache_status(uid).await?.unwrap_or_default().cached_bytes)
         } else {
             None
@@ -130,24 +134,24 @@ impl CacheTasks {
             tokio::select! {
                 loaded = &mut load => break loaded?,
                 _ = tick.tick() => {
-                    let (held, pause) = self.status_and_pause(uid).await?;
-                    if failed_at != Some(held.cached_bytes) {
-                        self.core.publish(id, generation, Report::Cache(held)).await?;
+                    let (status, pause) = self.status_and_pause(uid).await?;
+                    if bytes_at_failure != Some(status.cached_bytes) {
+                        self.core.publish(id, generation, Report::Cache(status)).await?;
                     }
                     tick.reset_after(pause.max(tick.period()));
                 }
             }
         };
-        let held = self.cache_status(uid).await?.unwrap_or_default();
+        let status = self.cache_status(uid).await?.unwrap_or_default();
         if let Some(problem) = lack_of_space(loaded) {
-            return Ok(Report::Cache(CacheReport { problem: Some(problem), ..held }));
+            return Ok(Report::Cache(CacheReport { problem: Some(problem), ..status }));
         }
-        self.core.publish(id, generation, Report::Cache(held.clone())).await?;
-        if !work.on_demand && work.paths.is_empty() && held.versions.is_empty() {
+        self.core.publish(id, generation, Report::Cache(status.clone())).await?;
+        if !work.on_demand && work.paths.is_empty() && status.versions.is_empty() {
             return std::future::pending().await;
         }
         // The cache does not hold the whole dataset, so reads and loads can still add to it.
-        let follow = Box::pin(self.follow(id, generation, work, held));
+        let follow = Box::pin(self.follow(id, generation, work, status));
         tokio::try_join!(follow, Box::pin(self.retry_versions(unfilled))).map(|(report, ())| report)
     }
 
@@ -161,8 +165,8 @@ impl CacheTasks {
     /// seconds and holds up downloads and opens, so it may take only a small share of the time.
     async fn status_and_pause(&self, uid: &str) -> Result<(CacheReport, Duration), WorkError> {
         let started = Instant::now();
-        let held = self.cache_status(uid).await?.unwrap_or_default();
-        Ok((held, (started.elapsed() * STATUS_PAUSE_FACTOR).min(MAX_STATUS_PAUSE)))
+        let status = self.cache_status(uid).await?.unwrap_or_default();
+        Ok((status, (started.elapsed() * STATUS_PAUSE_FACTOR).min(MAX_STATUS_PAUSE)))
     }
 
     /// Waits until no pod reads an unassigned cache. Returns false if the cache is assigned again before that, which
@@ -204,31 +208,31 @@ impl CacheTasks {
         id: &str,
         generation: u64,
         work: &CacheWork,
-        mut known: CacheReport,
+        mut last_reported: CacheReport,
     ) -> Result<Report, WorkError> {
         let uid = &work.dataset.uid;
         let followed = self.followed.clone();
-        let mut given_up = None;
+        let mut unneeded_since = None;
         let mut pause = Duration::ZERO;
         loop {
-            let all = u32::try_from(Arc::strong_count(&followed)).unwrap_or(u32::MAX);
-            tokio::time::sleep(FOLLOW_INTERVAL.max(FOLLOW_ONE * all).max(pause)).await;
+            let monitored_caches = u32::try_from(Arc::strong_count(&followed)).unwrap_or(u32::MAX);
+            tokio::time::sleep(FOLLOW_INTERVAL.max(FOLLOW_ONE * monitored_caches).max(pause)).await;
             let mut status;
             (status, pause) = self.status_and_pause(uid).await?;
             let media = status.nodes.iter().flat_map(|node| &node.media);
-            let held = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
+            let cached_bytes = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
             // Choosing workers scans all nodes, so skip it when nothing is cached.
-            let is_kept = held == 0 || self.workers.is_local_worker(uid) || self.mounts.show(uid);
-            given_up = if is_kept { None } else { given_up.or_else(|| Some(Instant::now())) };
-            let is_over = given_up.is_some_and(|since| since.elapsed() > GIVE_UP_AFTER);
-            let max = if is_over { Some(0) } else { work.quota_bytes };
-            if let Some(max) = max.filter(|max| held > *max) {
-                self.engine.trim(uid, max).await?;
+            let is_kept = cached_bytes == 0 || self.workers.is_local_worker(uid) || self.mounts.show(uid);
+            unneeded_since = if is_kept { None } else { unneeded_since.or_else(|| Some(Instant::now())) };
+            let should_evict = unneeded_since.is_some_and(|since| since.elapsed() > GIVE_UP_AFTER);
+            let max_bytes = if should_evict { Some(0) } else { work.quota_bytes };
+            if let Some(max_bytes) = max_bytes.filter(|max_bytes| cached_bytes > *max_bytes) {
+                self.engine.trim(uid, max_bytes).await?;
                 (status, pause) = self.status_and_pause(uid).await?;
             }
-            if status != known {
+            if status != last_reported {
                 self.core.publish(id, generation, Report::Cache(status.clone())).await?;
-                known = status;
+                last_reported = status;
             }
         }
     }

@@ -140,6 +140,8 @@ impl CacheTasks {
         Some((write_probe_id(targets), Place { alternatives, is_replaced: work.write_targets.is_empty() }))
     }
 
+    /// Opens what a version is read from: a relay, its sources, or the cluster's other nodes if this node cannot read
+    /// the sources itself.
     fn backends(
         &self,
         work: &CacheWork,
@@ -186,6 +188,8 @@ impl CacheTasks {
         opened
     }
 
+    /// Builds the engine's request for one version, without fallbacks. It is on demand if this machine does not cache,
+    /// or an external engine does.
     fn cache_request(
         &self,
         work: &CacheWork,
@@ -241,10 +245,12 @@ impl CacheTasks {
     pub(in crate::reconciler) async fn cache_status(&self, uid: &str) -> Result<Option<CacheReport>, EngineError> {
         let mut status = self.engine.status(uid).await?;
         let problems = self.version_problems();
-        for held in status.iter_mut().flat_map(|all| &mut all.versions).filter(|held| held.phase != CachePhase::Ready) {
-            held.problem = problems.get(uid).and_then(|problems| problems.get(&held.root)).cloned();
-            if held.problem.as_ref().is_some_and(|problem| !problem.retrying && problem.reason != Reason::NoSpace) {
-                held.phase = CachePhase::Failed;
+        for version in
+            status.iter_mut().flat_map(|all| &mut all.versions).filter(|version| version.phase != CachePhase::Ready)
+        {
+            version.problem = problems.get(uid).and_then(|problems| problems.get(&version.root)).cloned();
+            if version.problem.as_ref().is_some_and(|problem| !problem.retrying && problem.reason != Reason::NoSpace) {
+                version.phase = CachePhase::Failed;
             }
         }
         Ok(status)

@@ -21,7 +21,7 @@ use crate::reconciler::work::tasks::CacheTasks;
 
 /// How long an engine may take to write data to its cache after the data was read.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often a load reads its files at most.
+/// The maximum number of times that a load reads its files.
 const MAX_READ_PASSES: usize = 8;
 
 impl CacheTasks {
@@ -41,7 +41,7 @@ impl CacheTasks {
         let has_objects = engines::holds_objects(&external.engine);
         let is_worker = external.workers.contains(&self.core.env.node);
         // An on-demand cache and an engine that holds objects load nothing. A node that is not among the chosen workers
-        // has no part to load, and so is ready at once.
+        // has no part to load, and so is ready immediately.
         let (mut phase, mut problem) = match (work.on_demand || has_objects, is_worker || external.workers.is_empty()) {
             (true, _) => (CachePhase::OnDemand, None),
             (false, true) => (CachePhase::Filling, None),
@@ -113,11 +113,13 @@ impl CacheTasks {
         prefetch.run(Pass::Count, progress).await?;
         let needed = progress.borrow().bytes_total;
         let capacity = attachment.state.borrow().usage.as_ref().map_or(0, |usage| usage.capacity_bytes);
+        // The cache is too small. A capacity of zero means that it is unknown.
         if (1..needed).contains(&capacity) {
             let [needed, capacity] = [needed, capacity].map(human_bytes);
             let message = format!("a worker would cache {needed}, but the runtime's tieredstore gives it {capacity}");
             return Ok(PrefetchProgress { without_space: Some(message), ..progress.borrow().clone() });
         }
+        // Only the first pass counts towards the progress.
         let uncounted = watch::Sender::default();
         let read = |pass| prefetch.run(Pass::Read, if pass == 0 { progress } else { &uncounted });
         // With several workers, another worker may cache some of what this one reads, so no minimum can be expected

@@ -25,13 +25,13 @@ impl CacheTasks {
         let mut last_sent = None;
         loop {
             // Wait for Fluid's status; an earlier report would look like an empty cache.
-            if let Some(reported) = kubernetes.fluid_status(&work.dataset) {
-                let held = self.engine.status(&work.dataset.uid).await?.unwrap_or_default();
-                let cached_bytes = reported.cached_bytes.max(held.cached_bytes);
-                let now = CacheReport { engine: reported.engine, cached_bytes, ..held };
-                if last_sent.as_ref() != Some(&now) {
-                    self.core.publish(id, generation, Report::Cache(now.clone())).await?;
-                    last_sent = Some(now);
+            if let Some(fluid_status) = kubernetes.fluid_status(&work.dataset) {
+                let native = self.engine.status(&work.dataset.uid).await?.unwrap_or_default();
+                let cached_bytes = fluid_status.cached_bytes.max(native.cached_bytes);
+                let report = CacheReport { engine: fluid_status.engine, cached_bytes, ..native };
+                if last_sent.as_ref() != Some(&report) {
+                    self.core.publish(id, generation, Report::Cache(report.clone())).await?;
+                    last_sent = Some(report);
                 }
             }
             tokio::time::sleep(FOLLOW_INTERVAL).await;
@@ -41,15 +41,15 @@ impl CacheTasks {
     /// Delegates a load to Fluid and polls until it finishes.
     pub(crate) async fn fluid_load(&self, id: &str, generation: u64, work: &LoadWork) -> Result<Report, WorkError> {
         let Some(kubernetes) = &self.core.env.kubernetes else { return Err(WorkError::Cancelled) };
-        let mut reported = None;
+        let mut last_sent = None;
         loop {
-            let now = kubernetes.reconcile_load(work).await.map_err(WorkError::Problem)?;
-            if now.phase != LoadPhase::Loading {
-                return Ok(Report::Load(now));
+            let report = kubernetes.reconcile_load(work).await.map_err(WorkError::Problem)?;
+            if report.phase != LoadPhase::Loading {
+                return Ok(Report::Load(report));
             }
-            if reported.as_ref() != Some(&now) {
-                self.core.publish(id, generation, Report::Load(now.clone())).await?;
-                reported = Some(now);
+            if last_sent.as_ref() != Some(&report) {
+                self.core.publish(id, generation, Report::Load(report.clone())).await?;
+                last_sent = Some(report);
             }
             tokio::time::sleep(API_POLL_INTERVAL).await;
         }

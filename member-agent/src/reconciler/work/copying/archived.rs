@@ -27,6 +27,7 @@ const MAX_PAUSE: Duration = Duration::from_hours(1);
 /// that copy nothing and wait for nothing.
 const MAX_FUTILE_ROUNDS: u32 = 3;
 
+/// The problem that a pass reports while it waits for archived objects to be restored.
 fn waiting(Restores { pending, pending_bytes, queued, .. }: Restores, pause: Duration) -> Problem {
     let objects = if pending == 1 { "object" } else { "objects" };
     let size = human_bytes(pending_bytes);
@@ -58,6 +59,8 @@ fn combined(earlier: Changes, last: Changes) -> Changes {
 }
 
 impl CopyTasks {
+    /// Runs a pass, and repeats it with growing pauses while the source is still restoring archived objects. The
+    /// returned report has the changes of all rounds.
     pub(crate) async fn migrate_with_restores(
         &self,
         id: &str,
@@ -66,8 +69,8 @@ impl CopyTasks {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let mut earlier = None;
-        let mut futile = 0;
+        let mut earlier_changes = None;
+        let mut futile_rounds = 0;
         let restored = Restored::default();
         loop {
             let mut report = Box::pin(self.migrate(id, generation, work, secrets, &restored, cancel)).await?;
@@ -83,32 +86,33 @@ impl CopyTasks {
                     .ok_or(WorkError::Cancelled)??;
             }
             let restores = result.restores;
-            futile = if restores.pending == 0 && result.changes.is_empty() { futile + 1 } else { 0 };
+            futile_rounds = if restores.pending == 0 && result.changes.is_empty() { futile_rounds + 1 } else { 0 };
             if result.stopped_by.is_some() {
                 return Ok(report);
             }
-            result.changes = earlier.map_or(result.changes, |earlier| combined(earlier, result.changes));
+            result.changes = earlier_changes.map_or(result.changes, |earlier| combined(earlier, result.changes));
             result.account.iter_mut().for_each(|account| account.record(&result.changes));
-            if restores.pending + restores.readable == 0 || futile >= MAX_FUTILE_ROUNDS {
+            if restores.pending + restores.readable == 0 || futile_rounds >= MAX_FUTILE_ROUNDS {
                 return Ok(report);
             }
-            earlier = Some(result.changes);
+            earlier_changes = Some(result.changes);
             let mut pause = MIN_PAUSE;
             if restores.pending > 0 {
                 pause = (jiff::Timestamp::now().duration_since(pass.assigned).unsigned_abs() / 4)
                     .clamp(MIN_PAUSE, MAX_PAUSE);
                 progress.bytes_per_second = 0.0;
                 progress.bottleneck = None;
-                let waits =
+                let waiting_report =
                     MigrateReport::unfinished(MigratePhase::Copying, progress.clone(), Some(waiting(restores, pause)));
                 self.core
-                    .publish(id, generation, Report::Migrate(MigrateReport { pass: pass.number, ..waits }))
+                    .publish(id, generation, Report::Migrate(MigrateReport { pass: pass.number, ..waiting_report }))
                     .await?;
             }
             cancel.run_until_cancelled(tokio::time::sleep(pause)).await.ok_or(WorkError::Cancelled)?;
         }
     }
 
+    /// The settings of each source that is a bucket, with the source's URI.
     async fn bucket_settings(
         &self,
         work: &MigrateWork,

@@ -35,6 +35,8 @@ pub(crate) fn unfinished(copy: MigrateReport) -> Report {
 }
 
 impl BackupTasks {
+    /// Saves a dataset as a snapshot in a restic repository, publishing its progress. Afterwards it checks the
+    /// repository and applies retention, if the work asks for that.
     pub(crate) async fn backup(
         &self,
         id: &str,
@@ -136,6 +138,8 @@ impl BackupTasks {
         Ok(())
     }
 
+    /// Copies a snapshot from a restic repository to the target, publishing its progress. Then sends the hub the
+    /// restored version's manifest.
     pub(crate) async fn restore(
         &self,
         id: &str,
@@ -184,6 +188,7 @@ impl BackupTasks {
         }))
     }
 
+    /// Creates, checks or prunes a restic repository as the work asks, and reports its snapshots.
     pub(crate) async fn repository(
         &self,
         work: &RepositoryWork,
@@ -216,12 +221,12 @@ impl BackupTasks {
         let (problems, found) = done.await?;
         // If the check has found corruption, that may be why the snapshots could not be listed. Report the check's
         // findings instead of the error.
-        let found = match found {
+        let (snapshots, count) = match found {
             Err(_) if problems.as_ref().is_some_and(|problems| !problems.is_empty()) => (Vec::new(), 0),
             found => found?,
         };
-        let newest = found.0.into_iter().map(snapshot_info).collect();
-        let found = Some(FoundSnapshots { newest, count: found.1 as u64 });
+        let newest = snapshots.into_iter().map(snapshot_info).collect();
+        let found = Some(FoundSnapshots { newest, count: count as u64 });
         Ok(Report::Repository(RepositoryReport { request: work.request.clone(), found, problems, problem: None }))
     }
 }
@@ -245,6 +250,7 @@ fn target(endpoint: &Endpoint, secrets: &Secrets, context: &TransferContext) -> 
     Ok(Target { location, password, untrimmed_password })
 }
 
+/// Opens a repository and runs `call` on it, in a blocking thread.
 async fn with_repository<T: Send + 'static>(
     target: Target,
     cancel: &CancellationToken,
@@ -290,6 +296,7 @@ fn snapshot_info(snapshot: Snapshot) -> SnapshotInfo {
     }
 }
 
+/// The progress of a backup, with its average rate since `started` and the estimated remaining time.
 #[allow(clippy::cast_precision_loss, reason = "the rate is for display only")]
 fn progress(meter: &Meter, started: Instant) -> kinds::Progress {
     let [files_done, bytes_done, files_total, bytes_total] = meter.now();

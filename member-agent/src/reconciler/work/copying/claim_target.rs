@@ -77,7 +77,8 @@ impl CopyTasks {
         ended
     }
 
-    /// Removes the unfinished files of a sync that has ended, if its pod still runs. Otherwise the next sync removes them.
+    /// Removes the unfinished files of a sync that has ended, if its pod still runs. Otherwise the next sync removes
+    /// them.
     pub(crate) async fn abort_claim_uploads(&self, work: &MigrateWork, job: &str) {
         let export = receiver::export(work);
         if let Some((_, channel)) = self.core.env.share.exporter_of(&format!("{}/{export}", work.dataset.namespace)) {

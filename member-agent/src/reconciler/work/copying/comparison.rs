@@ -41,6 +41,8 @@ impl CopyTasks {
         }))
     }
 
+    /// Compares the two versions that the pass names, and returns the counts and the summary of changed files. `None`
+    /// if it names none.
     async fn version_changes(&self, work: &MigrateWork) -> Result<Option<Box<(Changes, Summary)>>, WorkError> {
         let Some(roots) = work.pass.as_ref().and_then(|pass| pass.compared_versions.as_ref()) else { return Ok(None) };
         let roots = self.core.pulled_all(roots, false).await?;

@@ -43,6 +43,8 @@ fn default_preconditions(work: &MigrateWork) -> Preconditions {
 }
 
 impl CopyTasks {
+    /// Builds the gate for changes to `target`. With preconditions, it checks for overlap with the nearby places, and
+    /// checks the claim if there is one.
     pub(crate) fn gate(&self, target: Location, preconditions: Option<&Preconditions>, secrets: &Secrets) -> Gate {
         let Some(preconditions) = preconditions else { return Gate::new(target) };
         let nearby_places = preconditions.nearby_places.iter().flat_map(|nearby| {
@@ -62,6 +64,8 @@ impl CopyTasks {
         Ok(self.gate(locate::location(&work.target, secrets, &self.core.env.transfer)?, Some(&preconditions), secrets))
     }
 
+    /// Compares a copy's claim with what the hub expects, and reports the outcome. Depending on the work, it also
+    /// updates the copy's description, or only checks that the copy may be removed.
     pub(crate) async fn claim(&self, work: &ClaimWork, secrets: &Secrets) -> Result<Report, WorkError> {
         let gate = self.gate(
             locate::location(&work.target, secrets, &self.core.env.transfer)?,
@@ -91,6 +95,8 @@ impl CopyTasks {
         }))
     }
 
+    /// Updates the description that is stored with a copy. Manifest blocks that this agent lacks are fetched from the
+    /// hub.
     async fn describe_copy(&self, gate: &Gate, work: &DescribeWork) -> Result<Comparison, WorkError> {
         let parse = |roots: &[String]| roots.iter().map(|root| root.parse()).collect::<Result<Vec<Root>, _>>();
         let roots = parse(&work.roots)?;

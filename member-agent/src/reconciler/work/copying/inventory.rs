@@ -62,33 +62,36 @@ impl Requests {
     pub(crate) async fn inventory_page(self: &Arc<Self>, request: TakeInventory) -> Result<InventoryPage, Problem> {
         let id = request.id.clone();
         let number = request.page;
-        let known = lock(&self.inventories).remove(&id).filter(|inventory| inventory.next_page == number);
-        let mut found = match known {
+        let running = lock(&self.inventories).remove(&id).filter(|inventory| inventory.next_page == number);
+        let mut found = match running {
             Some(inventory) => inventory.found,
             None if number == 0 => self.begin_inventory(request).await?,
             None => return Err(problem(Reason::Expired, "the inventory was interrupted: run the command again")),
         };
         let mut page = InventoryPage::default();
         let mut bytes = 0;
-        let end = Instant::now() + PAGE_TIME;
+        let deadline = Instant::now() + PAGE_TIME;
         while page.copies.len() < PAGE_COPIES && bytes < PAGE_BYTES {
-            let Ok(next) = tokio::time::timeout_at(end, found.recv()).await else { break };
+            let Ok(next) = tokio::time::timeout_at(deadline, found.recv()).await else { break };
             let Some(copy) = next.transpose()? else { return Ok(InventoryPage { is_last: true, ..page }) };
             bytes += serde_json::json!(copy).to_string().len();
             page.copies.push(copy);
         }
         lock(&self.inventories).insert(id.clone(), Inventory { found, next_page: number + 1 });
+        // End the inventory if the hub does not ask for the next page in time.
         let requests = Arc::downgrade(self);
         fluvial_runtime::spawn(async move {
             tokio::time::sleep(IDLE_TIMEOUT).await;
             if let Some(requests) = requests.upgrade() {
                 lock(&requests.inventories)
-                    .retain(|known, inventory| *known != id || inventory.next_page != number + 1);
+                    .retain(|other_id, inventory| *other_id != id || inventory.next_page != number + 1);
             }
         });
         Ok(page)
     }
 
+    /// Starts inspecting the copies of a Storage in the background, and returns the channel of results. Dropping the
+    /// receiver ends the inventory.
     async fn begin_inventory(
         self: &Arc<Self>,
         TakeInventory { endpoint, secrets, dry_run, .. }: TakeInventory,
@@ -127,6 +130,8 @@ impl Requests {
         Ok(found)
     }
 
+    /// Reads a copy's claim, and the first series of its descriptions that is valid. A failure is returned as part of
+    /// the result, so that the inventory continues.
     async fn inspect_copy(&self, storage: &Location, candidate: Candidate, dry_run: bool) -> FoundCopy {
         let path = candidate.path.clone().unwrap_or_else(|| format!("(description {})", candidate.key));
         let (mut claim, series) = match candidate.inspect(storage).await {

@@ -74,6 +74,8 @@ impl CopyTasks {
         Ok(Report::Keep(KeepReport { inventory: Some(Inventory::default()), covered, problem: None }))
     }
 
+    /// Maintains the directory of kept versions beside a copy: imports missing files, collects garbage, and reports
+    /// what it holds. Work with candidates only runs `find_covered`.
     pub(crate) async fn maintain_area(&self, work: &KeepWork, secrets: &Secrets) -> Result<Report, WorkError> {
         if !work.candidates.is_empty() {
             return self.find_covered(work).await;

@@ -50,6 +50,7 @@ fn check_job(work: &MigrateWork) -> String {
     format!("check {}", work.operation)
 }
 
+/// The name of the work's job in the journal. Passes to one mirror share a job; other work has one for each operation.
 fn job_id(work: &MigrateWork) -> String {
     match work.task() {
         Task::Create | Task::Continue => work.operation.clone(),
@@ -196,12 +197,12 @@ impl CopyTasks {
         let backup = Backup { queue, job: job.id.clone(), gate: gate.clone() };
         job.keep = self.kept_by(work, &job.target, is_partial).await?;
         self.configure(work, &mut job);
-        let to = if job.is_volume { Box::pin(self.open_claim(work)).await? } else { job.open_target()? };
+        let target_backend = if job.is_volume { Box::pin(self.open_claim(work)).await? } else { job.open_target()? };
 
         let progress = watch::Sender::new(Progress::default());
         let changes = progress.subscribe();
         let stop = cancel.child_token();
-        let watched =
+        let failover_sources =
             if work.pass.as_ref().is_some_and(|pass| pass.has_fallback) { sources.clone() } else { Vec::new() };
         let mut context = CopyContext::new(self.journal.clone(), self.core.blocks.clone(), progress, stop.clone());
         context.gate = Some(gate);
@@ -223,7 +224,7 @@ impl CopyTasks {
                 Some((permit, sources))
             });
             let (_permit, sources) = admitted.await.flatten().ok_or(WorkError::Cancelled)?;
-            let copied = backup.during(copy_between(job, context, sources, to), &changes).await;
+            let copied = backup.during(copy_between(job, context, sources, target_backend), &changes).await;
             if copied.is_ok()
                 && let Some(limit) = own_limit
             {
@@ -235,10 +236,10 @@ impl CopyTasks {
         };
         // `await_allowance` is the outermost wrapper, so that the copy has released its permit before it waits for a
         // larger quota allowance.
-        let copy = Box::pin(failover::unless_unreadable(copy, &watched, changes.clone(), &stop));
+        let copy = Box::pin(failover::unless_unreadable(copy, &failover_sources, changes.clone(), &stop));
         let copy = await_allowance(copy, work, cancel);
-        let numbered = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
-        let copied = self.follow_copy(id, generation, changes.clone(), copy, numbered).await?;
+        let with_pass_number = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
+        let copied = self.follow_copy(id, generation, changes.clone(), copy, with_pass_number).await?;
 
         // The report names the manifest and the file report by their roots, so the hub must have their blocks first.
         blocks::push(&self.core.link, &self.core.blocks, copied.root, &work.dataset.namespace).await?;
@@ -246,10 +247,10 @@ impl CopyTasks {
         let progress = report::progress(&changes.borrow());
         let mut report = self.result(work, &copied, progress);
         self.add_source_folders(work, &mut report).await;
-        Ok(numbered(report))
+        Ok(with_pass_number(report))
     }
 
-    /// Gives a job the settings that need no request to the hub or to a store.
+    /// Applies the settings of the work that need no request to the hub or to a store.
     fn configure(&self, work: &MigrateWork, job: &mut CopyJob) {
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));
@@ -375,8 +376,8 @@ impl CopyTasks {
 
     /// Converts the error of a copy, and decides whether it is retried. A full target is retried. So is access that is
     /// lost in the middle of a copy, because failing would abandon the copied files without being able to remove them.
-    /// Credentials that never worked fail at once, and so does a pass that updates a mirror in place, since it loses
-    /// nothing by failing.
+    /// Credentials that never worked fail immediately, and so does a pass that updates a mirror in place, since it
+    /// loses nothing by failing.
     pub(crate) fn copy_error(&self, work: &MigrateWork, error: TransferError) -> WorkError {
         if let TransferError::TooLarge { bytes } = error
             && let Some(refusal) = work.allowance.as_ref().and_then(|allowance| allowance.refusal.as_ref())
@@ -413,7 +414,8 @@ impl CopyTasks {
         }
     }
 
-    /// Waits for a copy, reporting its progress.
+    /// Waits for a copy, and publishes its progress periodically. `reported` wraps each progress report in the kind of
+    /// report that the work has.
     pub(crate) async fn follow_copy<T>(
         &self,
         id: &str,
@@ -456,6 +458,7 @@ impl CopyTasks {
         }
     }
 
+    /// Ends a cancelled pass, removes a new copy that it has begun, and returns the report that says so.
     pub(crate) async fn discard(&self, work: &MigrateWork, secrets: &Secrets) -> Result<MigrateReport, WorkError> {
         self.release(work, secrets, false).await?;
         let discarded = MigrateReport::unfinished(MigratePhase::Discarded, kinds::Progress::default(), None);
@@ -492,13 +495,15 @@ impl CopyTasks {
             self.clean_target(work, secrets, discards).await?;
         }
         clear_spool(&self.journal, &job);
-        // The agent is not told when the dataset is deleted later, so nothing else would remove these files.
+        // The agent is not notified when the dataset is deleted later, so nothing else would remove these files.
         if work.updates_mirror() {
             abandon_listings(&self.journal, &job);
         }
         Ok(forget(&check_job(work), &self.journal).await?)
     }
 
+    /// Aborts the job's unfinished uploads at the target. With `discards`, it removes what the job has copied instead,
+    /// and releases the claim.
     async fn clean_target(&self, work: &MigrateWork, secrets: &Secrets, discards: bool) -> Result<(), WorkError> {
         let mut secrets = secrets.clone();
         if let Some(kubernetes) = &self.core.env.kubernetes {
@@ -529,6 +534,7 @@ impl CopyTasks {
         cleaned.map_err(|error| self.copy_error(work, error))
     }
 
+    /// Removes a copy together with its kept versions, and releases its claim.
     pub(crate) async fn remove(
         &self,
         work: &RemoveWork,

@@ -48,7 +48,7 @@ pub(crate) async fn search(
     unlisted: u64,
 ) -> Result<Vec<String>, TransferError> {
     let by_name = |row: &Listed| Some(format!("{}: {:?}", absolute_by_name(&row.path)?, row.path.as_str()));
-    let mut named: BTreeMap<&RelativePath, String> =
+    let mut reasons: BTreeMap<&RelativePath, String> =
         directories.iter().filter_map(|(directory, rows)| Some((directory, rows.iter().find_map(by_name)?))).collect();
     // Take one file from each directory in turn, starting with its last file, so that a large directory does not use up
     // the limits.
@@ -61,7 +61,7 @@ pub(crate) async fn search(
     let mut unsearched = Vec::new();
     for batch in turns.chunks(CONCURRENT_READS) {
         let mut reads = Vec::new();
-        for &(_, directory, row) in batch.iter().filter(|(_, directory, _)| !named.contains_key(directory)) {
+        for &(_, directory, row) in batch.iter().filter(|(_, directory, _)| !reasons.contains_key(directory)) {
             let size = row.entry.totals().bytes;
             if files < MAX_FILES && size <= MAX_FILE_BYTES && bytes + size <= MAX_BYTES {
                 files += 1;
@@ -77,20 +77,20 @@ pub(crate) async fn search(
         for (directory, row, found) in results {
             match found {
                 Some(Found::Yes) => {
-                    named.entry(directory).or_insert_with(|| format!("{:?} names it", row.path.as_str()));
+                    reasons.entry(directory).or_insert_with(|| format!("{:?} names it", row.path.as_str()));
                 }
                 Some(Found::No) => {}
                 Some(Found::Compressed) | None => unsearched.push(directory),
             }
         }
     }
-    unsearched.retain(|directory| !named.contains_key(directory));
+    unsearched.retain(|directory| !reasons.contains_key(directory));
     // The warning for a table also covers the directories inside the table, such as its branches.
-    let outer: BTreeSet<_> = named.keys().copied().filter(|directory| !directory.is_root()).collect();
-    named.retain(|directory, _| {
+    let outer: BTreeSet<_> = reasons.keys().copied().filter(|directory| !directory.is_root()).collect();
+    reasons.retain(|directory, _| {
         !std::iter::successors(directory.parent(), RelativePath::parent).any(|parent| outer.contains(&parent))
     });
-    Ok(warnings(&named, &unsearched, unlisted))
+    Ok(warnings(&reasons, &unsearched, unlisted))
 }
 
 /// Searches one file for the old location. `None` if the file cannot be read.
@@ -116,6 +116,8 @@ pub(crate) fn listed<'a>(directories: impl IntoIterator<Item = &'a RelativePath>
     first_paths(&all.into_iter().map(shown).collect::<Vec<_>>())
 }
 
+/// Words the warnings: one for each of the first directories in `named`, one for the rest of them, and one that counts
+/// the files that were not searched.
 fn warnings(named: &BTreeMap<&RelativePath, String>, unsearched: &[&RelativePath], unlisted: u64) -> Vec<String> {
     let line = |(directory, why): (&&RelativePath, &String)| {
         format!("{:?} may still need the old place ({why}), and Fluvial does not rewrite that", shown(directory))

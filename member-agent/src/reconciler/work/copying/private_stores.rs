@@ -40,7 +40,8 @@ impl CopyTasks {
             return Ok(());
         }
         if pass.probes.source {
-            for source in self.sources(work, secrets)?.1 {
+            let (_, sources) = self.sources(work, secrets)?;
+            for source in sources {
                 probe(&*source.backend, Reason::SourceNotReached).await?;
             }
         }

@@ -38,6 +38,7 @@ struct Additions {
 }
 
 impl Additions {
+    /// The two hashes by which a renamed file is recognised: of its size and name, and of its size and time.
     fn keys(&self, path: &RelativePath, entry: &Entry) -> Vec<u64> {
         let Entry::File(file) = entry else { return Vec::new() };
         vec![self.hasher.hash_one((file.size, path.name())), self.hasher.hash_one((file.size, file.mtime_ns))]
@@ -70,6 +71,7 @@ struct ActiveTables {
 }
 
 impl ActiveTables {
+    /// Records whether a difference adds a commit, removes a commit, or adds another file.
     fn note(&mut self, Difference { path, change }: &Difference) {
         match (change, table_of_commit(path)) {
             (Change::Added(_), Some(table)) => drop(self.with_new_commits.insert(table)),
@@ -117,9 +119,9 @@ fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss
         compared.map(|_| loss)
     };
     let mut additions = Additions::default();
-    let seeming = count(&mut additions, &HashSet::new())?;
-    if seeming.files <= max {
-        return Ok(seeming);
+    let apparent = count(&mut additions, &HashSet::new())?;
+    if apparent.files <= max {
+        return Ok(apparent);
     }
     let mut active = ActiveTables::default();
     let mut gather = |difference: Difference| {
@@ -134,6 +136,8 @@ fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss
 }
 
 impl CopyTasks {
+    /// Fails if a pass to a mirror would replace or remove more files than its limit, or more bytes than the Storage
+    /// has room to keep. It compares only manifests.
     pub(crate) async fn check_replacements(&self, work: &MigrateWork) -> Result<(), WorkError> {
         let (Task::Mirror { previous_root, .. }, Some(pass)) = (work.task(), &work.pass) else { return Ok(()) };
         let Some((expected, max)) = pass.replace_limit.clone() else { return Ok(()) };

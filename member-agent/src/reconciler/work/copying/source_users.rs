@@ -23,6 +23,8 @@ fn claims(sources: &[Endpoint]) -> Vec<&str> {
 }
 
 impl Core {
+    /// Adds the pods that use these claims now to `seen`, up to `MAX_NAMED`. Does nothing if the API server fails or is
+    /// slow.
     async fn add_users(&self, namespace: &str, claims: &[&str], seen: &mut Seen) {
         let Some(kubernetes) = self.env.kubernetes.as_ref().filter(|_| !claims.is_empty()) else { return };
         let Ok(Some(pods)) = tokio::time::timeout(CHECK_INTERVAL, kubernetes.applications_of(namespace, claims)).await

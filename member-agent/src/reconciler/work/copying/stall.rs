@@ -50,7 +50,8 @@ impl<'a> Stall<'a> {
     fn note_progress(&mut self) -> bool {
         let stored = self.core.ledger.last_report(self.id);
         let Some(report) = stored.as_ref().and_then(copy_of) else { return false };
-        let done = (report.progress.files_done.max(self.most_done.0), report.progress.bytes_done.max(self.most_done.1));
+        let (most_files, most_bytes) = self.most_done;
+        let done = (report.progress.files_done.max(most_files), report.progress.bytes_done.max(most_bytes));
         let is_restoring = report.problem.as_ref().is_some_and(|problem| problem.reason == Reason::Restoring);
         let has_advanced = std::mem::replace(&mut self.most_done, done) != done || is_restoring;
         if has_advanced {
@@ -96,9 +97,9 @@ impl<'a> Stall<'a> {
             if !sync.gives_up() {
                 break;
             }
-            let asked = Timestamp::now();
+            let probed_at = Timestamp::now();
             let outage = if self.note_progress() { None } else { self.probe(sync, &assignment.secrets).await };
-            self.silent_since = outage.as_ref().and(self.silent_since.or(Some(asked)));
+            self.silent_since = outage.as_ref().and(self.silent_since.or(Some(probed_at)));
             if let Some(error) = outage
                 && (is_overdue(self.silent_since) || self.is_first_try(sync))
             {

@@ -98,6 +98,8 @@ fn times_warning(processed: &[Processed]) -> Option<String> {
 }
 
 impl Tree {
+    /// Blocks on a storage call. A transient failure or a cancellation is also recorded in `interruption`, so that it
+    /// is not reported as a problem of the table.
     fn wait<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Error> {
         let result = self.runtime.block_on(self.cancel.run_until_cancelled(call));
         result.unwrap_or(Err(TransferError::Cancelled { op: "relocate tables" })).map_err(|error| {
@@ -126,6 +128,7 @@ impl Tree {
         self.interruption.take().map_or(Ok(identity), Err)
     }
 
+    /// Relocates an Iceberg table to `place`, or checks that a Delta table can be moved there.
     fn process(self, table: TableLog, place: &Endpoint) -> Result<Processed, TransferError> {
         let mut uses_file_times = false;
         let outcome = if table.is_iceberg {
@@ -141,6 +144,8 @@ impl Tree {
         Ok(Processed { directory: table.directory, tables, uses_file_times })
     }
 
+    /// Converts the outcome for a table to entries of the status, where a failure becomes an entry with a problem.
+    /// Fails only if the work was interrupted.
     fn results(
         &self,
         table: &TableLog,
@@ -179,6 +184,7 @@ impl Files for Tree {
         self.wait(mount.backend.read(&mount.below(&row.path), None, 0, file.size))
     }
 
+    /// Writes a metadata file and verifies it, unless it already has these contents. A trial writes nothing.
     fn write(&self, path: &str, like: &str, data: Bytes) -> Result<(), Error> {
         let name = RelativePath::parse(path).map_err(|error| Error(format!("{path} cannot be written: {error}")))?;
         let Some(target) = &self.target else { return Ok(()) };
@@ -220,6 +226,7 @@ async fn without_superseded(
     Ok(identified.into_iter().filter(|(_, own)| !own.as_ref().is_some_and(is_superseded)).map(|(log, _)| log).collect())
 }
 
+/// The row of the file report for a table: which metadata file to register, or why the table was not relocated.
 fn report_row(RelocatedTable { path, metadata, from, problem }: &RelocatedTable) -> ReportedFile {
     match metadata.as_ref().zip(from.as_ref()) {
         Some((metadata, from)) => {
@@ -233,7 +240,8 @@ fn report_row(RelocatedTable { path, metadata, from, problem }: &RelocatedTable)
     }
 }
 
-fn first(mut tables: Vec<RelocatedTable>) -> Vec<RelocatedTable> {
+/// The tables that a status lists: at most `NAMED_TABLES`, and those with a problem first.
+fn for_status(mut tables: Vec<RelocatedTable>) -> Vec<RelocatedTable> {
     tables.sort_by_key(|table| table.problem.is_none());
     tables.truncate(NAMED_TABLES);
     tables
@@ -258,19 +266,24 @@ impl CopyTasks {
                 let files = self.extend_report(report.as_deref(), &tables).await?;
                 return Ok(Report::Migrate(MigrateReport {
                     pass: work.pass_number(),
-                    result: Some(Box::new(PassResult { files, tables: Some(first(tables)), ..PassResult::default() })),
+                    result: Some(Box::new(PassResult {
+                        files,
+                        tables: Some(for_status(tables)),
+                        ..PassResult::default()
+                    })),
                     ..MigrateReport::unfinished(MigratePhase::Done, Progress::default(), None)
                 }));
             }
         };
         let mut report = pass.await?;
+        // Check after a dry run, and after a finished pass whose version has not been checked yet.
         if let Report::Migrate(MigrateReport { phase, version, result: Some(result), .. }) = &mut report
             && (work.is_dry_run()
                 || (*phase == MigratePhase::Done && version.as_ref().map(|version| &version.root) != checked))
             && (result.has_metadata || !work.only_warns_of_tables())
         {
             let Findings { tables, warnings } = self.process_tables(work, &result.foreign, secrets, cancel).await?;
-            result.tables = Some(first(tables));
+            result.tables = Some(for_status(tables));
             result.warnings = Some(warnings);
         }
         Ok(report)

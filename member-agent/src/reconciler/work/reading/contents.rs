@@ -13,6 +13,8 @@ use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
 
 impl ContentsTasks {
+    /// Describes the tables of a version or computes its digests, in a blocking thread, and uploads the result's blocks
+    /// to the hub.
     pub(crate) async fn read(&self, work: &ContentsWork, secrets: &Secrets) -> Result<Report, WorkError> {
         let core = &self.core;
         let (permits, budget) = match work.task {

@@ -63,8 +63,8 @@ impl Inspections {
 
     /// Begins, polls or stops an inspection.
     pub(crate) async fn answer(self: &Arc<Self>, request: Inspect) -> Result<Bytes, Problem> {
-        let known = self.running().get(&request.id).cloned();
-        let running = match known {
+        let existing = self.running().get(&request.id).cloned();
+        let running = match existing {
             Some(running) if request.stop => {
                 running.stop.cancel();
                 return Ok(Bytes::new());
@@ -81,6 +81,7 @@ impl Inspections {
         Ok(ended.ok().and_then(Result::ok).map(|result| result.clone()).unwrap_or_default())
     }
 
+    /// Starts an inspection in the background. It keeps its result until the hub stops it or no longer polls.
     fn begin(self: &Arc<Self>, Inspect { id, inspection, secrets, .. }: Inspect) -> Result<Arc<Running>, Problem> {
         let inspection: Inspection = serde_json::from_slice(&inspection)
             .map_err(|error| problem(Reason::Unsupported, &format!("this agent does not know the request: {error}")))?;
@@ -110,6 +111,7 @@ impl Inspections {
         Ok(running)
     }
 
+    /// Performs an inspection, and returns its result as JSON.
     async fn run(
         &self,
         inspection: Inspection,
@@ -133,6 +135,8 @@ impl Inspections {
         })
     }
 
+    /// Runs work for an inspection, after the same checks as for an assignment. Transient failures are retried for a
+    /// short time.
     async fn work(&self, work: &Work, mut secrets: Secrets, stop: &CancellationToken) -> Result<Report, WorkError> {
         self.requests.admit_request(work, &mut secrets).await?;
         self.dispatcher.core.check_folders(work).await?;
@@ -148,6 +152,7 @@ impl Inspections {
         }
     }
 
+    /// Makes one attempt at work that stores nothing: a scan, a relay, or the dry run of a pass. Refuses other work.
     async fn attempt(&self, work: &Work, secrets: &Secrets, stop: &CancellationToken) -> Result<Report, WorkError> {
         // No assignment has this id, so the ledger ignores the reports of progress.
         const ID: &str = "inspection";

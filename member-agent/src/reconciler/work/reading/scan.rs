@@ -178,12 +178,12 @@ impl ScanTasks {
 /// Leaves out the sources that are bucket prefixes without any objects yet. A source whose bucket or folder is missing
 /// is kept, so that the scan fails.
 async fn without_empty_prefixes(work: &ScanWork, mounts: Vec<OpenMount>) -> Vec<OpenMount> {
-    let mut kept = Vec::new();
+    let mut remaining = Vec::new();
     for (source, mount) in work.sources.iter().zip(mounts) {
         let is_prefix = source.uri.takes_mount_writes() && !source.uri.is_local();
         if !(is_prefix && matches!(mount.backend.probe(Access::Read).await, Err(TransferError::NotFound { .. }))) {
-            kept.push(mount);
+            remaining.push(mount);
         }
     }
-    kept
+    remaining
 }

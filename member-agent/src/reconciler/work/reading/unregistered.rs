@@ -69,6 +69,7 @@ impl Locations {
         }
     }
 
+    /// Checks that this agent may use an endpoint as a source or as a target, and resolves it to a location.
     async fn admitted(&self, end: &Endpoint, is_target: bool, mut secrets: Secrets) -> Result<Location, WorkError> {
         if !is_target {
             return self.readable(end, secrets).await;
@@ -77,6 +78,8 @@ impl Locations {
         Ok(locate::location(end, &secrets, self.requests.transfer())?)
     }
 
+    /// Probes a source, or a target if there are `checks`. It fills in `probed` step by step, so that the findings
+    /// survive a later failure or timeout.
     async fn examine(
         &self,
         end: &Endpoint,
@@ -129,6 +132,7 @@ impl Locations {
         ListRequest { recursive, after: token }: ListRequest,
         secrets: Secrets,
     ) -> Result<ListPage, WorkError> {
+        // Keep the listing of a directory tree from descending below its first level.
         if !recursive && (source.uri.is_folder() || source.uri.scheme() == "sftp") {
             source.filter.exclude.push("/*/*".to_owned());
         }
@@ -166,6 +170,7 @@ impl Locations {
         Ok(page)
     }
 
+    /// Caches an unfinished listing for the request of its next page, and removes it after its lifetime.
     fn keep(&self, key: blake3::Hash, entries: Arc<Entries>) {
         self.listings.insert(key, entries);
         let listings = self.listings.clone();
@@ -175,6 +180,7 @@ impl Locations {
         });
     }
 
+    /// Compares the contents of two locations, and uploads the report of their differences to the hub.
     pub(crate) async fn compare(
         &self,
         source: Endpoint,

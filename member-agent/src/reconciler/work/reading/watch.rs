@@ -92,6 +92,8 @@ impl Watcher<'_> {
         Ok(self.core.publish(self.id, self.generation, Report::Watch(report)).await?)
     }
 
+    /// Reports the events of the source folders, and starts a new watch after each interruption. Returns only with an
+    /// error.
     async fn watch_folders(&self) -> Result<Infallible, WorkError> {
         if !self.core.env.caches {
             let why = "the folders are on the cluster's nodes, where they are not watched".to_owned();
@@ -125,6 +127,7 @@ impl Watcher<'_> {
         }
     }
 
+    /// Resolves the sources to the directories that they lead to now. Fails if one is outside the allowed directory.
     async fn places(&self) -> Result<Vec<Place>, WorkError> {
         let sources = self.work.sources.clone();
         let places = blocking(move || folders::places(&sources)).await?;
@@ -137,6 +140,7 @@ impl Watcher<'_> {
         Ok(places)
     }
 
+    /// Waits until the sources no longer lead to `places`, as after a new mount or a changed link.
     async fn until_moved(&self, places: &[Place]) -> Result<(), WorkError> {
         loop {
             sleep(PLACE_INTERVAL).await;
@@ -172,6 +176,8 @@ impl Watcher<'_> {
         }
     }
 
+    /// Reads the notification queue of each source, and reports the changed paths. If queues fail, the report has the
+    /// problem of the first of them. Returns only with an error.
     async fn read_queues(&self) -> Result<Infallible, WorkError> {
         let (problems, mut latest) = watch::channel(vec![None; self.work.sources.len()]);
         let inbox = Arc::<Inbox>::default();
@@ -196,11 +202,13 @@ impl Watcher<'_> {
         }
     }
 
+    /// Lists the sources repeatedly, and reports the fingerprint of each round. `pace` sets the pauses and time limits
+    /// from how long the sources have been quiet.
     async fn poll(&self, pace: Pace, quiet_before: u64) -> Result<Infallible, WorkError> {
         let began = Instant::now();
-        let quiet = || quiet_before + began.elapsed().as_secs();
+        let quiet_seconds = || quiet_before + began.elapsed().as_secs();
         loop {
-            let limit = pace.time_limit(quiet());
+            let limit = pace.time_limit(quiet_seconds());
             let report = match timeout(Duration::from_secs(limit), Box::pin(self.fingerprint())).await {
                 Ok(Ok(fingerprint)) => WatchReport { fingerprint: Some(fingerprint), ..WatchReport::default() },
                 Ok(Err(WorkError::Problem(problem))) => failed(problem),
@@ -208,7 +216,7 @@ impl Watcher<'_> {
                 Err(_) => failed(problem(Reason::Unreachable, format!("the listings took over {limit} s"))),
             };
             self.publish(report).await?;
-            sleep(Duration::from_secs(pace.pause(quiet()))).await;
+            sleep(Duration::from_secs(pace.pause(quiet_seconds()))).await;
         }
     }
 
@@ -231,26 +239,26 @@ impl Watcher<'_> {
     }
 }
 
-/// Reads a queue forever. After each attempt, `tell` gets the problem, or `None` on success.
-async fn read_queue(subscriber: Arc<Subscriber>, tell: impl Fn(Option<Problem>)) {
-    let patience = || Backoff::new(MIN_DELAY, MAX_QUEUE_DELAY);
-    // The first call does not wait for messages, so that users see at once whether the queue can be read.
-    let mut backoff = patience();
+/// Reads a queue forever. After each attempt, `on_attempt` receives the problem, or `None` on success.
+async fn read_queue(subscriber: Arc<Subscriber>, on_attempt: impl Fn(Option<Problem>)) {
+    let new_backoff = || Backoff::new(MIN_DELAY, MAX_QUEUE_DELAY);
+    // The first call does not wait for messages, so that users see immediately whether the queue can be read.
+    let mut backoff = new_backoff();
     let mut wait_seconds = 0;
     loop {
         let began = Instant::now();
         match Box::pin(subscriber.pull(wait_seconds)).await {
             Ok(has_any) => {
-                tell(None);
-                backoff = patience();
+                on_attempt(None);
+                backoff = new_backoff();
                 wait_seconds = QUEUE_WAIT_SECONDS;
                 if !has_any {
-                    // Avoid a busy loop if the server answers at once instead of waiting for messages.
+                    // Avoid a busy loop if the server answers immediately instead of waiting for messages.
                     tokio::time::sleep_until(began + MIN_DELAY).await;
                 }
             }
             Err(error) => {
-                tell(Some(problem(Reason::QueueUnreadable, chain(&error))));
+                on_attempt(Some(problem(Reason::QueueUnreadable, chain(&error))));
                 wait_seconds = 0;
                 sleep(backoff.next_delay()).await;
             }
