@@ -72,6 +72,7 @@ impl Sources {
         }
     }
 
+    /// Adds the number of assignments of each kind, and how many of them report a fault.
     fn assignments(&self, scrape: &mut Scrape) {
         let entries = self.ledger.with_prefix("");
         let mut all = BTreeMap::<&str, u64>::new();
@@ -88,6 +89,7 @@ impl Sources {
         }
     }
 
+    /// Adds the used bytes and the capacity of the cache, by medium.
     async fn cache(&self, scrape: &mut Scrape) {
         // An error is ignored here, because the agent's periodic report about itself logs it.
         let nodes = self.engine.usage().await.unwrap_or_default();

@@ -87,6 +87,8 @@ impl Uplink {
         }
     }
 
+    /// Renews a certificate that is outside its validity period. The cluster's agent asks `hub`, a node tries all hubs,
+    /// and a pod joins again.
     async fn renew_expired(&self, hub: &str) -> Result<(), SessionError> {
         let channel = match self.agent.node {
             None => Some(connect::connect(hub, self.credentials.client_config()).await.map_err(SessionError::Connect)?),

@@ -69,6 +69,7 @@ async fn token(file: &Path) -> Result<BlockHash, Error> {
 }
 
 impl Config {
+    /// Checks at startup that the token can be read, or that the port is on loopback and needs none.
     async fn check(&self) -> Result<(), Error> {
         match &self.token_file {
             // A missing file is no error if its directory exists: in a pod, the file may come from an optional Secret

@@ -52,6 +52,7 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
     let dir = DataDir::open(&data_dir).map_err(StartError::Identity)?;
     let agent = dir.agent().map_err(StartError::Identity)?;
     let mut agent = agent.ok_or_else(|| StartError::NotJoined { dir: data_dir.display().to_string() })?;
+    // Put the configured hubs first in the list, without duplicates.
     agent.hubs.retain(|known| !hubs.contains(known));
     agent.hubs = [hubs, agent.hubs].concat();
     crate::state::own_files::protect_data_dir(&data_dir);

@@ -124,6 +124,7 @@ impl Downloader {
         DatasetKey { name: split_reference(&self.dataset.name).0.to_owned(), ..self.dataset.clone() }.cache_id()
     }
 
+    /// Empties `folder`, and then fills it with the entries of the version `root` that lie at or below `paths`.
     async fn download_version(&self, root: Root, folder: &Path, paths: &[RelativePath]) -> Result<Downloaded, Error> {
         let Stores { link, blocks, .. } = &self.stores;
         blocks::pull(link, blocks, root).await?;
@@ -172,6 +173,7 @@ fn clear(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Downloads one file from the nodes into `folder`, checks its size and digest, and sets its mode and time.
 async fn download_file(nodes: &NodesBackend, folder: &Path, path: RelativePath, file: File) -> Result<File, Error> {
     let unwritten = |error| Error::Write(path.clone(), error);
     let mut output = fs::File::create_new(folder.join(path.as_str())).map_err(unwritten)?;

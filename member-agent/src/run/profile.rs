@@ -39,6 +39,8 @@ pub(super) struct Profile {
 }
 
 impl Profile {
+    /// Builds the agent's current report about itself. The cluster's agent also updates its entry in the node list, and
+    /// the counts of mounted datasets.
     pub(super) async fn describe(&self) -> AgentReport {
         let mut nodes = self.engine.usage().await.unwrap_or_else(|error| {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot read cache usage");
@@ -98,10 +100,10 @@ impl Profile {
                 Ok(()) = peers.changed() => {}
                 Ok(()) = staged.changed() => {}
             }
-            let now = self.describe().await;
-            reported.send_if_modified(|known| {
-                let changed = *known != now;
-                *known = now;
+            let report = self.describe().await;
+            reported.send_if_modified(|published| {
+                let changed = *published != report;
+                *published = report;
                 changed
             });
         }

@@ -127,6 +127,7 @@ impl HubLink {
     }
 }
 
+/// Awaits a call to the hub for at most `CALL_TIMEOUT`. A failure names the operation `op`.
 async fn bounded<T>(op: &'static str, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, Error> {
     let done = tokio::time::timeout(CALL_TIMEOUT, call).await;
     let done = done.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded(format!("no answer in {CALL_TIMEOUT:?}"))));
@@ -153,6 +154,7 @@ pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root, namespace: &s
     Ok(())
 }
 
+/// Asks the hub which blocks of a version it lacks, and uploads those in batches.
 async fn push_missing(link: &HubLink, blocks: &BlockStore, root: Root, namespace: &str) -> Result<(), Error> {
     const OP: &str = "push blocks";
     let mut lacking = missing(link, blocks, root).await?;
@@ -205,7 +207,7 @@ fn read_block(store: &BlockStore, root: Root, hash: BlockHash) -> Result<Bytes, 
 async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<BlockHash>, Error> {
     const OP: &str = "ask for missing blocks";
     let mut lacking = Vec::new();
-    let mut asked = HashSet::from([root.block()]);
+    let mut queried = HashSet::from([root.block()]);
     let mut level = vec![root.block()];
     while !level.is_empty() {
         let mut next = Vec::new();
@@ -214,7 +216,7 @@ async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<
             let names: HashSet<&BlockHash> = names.iter().collect();
             let mut client = link.client(OP).await?;
             let answer = bounded(OP, client.missing_blocks(BlockNames { hashes })).await?.into_inner();
-            let named: Vec<BlockHash> = answer
+            let reported_missing: Vec<BlockHash> = answer
                 .hashes
                 .iter()
                 .filter_map(|name| <[u8; 32]>::try_from(&name[..]).ok().map(BlockHash::from_bytes))
@@ -223,13 +225,13 @@ async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<
             let store = blocks.clone();
             let below = move || {
                 let below = |hash: &BlockHash| children(*hash, &read_block(&store, root, *hash)?);
-                let found: Vec<_> = named.iter().map(below).collect::<Result<_, Error>>()?;
-                Ok::<_, Error>((named, found))
+                let found: Vec<_> = reported_missing.iter().map(below).collect::<Result<_, Error>>()?;
+                Ok::<_, Error>((reported_missing, found))
             };
-            let (named, found) =
+            let (reported_missing, found) =
                 fluvial_runtime::spawn_blocking(below).await.map_err(|_| Error::Ending { op: OP })??;
-            lacking.extend(named);
-            next.extend(found.into_iter().flatten().filter(|child| asked.insert(*child)));
+            lacking.extend(reported_missing);
+            next.extend(found.into_iter().flatten().filter(|child| queried.insert(*child)));
         }
         level = next;
     }
@@ -251,7 +253,7 @@ pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Re
     while !wanted.is_empty() {
         let next = wanted.split_off(wanted.len().saturating_sub(CONCURRENT_CALLS * NAMES_PER_CALL));
         let store = blocks.clone();
-        let look = move || {
+        let read_local = move || {
             let mut below = Vec::new();
             let mut lacking = Vec::new();
             for hash in next {
@@ -264,7 +266,7 @@ pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Re
             Ok::<_, Error>((below, lacking))
         };
         let (mut below, mut lacking) =
-            fluvial_runtime::spawn_blocking(look).await.map_err(|_| Error::Ending { op: PULL })??;
+            fluvial_runtime::spawn_blocking(read_local).await.map_err(|_| Error::Ending { op: PULL })??;
         while !lacking.is_empty() {
             let shares = lacking.chunks(lacking.len().div_ceil(CONCURRENT_CALLS));
             let fetched = futures::future::try_join_all(shares.map(|share| download(link, blocks, share))).await?;

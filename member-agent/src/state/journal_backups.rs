@@ -55,6 +55,8 @@ impl JournalBackups {
         }
     }
 
+    /// Backs up the journal of each changed job whose pause has passed, or of all changed jobs if `is_last`. After a
+    /// transient failure, a job stays in the queue.
     async fn save_changed(&self, is_last: bool) {
         let due: Vec<(String, Gate)> = {
             let mut state = self.state();

@@ -37,8 +37,8 @@ pub use state::{Changed, Entry};
 pub use self::secrets::SecretStorage;
 pub use self::types::{Assignment, Error, Position, Secrets};
 
-/// The largest ledger that is rebuilt at once to erase an old secret. Writes wait during a rebuild, so a larger ledger
-/// is rebuilt only when it is opened.
+/// The largest ledger that is rebuilt immediately to erase an old secret. Writes wait during a rebuild, so a larger
+/// ledger is rebuilt only when it is opened.
 const MAX_REBUILT_PAGES: i64 = 256;
 
 /// A report that the hub has not stored yet.
@@ -176,10 +176,10 @@ impl Ledger {
         let assigned = changes.iter().any(is_assigned);
         let reported = changes.iter().any(is_reported);
         let has_unused_secret = {
-            let mut held = self.state();
-            let dropped: HashSet<String> = changes.iter().flat_map(|change| dropped_secrets(&held, change)).collect();
-            changes.into_iter().for_each(|change| held.apply(change));
-            let in_use = || held.all().flat_map(|entry| entry.assignment.secrets.0.values());
+            let mut state = self.state();
+            let dropped: HashSet<String> = changes.iter().flat_map(|change| dropped_secrets(&state, change)).collect();
+            changes.into_iter().for_each(|change| state.apply(change));
+            let in_use = || state.all().flat_map(|entry| entry.assignment.secrets.0.values());
             dropped.iter().any(|value| !in_use().any(|used| used == value))
         };
         if assigned {
@@ -206,9 +206,9 @@ impl Ledger {
 
     /// Records a hub epoch and returns the highest seen.
     pub fn record_epoch(&self, epoch: u64) -> Result<u64, Error> {
-        self.write("note epoch", |held| {
-            let newer = (epoch > held.newest_epoch).then_some(Change::NewestEpoch(epoch));
-            (held.newest_epoch.max(epoch), newer)
+        self.write("note epoch", |state| {
+            let newer = (epoch > state.newest_epoch).then_some(Change::NewestEpoch(epoch));
+            (state.newest_epoch.max(epoch), newer)
         })
     }
 
@@ -221,47 +221,48 @@ impl Ledger {
     /// Stores an assignment if its generation is acceptable. `same_history` is false during a full sync with a
     /// different epoch, where a lower generation is not stale.
     pub fn assign(&self, incoming: &Assignment, same_history: bool) -> Result<Acceptance, Error> {
-        self.write("assign", |held| {
-            let known = held.get(&incoming.id).map(|entry| &*entry.assignment);
+        self.write("assign", |state| {
+            let stored = state.get(&incoming.id).map(|entry| &*entry.assignment);
             // Compare `unassigned` too, so that an unassigned generation cannot be revived.
-            let content = known.map(|known| (known.generation, (&known.work, known.unassigned)));
+            let content = stored.map(|stored| (stored.generation, (&stored.work, stored.unassigned)));
             let content = content.as_ref().map(|(generation, content)| (*generation, content));
             let offer = (incoming.generation, &(&incoming.work, false));
             let decision = match content {
-                known if same_history => accept(known, offer),
-                known if known == Some(offer) => Acceptance::Duplicate,
+                existing if same_history => accept(existing, offer),
+                existing if existing == Some(offer) => Acceptance::Duplicate,
                 _ => Acceptance::Accept,
             };
-            let is_put = match decision {
+            let must_write = match decision {
                 Acceptance::Accept => true,
                 // A secret's value can change while the generation stays the same, so store the new value.
-                Acceptance::Duplicate => known.is_some_and(|known| known.secrets != incoming.secrets),
+                Acceptance::Duplicate => stored.is_some_and(|stored| stored.secrets != incoming.secrets),
                 Acceptance::Stale | Acceptance::Contradiction => false,
             };
-            (decision, is_put.then(|| Change::Assign(incoming.clone().into())))
+            (decision, must_write.then(|| Change::Assign(incoming.clone().into())))
         })
     }
 
     /// Marks an assignment as unassigned, unless a later generation is stored.
     pub fn unassign(&self, id: &str, generation: u64) -> Result<(), Error> {
-        self.write("withdraw", |held| {
-            let known = held.get(id).map(|entry| &*entry.assignment);
-            let known = known.filter(|known| known.generation <= generation);
-            let is_changed = |known: &&Assignment| !known.unassigned || known.generation < generation;
-            let unassigned = known.filter(is_changed).map(|known| Assignment { generation, ..as_unassigned(known) });
+        self.write("withdraw", |state| {
+            let stored = state.get(id).map(|entry| &*entry.assignment);
+            let stored = stored.filter(|stored| stored.generation <= generation);
+            let is_changed = |stored: &&Assignment| !stored.unassigned || stored.generation < generation;
+            let unassigned = stored.filter(is_changed).map(|stored| Assignment { generation, ..as_unassigned(stored) });
             ((), unassigned.map(|assignment| Change::Assign(assignment.into())))
         })
     }
 
     /// Advances to `position`. Passing `mentioned` completes a full sync and unassigns everything not in it.
     pub fn synced(&self, position: Position, mentioned: Option<&HashSet<String>>) -> Result<(), Error> {
-        self.write("note position", |held| {
-            let held_now = held.all().map(|entry| &*entry.assignment);
-            let gone = held_now
-                .filter(|known| !known.unassigned && mentioned.is_some_and(|mentioned| !mentioned.contains(&known.id)));
-            let gone = gone.map(|known| Change::Assign(as_unassigned(known).into()));
+        self.write("note position", |state| {
+            let assignments = state.all().map(|entry| &*entry.assignment);
+            let gone = assignments.filter(|stored| {
+                !stored.unassigned && mentioned.is_some_and(|mentioned| !mentioned.contains(&stored.id))
+            });
+            let gone = gone.map(|stored| Change::Assign(as_unassigned(stored).into()));
             // Hubs repeat the position every few seconds; an idle agent should not write to disk.
-            ((), gone.chain((held.position != position).then_some(Change::Position(position))).collect::<Vec<_>>())
+            ((), gone.chain((state.position != position).then_some(Change::Position(position))).collect::<Vec<_>>())
         })
     }
 
@@ -291,29 +292,29 @@ impl Ledger {
 
     /// Returns the dataset of this name that has a cache assignment; the most recently assigned if there are several.
     pub fn cached_dataset(&self, namespace: &str, name: &str) -> Option<DatasetKey> {
-        let held = self.state();
+        let state = self.state();
         let caches = caches_of(namespace, name);
         let found =
-            held.with_prefix(&caches).map(|entry| &entry.assignment).filter(|assignment| !assignment.unassigned);
+            state.with_prefix(&caches).map(|entry| &entry.assignment).filter(|assignment| !assignment.unassigned);
         found.max_by_key(|assignment| assignment.generation).map(|assignment| assignment.work.dataset().clone())
     }
 
     /// Whether the mount with this id is assigned.
     pub fn has_mount(&self, id: &str) -> bool {
-        let is_it = |entry: &Entry| matches!(&entry.assignment.work, Work::Mount(work) if work.mount == id);
-        self.with_prefix("mount/").iter().any(is_it)
+        let is_this_mount = |entry: &Entry| matches!(&entry.assignment.work, Work::Mount(work) if work.mount == id);
+        self.with_prefix("mount/").iter().any(is_this_mount)
     }
 
     /// Returns the active assignments with this id prefix, with their latest reports.
-    pub fn with_prefix(&self, with: &str) -> Vec<Entry> {
-        self.state().with_prefix(with).filter(|entry| !entry.assignment.unassigned).cloned().collect()
+    pub fn with_prefix(&self, prefix: &str) -> Vec<Entry> {
+        self.state().with_prefix(prefix).filter(|entry| !entry.assignment.unassigned).cloned().collect()
     }
 
     /// Removes an unassigned entry after cleanup, unless it has been reassigned.
     pub fn forget(&self, id: &str, generation: u64) -> Result<(), Error> {
-        self.write("forget", |held| {
-            let known = held.get(id).map(|entry| &entry.assignment);
-            let is_over = known.is_some_and(|known| known.unassigned && known.generation == generation);
+        self.write("forget", |state| {
+            let stored = state.get(id).map(|entry| &entry.assignment);
+            let is_over = stored.is_some_and(|stored| stored.unassigned && stored.generation == generation);
             ((), is_over.then(|| Change::Forget(id.to_owned())))
         })
     }
@@ -322,10 +323,10 @@ impl Ledger {
     pub fn report(&self, id: &str, generation: u64, report: &Report) -> Result<(), Error> {
         // Seed the sequence from the clock, so that it keeps increasing even if the ledger was lost.
         let now = u64::try_from(Timestamp::now().as_microsecond()).unwrap_or_default();
-        self.write("report", |held| {
-            let is_asked =
+        self.write("report", |state| {
+            let is_current =
                 |entry: &&Entry| (entry.assignment.generation, entry.assignment.unassigned) == (generation, false);
-            let Some(entry) = held.get(id).filter(is_asked) else { return ((), None) };
+            let Some(entry) = state.get(id).filter(is_current) else { return ((), None) };
             let last = entry.last_report.as_deref();
             if last.is_some_and(|last| (last.generation, &last.report) == (generation, report)) {
                 return ((), None);
@@ -344,8 +345,8 @@ impl Ledger {
     /// Returns up to `limit` reports that the hub has not stored. The assignments in `busy` are skipped, and the
     /// namespaces with the fewest busy assignments come first.
     pub fn unsent(&self, limit: usize, busy: &HashSet<String>) -> Vec<Unsent> {
-        let held = self.state();
-        let free = held.unsent_in_turns(limit, busy);
+        let state = self.state();
+        let free = state.unsent_in_turns(limit, busy);
         let reported = free.filter_map(|entry| Some((entry.assignment.id.clone(), entry.last_report.as_deref()?)));
         let unsent = reported.map(|(id, StoredReport { generation, sequence, report })| Unsent {
             id,
@@ -363,11 +364,11 @@ impl Ledger {
 
     /// Records that the hub stored a report. A newer report stays pending.
     pub fn stored(&self, id: &str, generation: u64, sequence: u64) -> Result<(), Error> {
-        self.write("note stored report", |held| {
-            let reported = held.get(id).and_then(|entry| entry.last_report.as_deref());
-            let is_it =
+        self.write("note stored report", |state| {
+            let reported = state.get(id).and_then(|entry| entry.last_report.as_deref());
+            let is_latest =
                 reported.is_some_and(|reported| (reported.generation, reported.sequence) == (generation, sequence));
-            ((), is_it.then(|| Change::Stored(id.to_owned())))
+            ((), is_latest.then(|| Change::Stored(id.to_owned())))
         })
     }
 
@@ -378,13 +379,13 @@ impl Ledger {
 }
 
 /// The old secret values of the assignment that a change replaces or removes, if the values differ afterwards.
-fn dropped_secrets(held: &LedgerState, change: &Change) -> Vec<String> {
-    let (id, kept) = match change {
+fn dropped_secrets(state: &LedgerState, change: &Change) -> Vec<String> {
+    let (id, new_secrets) = match change {
         Change::Assign(new) => (&new.id, Some(&new.secrets)),
         Change::Forget(id) => (id, None),
         _ => return Vec::new(),
     };
-    let old = held.get(id).map(|entry| &entry.assignment.secrets).filter(|old| Some(*old) != kept);
+    let old = state.get(id).map(|entry| &entry.assignment.secrets).filter(|old| Some(*old) != new_secrets);
     old.into_iter().flat_map(|old| old.0.values().cloned()).collect()
 }
 

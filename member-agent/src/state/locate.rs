@@ -115,9 +115,9 @@ pub fn write_targets(
 ) -> Result<Vec<WriteTargetSpec>, Error> {
     // These locations are only described here: the mount process opens them, with a context of its own.
     let context = TransferContext::default();
-    let home = |endpoint: &Endpoint| {
+    let write_target = |endpoint: &Endpoint| {
         let location = location_for(endpoint.mount_access(read_only_paths), endpoint, secrets, &context)?;
-        let opened = location.secrets.iter().map(|(key, value)| (key.clone(), value.expose_secret().to_owned()));
+        let secret_values = location.secrets.iter().map(|(key, value)| (key.clone(), value.expose_secret().to_owned()));
         let protected = endpoint
             .uri
             .is_folder()
@@ -126,7 +126,7 @@ pub fn write_targets(
         Ok(WriteTargetSpec {
             path: endpoint.path.clone(),
             uri: location.uri.clone(),
-            secrets: opened.collect(),
+            secrets: secret_values.collect(),
             options: location.options.clone(),
             read_only: read_only_paths.contains(&endpoint.path),
             hidden: endpoint.hidden_paths().collect(),
@@ -136,7 +136,7 @@ pub fn write_targets(
             hold: None,
         })
     };
-    endpoints.iter().map(home).collect()
+    endpoints.iter().map(write_target).collect()
 }
 
 /// Parses a dataset path, ignoring leading and trailing slashes.

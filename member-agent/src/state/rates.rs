@@ -42,28 +42,28 @@ impl Rates {
     /// Applies a rate update from the hub.
     pub(crate) fn receive(&self, rates: v1::Rates) {
         let until = Instant::now() + Duration::from_millis(rates.lease_ms);
-        let mut reported = self.senders.locked();
+        let mut senders = self.senders.locked();
         let mut received = HashMap::new();
         for v1::Rate { operation, bytes_per_second } in rates.rates {
-            let known = reported.remove(&operation).unwrap_or_default();
-            known.send_replace(Some(Lease { share: bytes_per_second, until }));
-            received.insert(operation, known);
+            let sender = senders.remove(&operation).unwrap_or_default();
+            sender.send_replace(Some(Lease { share: bytes_per_second, until }));
+            received.insert(operation, sender);
         }
-        received.extend(reported.drain().filter(|(_, known)| Arc::strong_count(known) > 1));
-        *reported = received;
+        received.extend(senders.drain().filter(|(_, sender)| Arc::strong_count(sender) > 1));
+        *senders = received;
     }
 
     /// Returns the rate limit of `operation`, after its first lease arrives or the wait times out.
     pub(crate) async fn of(&self, operation: &str) -> OperationRate {
-        let known = {
-            let mut reported = self.senders.locked();
-            reported.entry(operation.to_owned()).or_default().clone()
+        let sender = {
+            let mut senders = self.senders.locked();
+            senders.entry(operation.to_owned()).or_default().clone()
         };
-        let mut word = known.subscribe();
-        if tokio::time::timeout(FIRST_LEASE_TIMEOUT, word.wait_for(Option::is_some)).await.is_err() {
+        let mut lease = sender.subscribe();
+        if tokio::time::timeout(FIRST_LEASE_TIMEOUT, lease.wait_for(Option::is_some)).await.is_err() {
             tracing::debug!(operation, "no hub has sent a rate allocation; continuing without a limit");
         }
-        OperationRate(known)
+        OperationRate(sender)
     }
 }
 

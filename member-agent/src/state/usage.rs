@@ -125,6 +125,8 @@ impl Meter {
         }
     }
 
+    /// Moves the counters and the mounts' spooled files into the outbox, with an entry for each `mounted` dataset. If
+    /// the counters cannot be saved, their counts are put back.
     fn save(&self, outbox: &mut Outbox, mounted: &[DatasetKey]) -> Result<(), outbox::Error> {
         let now = Timestamp::now();
         let entry = |consumer, counts| Entry { consumer, counts, at: now };
@@ -176,6 +178,7 @@ impl Meter {
         }
     }
 
+    /// Runs `call` with the outbox in a blocking thread. The database is opened first if it is not open yet.
     async fn with_outbox<T: Send + 'static>(
         self: &Arc<Self>,
         call: impl FnOnce(&Self, &mut Outbox) -> Result<T, outbox::Error> + Send + 'static,

@@ -99,6 +99,7 @@ impl Workers {
         self.folders.send_modify(|folders| drop(folders.remove(uid)));
     }
 
+    /// Sets a dataset's requirements for workers. If that affects exclusive nodes, the node list is published again.
     fn requirements(&self, uid: &str, requirements: WorkerRequirements) {
         let exclusive = requirements.exclusive || self.requirements_of(uid).exclusive;
         let changed = self.by_dataset.send_if_modified(|known| {
@@ -235,6 +236,7 @@ impl Workers {
         self.nodes.borrow().iter().find(|node| self.is_other(node) && good(node)).cloned()
     }
 
+    /// Whether a node is a peer to read from: another machine that has a cache and listens.
     fn is_other(&self, node: &Node) -> bool {
         node.name != self.own && node.capacity_bytes > 0 && !node.address.is_empty()
     }

@@ -61,7 +61,8 @@ async fn ask_hub(uplink: &Uplink, hub: &str, question: &HubRequest) -> Result<An
     }
 }
 
-/// Returns the cluster agent's address.
+/// Returns the cluster agent's address. A node asks the hubs and saves their answer, and falls back to the saved
+/// address. A pod always uses the saved one.
 pub(super) async fn member(uplink: &mut Uplink) -> Result<String, SessionError> {
     if uplink.pod.is_some() {
         return uplink.agent.member.clone().ok_or(SessionError::NoAgentAddress);

@@ -1,5 +1,5 @@
 //! Renews the certificate before it expires, or in the grace period after. The key and identity stay the same, and the
-//! new certificate is used at once.
+//! new certificate is used immediately.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,6 +27,8 @@ pub(super) struct Schedule {
     pub retry_delay: Duration,
 }
 
+/// Computes when the current certificate is to be renewed. `jitter`, from 0 to 1, spreads the renewals of different
+/// agents.
 pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<Schedule, RenewalError> {
     let current = uplink.credentials.current();
     let leaf = identity::verified(&current.bundle, &uplink.agent.trust_domain).map_err(RenewalError::Identity)?;

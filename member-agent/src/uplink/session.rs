@@ -309,6 +309,8 @@ impl Session<'_> {
         self.uplink.ledger.call(call).await.map_err(SessionError::Ledger)
     }
 
+    /// Handles the hub's welcome: refuses a hub of an older epoch, prepares for a full sync if one follows, and
+    /// publishes the connection to the rest of the agent.
     async fn welcome(&mut self, welcome: Welcome, channel: &Channel) -> Result<(), SessionError> {
         let epoch = welcome.epoch;
         let position = self.uplink.ledger.position();
@@ -343,16 +345,18 @@ impl Session<'_> {
 
     /// Updates the hub list. If persisting fails, it still applies until the agent exits.
     fn learn_hubs(&mut self, hubs: &[String]) {
-        let good: Vec<String> = hubs.iter().filter_map(|hub| connect::address(hub).ok()).collect();
-        if good.is_empty() || good == self.uplink.agent.hubs {
+        let valid: Vec<String> = hubs.iter().filter_map(|hub| connect::address(hub).ok()).collect();
+        if valid.is_empty() || valid == self.uplink.agent.hubs {
             return;
         }
-        self.uplink.agent.hubs = good;
+        self.uplink.agent.hubs = valid;
         if let Err(error) = self.uplink.dir.set_agent(&self.uplink.agent) {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot save the list of hubs");
         }
     }
 
+    /// Stores an assignment in the ledger, and then acknowledges it. If the agent refuses it, the acknowledgement says
+    /// why.
     async fn assign(&mut self, assign: Assign) -> Result<(), SessionError> {
         let Assign { id, generation, work, secrets, features: needed } = assign;
         if let Some(mentioned) = &mut self.mentioned {
@@ -405,6 +409,8 @@ impl Session<'_> {
         self.send(Outbound::Ack(Ack { id, generation, refused })).await
     }
 
+    /// Records the position that the hub has reached. At the end of a full sync, everything that it has not mentioned
+    /// is unassigned.
     async fn synced(&mut self, Synced { revision, kept }: Synced) -> Result<(), SessionError> {
         if self.hub_recovering {
             // Do not advance the position, so that the next session does a full sync and removes stale assignments.

@@ -132,7 +132,7 @@ pub(super) fn erase_deleted(connection: &Connection, max_pages: i64) {
 }
 
 /// Deletes the assignments in the `gated_*` tables that need a feature which this build lacks. It also deletes them if
-/// an older agent has used the ledger since, because that agent may have been told that they ended. The hub sends all
+/// an older agent has used the ledger since, because that agent may have learned that they ended. The hub sends all
 /// such assignments again in each session.
 fn drop_unusable(connection: &Connection) -> Result<(), Fault> {
     connection.execute(
@@ -179,6 +179,8 @@ fn assignments(connection: &Connection, held: &mut LedgerState, storage: &Secret
     Ok(exposed)
 }
 
+/// Reads the stored reports into `held`, with whether the hub has confirmed each. Call it after the assignments are
+/// read.
 fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault> {
     let mut statement = connection.prepare(
         "SELECT id, generation, sequence, report, stored FROM reports

@@ -63,6 +63,7 @@ pub(super) struct LedgerState {
 }
 
 impl LedgerState {
+    /// Applies one change in memory, and gives it the next change number.
     pub(super) fn apply(&mut self, change: Change) {
         self.changes += 1;
         match change {
@@ -94,6 +95,7 @@ impl LedgerState {
         }
     }
 
+    /// Stores an entry, and marks it as the most recently changed one.
     fn touch(&mut self, id: String, entry: Entry) {
         self.by_change.insert(self.changes, id.clone());
         if let Some(before) = self.entries.insert(id, Entry { changed: self.changes, ..entry }) {
@@ -110,9 +112,9 @@ impl LedgerState {
     }
 
     /// Entries with this id prefix, in id order.
-    pub(super) fn with_prefix<'a>(&'a self, with: &'a str) -> impl Iterator<Item = &'a Entry> {
-        let from = (Bound::Included(with), Bound::Unbounded);
-        self.entries.range::<str, _>(from).take_while(move |(id, _)| id.starts_with(with)).map(|(_, entry)| entry)
+    pub(super) fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Entry> {
+        let from = (Bound::Included(prefix), Bound::Unbounded);
+        self.entries.range::<str, _>(from).take_while(move |(id, _)| id.starts_with(prefix)).map(|(_, entry)| entry)
     }
 
     /// Entries whose latest report the hub has not stored.

@@ -63,13 +63,13 @@ impl Outbox {
             let hour = entry.counts.map(|_| if pending < MAX_HOURLY { entry.at.as_second() / 3600 } else { 0 });
             let key = json!([entry.consumer, hour]).to_string();
             let mut sum = entry.clone();
-            let known =
+            let earlier =
                 txn.query_row("SELECT entry FROM pending WHERE key = ?1", [&key], |row| row.get::<_, String>(0));
-            if let Some(known) = known.optional()? {
-                let known: Entry = serde_json::from_str(&known)?;
-                sum.at = sum.at.max(known.at);
+            if let Some(earlier) = earlier.optional()? {
+                let earlier: Entry = serde_json::from_str(&earlier)?;
+                sum.at = sum.at.max(earlier.at);
                 if let Some(counts) = &mut sum.counts {
-                    *counts += known.counts.unwrap_or_default();
+                    *counts += earlier.counts.unwrap_or_default();
                 }
             }
             // Update the row instead of replacing it, so that it keeps its place in the queue.
@@ -103,6 +103,7 @@ impl Outbox {
         Ok(Some(batch))
     }
 
+    /// The oldest pending entries that are due, up to the size of a batch, together with their row ids.
     fn due(&self, is_due: impl Fn(&Entry) -> bool) -> Result<(Vec<i64>, Vec<Entry>), Error> {
         let mut select = self.0.prepare("SELECT rowid, entry FROM pending ORDER BY rowid")?;
         let mut found = select.query([])?;

@@ -1,5 +1,5 @@
-//! Decides when a dataset's reads are reported: at once after a quiet period, and less and less often while reading
-//! continues.
+//! Decides when a dataset's reads are reported: immediately after a quiet period, and less and less often while
+//! reading continues.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -43,6 +43,8 @@ impl Throttle {
         self.busy.get(&subject(entry)).is_none_or(|pace| pace.due <= now)
     }
 
+    /// Records that these entries were reported. The pause before a subject's next report is a quarter of the time for
+    /// which it has been busy, up to the maximum.
     pub(super) fn sent(&mut self, entries: &[Entry], now: Instant) {
         self.busy.retain(|_, pace| now < pace.due + self.max_pause);
         for entry in entries {
