@@ -23,7 +23,7 @@ pub(crate) fn mark_verified(file: &File) -> io::Result<()> {
 
 /// Whether a file is still in the cache, and nothing has written to it since it was verified.
 pub fn is_untouched(file: &File) -> bool {
-    file.metadata().is_ok_and(|found| found.mtime() == i64::from(VERIFIED_TIME) && found.nlink() > 0)
+    file.metadata().is_ok_and(|metadata| metadata.mtime() == i64::from(VERIFIED_TIME) && metadata.nlink() > 0)
 }
 
 /// A complete, verified file in the cache.

@@ -72,12 +72,12 @@ impl Bed {
         paths.sort();
         for path in paths {
             let file = self.directory.path().join("source").join(path.as_str());
-            let found = fs::metadata(&file).expect(WORKS);
+            let metadata = fs::metadata(&file).expect(WORKS);
             let contents = fs::read(&file).expect(WORKS);
             let file = File {
-                size: found.len(),
-                mtime_ns: found.mtime() * 1_000_000_000 + found.mtime_nsec(),
-                mode: found.mode() & 0o7777,
+                size: metadata.len(),
+                mtime_ns: metadata.mtime() * 1_000_000_000 + metadata.mtime_nsec(),
+                mode: metadata.mode() & 0o7777,
                 digest: digested.then(|| Digest::of(&contents)),
             };
             builder.push(&path, Entry::File(file)).expect("the paths are sorted");
@@ -106,6 +106,7 @@ fn relative(path: &str) -> RelativePath {
     RelativePath::parse(path).expect("the path is relative")
 }
 
+/// Prepares the requested version, and loads its files.
 async fn fill(engine: &Arc<dyn Engine>, request: &CacheRequest) -> Result<Loaded, EngineError> {
     engine.prepare(request).await.expect("the manifest blocks should be available");
     engine.load(request).await
@@ -120,15 +121,18 @@ async fn held(engine: &Arc<dyn Engine>, name: &str) -> Option<(CachePhase, [u64;
     Some((report.phase, numbers))
 }
 
+/// The bytes that the engine has cached, across all datasets and media.
 async fn used(engine: &Arc<dyn Engine>) -> u64 {
     let nodes = engine.usage().await.expect("the engine should report its state");
     nodes.iter().flat_map(|node| &node.media).map(|medium| medium.cached_bytes).sum()
 }
 
+/// Asserts that a load cached all requested files. `when` names the step in the failure message.
 fn complete(loaded: Result<Loaded, EngineError>, when: &str) {
     assert!(matches!(loaded, Ok(Loaded::Complete)), "{when}: {loaded:?}");
 }
 
+/// The status that `held` returns for a dataset that is fully cached and has these totals.
 fn ready(bytes: u64, files: u64) -> Option<(CachePhase, [u64; 5])> {
     Some((CachePhase::Ready, [bytes, bytes, files, files, bytes]))
 }
@@ -352,14 +356,14 @@ async fn an_engine_does_nothing_before_it_is_prepared_and_after_it_is_stopped(op
 /// Reads a range from any kind of open file.
 async fn read(file: &OpenFile, offset: u64, length: usize) -> Result<Vec<u8>, EngineError> {
     let length = length.min(usize::try_from(file.size.saturating_sub(offset)).unwrap_or(usize::MAX));
-    let from = |held: &fs::File| {
+    let read_from = |local: &fs::File| {
         let mut buffer = vec![0; length];
-        held.read_exact_at(&mut buffer, offset).expect("a cached file should be readable");
+        local.read_exact_at(&mut buffer, offset).expect("a cached file should be readable");
         buffer
     };
     match &file.contents {
-        Contents::Complete(held) => Ok(from(held)),
-        Contents::Filling(held, filling) => filling.fill(offset, length as u64).await.map(|()| from(held)),
+        Contents::Complete(local) => Ok(read_from(local)),
+        Contents::Filling(local, filling) => filling.fill(offset, length as u64).await.map(|()| read_from(local)),
         Contents::Uncached(reader) => reader.read(offset, length as u64).await.map(|bytes| bytes.to_vec()),
     }
 }
@@ -655,8 +659,8 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
     // The file is fully cached, so the source is no longer needed.
     bed.remove("dir/b");
     engine.prefetch(&warm(request.root, &["dir"]), &progress).await.expect("it exists");
-    let faulty = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the source has the rest");
-    assert_eq!(faulty.files_done, 4);
+    let whole = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the source has the rest");
+    assert_eq!(whole.files_done, 4);
     bed.write("one", b"new", 2);
     bed.write("dir/b", &pattern(2 << 20), 1);
     let newer = on_demand(bed.request("set", bed.version(&names, false)));
@@ -672,14 +676,14 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
     let engine = bed.engine(100);
     let request = on_demand(bed.request("set", bed.version(&["a", "b", "c", "d"], false)));
     engine.prepare(&request).await.expect("the manifest blocks should be available");
-    let max = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the source is readable");
-    assert!(max.files_done == 3 && max.without_space.is_some(), "{max:?}");
+    let result = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the source is readable");
+    assert!(result.files_done == 3 && result.without_space.is_some(), "{result:?}");
     engine.prefetch(&warm(request.root, &["d"]), &progress).await.expect("eviction frees space");
     assert_eq!(held(&engine, "set").await.map(|(_, held)| held[2]), Some(3));
 
     engine.evict("uid-set").await.expect("trimming should succeed");
     engine.prepare(&request).await.expect("the manifest blocks should be available");
     let limited = PrefetchRequest { most_bytes: Some(70), ..warm(request.root, &[]) };
-    let max = engine.prefetch(&limited, &progress).await.expect("the source is readable");
-    assert!(max.files_done == 2 && max.without_space.is_some(), "{max:?}");
+    let result = engine.prefetch(&limited, &progress).await.expect("the source is readable");
+    assert!(result.files_done == 2 && result.without_space.is_some(), "{result:?}");
 }

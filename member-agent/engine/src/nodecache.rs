@@ -95,7 +95,7 @@ pub struct FetchedBytes {
 pub struct InFlight {
     /// Parts being fetched from sources, across all datasets and readers; at least one range's worth.
     pub parts: u32,
-    /// Ranges being fetched from peers.
+    /// The number of ranges being fetched from peers.
     pub asked: usize,
     /// Readahead buffers for uncached files.
     pub pieces: usize,
@@ -137,7 +137,9 @@ impl NodeCache {
     /// Opens the cache, keeping complete files and removing orphaned ones. Blocks while it checks every file.
     pub fn open(config: NodeCacheConfig) -> Result<Self, EngineError> {
         let NodeCacheConfig { index, tiers, node, blocks, peers, in_flight, check_interval } = config;
+        // There must be enough permits for one range of the maximum size.
         let parts = in_flight.parts.max(u32::try_from(RANGE_BYTES / PART_BYTES).unwrap_or(u32::MAX));
+        // Prefetches that follow the access order may use at most a quarter of the permits.
         let prefetched = pattern_prefetch::PARTS.min(parts / 4);
         let store = Store::open(&index, tiers)?;
         let fetch = FetchContext {
@@ -311,10 +313,10 @@ impl Engine for NodeCache {
 
     async fn usage(&self) -> Result<Vec<NodeUsage>, EngineError> {
         self.blocking("usage", |shared| {
-            let partial_files = shared.partials.present_bytes();
-            let partial_files = store::partial_files(&shared.store.lock(), partial_files)?;
-            let partial_files: Vec<_> = partial_files.into_iter().map(|file| (file.tier, file.bytes)).collect();
-            Ok(vec![NodeUsage { media: shared.store.media(&partial_files), ..shared.node.clone() }])
+            let downloading = shared.partials.present_bytes();
+            let partial_files = store::partial_files(&shared.store.lock(), downloading)?;
+            let bytes_by_tier: Vec<_> = partial_files.into_iter().map(|file| (file.tier, file.bytes)).collect();
+            Ok(vec![NodeUsage { media: shared.store.media(&bytes_by_tier), ..shared.node.clone() }])
         })
         .await
     }
@@ -332,12 +334,12 @@ impl Engine for NodeCache {
     async fn stop(&self) {
         self.shared.stopped.send_replace(true);
         maintenance::end(&self.shared).await;
-        let last = |shared: &Shared| {
+        let save_state = |shared: &Shared| {
             maintenance::checkpoint(shared)?;
             pattern_prefetch::write(shared)?;
             shared.store.sync(true)
         };
-        if let Err(error) = self.blocking("stop", last).await {
+        if let Err(error) = self.blocking("stop", save_state).await {
             tracing::warn!(error = &error as &dyn std::error::Error, "cached files were not synced");
         }
     }

@@ -32,7 +32,7 @@ pub(super) struct AccessOrder {
 }
 
 impl AccessOrder {
-    /// Parses a stored order; invalid text gives an empty one.
+    /// Parses a stored order. Returns an empty order if the text is invalid.
     pub(super) fn read(text: &str) -> Self {
         let entries: Vec<(String, Vec<(u32, u32)>)> = serde_json::from_str(text).unwrap_or_default();
         let mut order = Self::default();
@@ -48,8 +48,8 @@ impl AccessOrder {
         if !std::mem::take(&mut self.changed) {
             return None;
         }
-        let of = |access: &Access| (access.path.clone(), access.ranges.clone());
-        serde_json::to_string(&self.accesses.iter().map(of).collect::<Vec<_>>()).ok()
+        let to_entry = |access: &Access| (access.path.clone(), access.ranges.clone());
+        serde_json::to_string(&self.accesses.iter().map(to_entry).collect::<Vec<_>>()).ok()
     }
 
     /// Switches to a new version, dropping files that are not in it.
@@ -111,6 +111,8 @@ impl AccessOrder {
         self.up_to(0, usize::MAX)
     }
 
+    /// Returns the files at positions `from..to` that have not been returned for prefetching yet, and marks them as
+    /// returned.
     fn up_to(&mut self, from: usize, to: usize) -> Vec<Access> {
         let from = self.reached.max(from);
         let to = to.min(self.accesses.len());

@@ -15,7 +15,7 @@ use crate::engine::EngineError;
 /// The number of files listed at a time. The index is unlocked between pages, so that readers are not blocked.
 const PAGE: u32 = 1024;
 
-/// See [`crate::Engine::locations`].
+/// Writes the table of a version's cached files to an unnamed file, for [`crate::Engine::locations`].
 pub(super) fn write(store: &Store, uid: &str, root: Root) -> Result<File, EngineError> {
     let directory = store.index_directory();
     let failed = |source: io::Error| EngineError::Io {
@@ -46,7 +46,8 @@ pub(super) fn write(store: &Store, uid: &str, root: Root) -> Result<File, Engine
     table.into_inner().map_err(|error| failed(error.into_error()))
 }
 
-/// See [`crate::Engine::locate`].
+/// Returns the location of each path whose file is fully cached, for [`crate::Engine::locate`]. If `opened` is set,
+/// also updates the files' last open times.
 pub(super) fn find(
     store: &Store,
     uid: &str,
@@ -56,21 +57,21 @@ pub(super) fn find(
 ) -> Result<Vec<Option<CachedFile>>, EngineError> {
     let inner = store.lock();
     let now = store::now();
-    let mut found = Vec::new();
-    let mut used = Vec::new();
+    let mut locations = Vec::new();
+    let mut just_opened = Vec::new();
     for path in paths {
         let Some((file, Some((tier, last_opened)))) = inner.index.openable(uid, root, path.as_str())?.file else {
-            found.push(None);
+            locations.push(None);
             continue;
         };
         let location = std::path::absolute(tier).ok().zip(file.object.parse().ok());
-        found.push(location.map(|(tier, object)| CachedFile { tier, object }));
+        locations.push(location.map(|(tier, object)| CachedFile { tier, object }));
         if opened && now - last_opened > store::OPEN_TIME_GRANULARITY {
-            used.push(file.object);
+            just_opened.push(file.object);
         }
     }
-    if !used.is_empty() {
-        inner.index.opened(&used, now)?;
+    if !just_opened.is_empty() {
+        inner.index.opened(&just_opened, now)?;
     }
-    Ok(found)
+    Ok(locations)
 }

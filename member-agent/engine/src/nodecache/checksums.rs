@@ -31,7 +31,7 @@ impl Checksums {
         Ok(hasher.finish())
     }
 
-    /// Whether `data`, which consists of whole blocks from `offset` on, is right.
+    /// Whether `data`, which consists of whole blocks from `offset` on, matches the checksums.
     pub fn matches(&self, offset: u64, data: &[u8]) -> bool {
         if self.blocks.is_empty() {
             return Digest::of(data) == self.digest;
@@ -70,6 +70,7 @@ impl Hasher {
         Ok(())
     }
 
+    /// Returns the checksums. A file of one block gets no block checksums, because its digest is enough.
     pub fn finish(self) -> Checksums {
         let digest = Digest::from_bytes(*self.whole.finalize().as_bytes());
         Checksums { digest, blocks: if self.blocks.len() > 1 { self.blocks } else { Vec::new() } }

@@ -41,11 +41,13 @@ impl Default for Watermarks {
 }
 
 impl Tier {
+    /// The high watermark in bytes. The quota is divided first, so that the product cannot overflow.
     pub(super) fn high_bytes(&self) -> u64 {
         self.quota_bytes / 100 * u64::from(self.watermarks.high)
             + self.quota_bytes % 100 * u64::from(self.watermarks.high) / 100
     }
 
+    /// The low watermark in bytes. The quota is divided first, so that the product cannot overflow.
     pub(super) fn low_bytes(&self) -> u64 {
         self.quota_bytes / 100 * u64::from(self.watermarks.low)
             + self.quota_bytes % 100 * u64::from(self.watermarks.low) / 100

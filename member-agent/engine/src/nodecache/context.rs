@@ -29,6 +29,7 @@ pub(super) struct Sources {
 }
 
 impl Sources {
+    /// Collects the sources and fallbacks of a request, each with its deepest mount first.
     pub(super) fn of(request: &CacheRequest) -> Arc<Self> {
         let new = |mounts: &[OpenMount], may_change: bool, fallbacks: Vec<Arc<Self>>| {
             let root = request.root;
@@ -78,8 +79,8 @@ impl FetchContext {
     /// The preferred sources of a version.
     pub(super) fn mounts_of(&self, uid: &str, root: Root) -> Result<Arc<Sources>, EngineError> {
         let mounts = self.mounts();
-        let known = mounts.get(uid).ok_or_else(|| EngineError::NotPrepared { dataset: uid.to_owned() })?;
-        known
+        let prepared = mounts.get(uid).ok_or_else(|| EngineError::NotPrepared { dataset: uid.to_owned() })?;
+        prepared
             .iter()
             .find(|sources| sources.root == root)
             .cloned()
@@ -94,10 +95,10 @@ impl FetchContext {
     /// Resolves a root hash that may be an alias to the root of the prepared version.
     pub(super) fn resolve(&self, uid: &str, root: Root) -> Root {
         let mounts = self.mounts();
-        let known = || mounts.get(uid).into_iter().flatten();
-        let found = known()
+        let prepared = || mounts.get(uid).into_iter().flatten();
+        let found = prepared()
             .find(|sources| sources.root == root)
-            .or_else(|| known().find(|sources| sources.aliases.contains(&root)));
+            .or_else(|| prepared().find(|sources| sources.aliases.contains(&root)));
         found.map_or(root, |sources| sources.root)
     }
 

@@ -87,6 +87,8 @@ struct Progress {
 type Ended = Result<(String, u64, Result<Fetched, EngineError>), tokio::task::JoinError>;
 
 impl Progress {
+    /// Records how one file's fetch ended. A transient error is returned immediately, whereas the first permanent error
+    /// is saved for the end of the load.
     fn record(&mut self, ended: Option<Ended>) -> Result<(), EngineError> {
         match ended {
             None => Ok(()),
@@ -106,6 +108,8 @@ impl Progress {
         }
     }
 
+    /// Returns the result of the whole load. If files did not fit, also saves a message about them for the dataset's
+    /// status.
     async fn end(self, shared: &Arc<Shared>, key: String) -> Result<Loaded, EngineError> {
         let partial = self.without_space.first().map(|(path, _)| {
             let bytes: u64 = self.without_space.iter().map(|(_, bytes)| bytes).sum();
@@ -160,6 +164,7 @@ async fn list(shared: &Arc<Shared>, uid: &str, dataset: &str, mounts: &[OpenMoun
     Ok(())
 }
 
+/// Converts an entry of a source's listing to a file with its path in the dataset. `None` if the entry is not a file.
 fn listed(mount: &RelativePath, found: Found) -> Option<ListedFile> {
     let Entry::File(file) = found.entry else { return None };
     // A path that becomes too long below its mount cannot be in the manifest either.
@@ -176,11 +181,13 @@ struct Fetch {
 }
 
 impl Fetch {
+    /// Fetches the file, and returns its path and size together with the result.
     async fn run(self, sources: Arc<Sources>) -> (String, u64, Result<Fetched, EngineError>) {
         let result = self.fetch(&sources).await;
         (self.file.path, self.file.bytes, result)
     }
 
+    /// Downloads the whole file into the cache, unless it is already there or does not fit.
     async fn fetch(&self, sources: &Sources) -> Result<Fetched, EngineError> {
         if self.file.listed.is_none() && self.file.digest.is_none() {
             // Files without a digest were just looked up in a listing of the source, and this one was not in it.
@@ -218,6 +225,8 @@ pub(super) async fn begin(
     let origin = Box::new(Origin::find(&shared.fetch, dataset, of, file, sources).await?);
     let shared = shared.clone();
     blocking("load", move || {
+        // The closure runs only if no download is in progress. If it starts none, it leaves the reason in these
+        // variables: `tier` is set if the file is complete, and otherwise `origin` remains because there is no space.
         let mut origin = Some(origin);
         let mut tier = None;
         let partial = shared.partials.get_or(&object, || {
@@ -225,19 +234,18 @@ pub(super) async fn begin(
             if tier.is_some() {
                 return Ok(None);
             }
-            let Some(found) = origin.take() else { return Ok(None) };
-            let made = match shared.store.resume(&object, found.tag().as_deref()) {
+            let Some(file_origin) = origin.take() else { return Ok(None) };
+            let target = match shared.store.resume(&object, file_origin.tag().as_deref()) {
                 Some((reservation, file, resumed)) => Some((reservation, file, Some(resumed))),
-                None => {
-                    make_file(&shared, &object, found.file.bytes)?.map(|(reservation, file)| (reservation, file, None))
-                }
+                None => make_file(&shared, &object, file_origin.file.bytes)?
+                    .map(|(reservation, file)| (reservation, file, None)),
             };
-            Ok(match made {
+            Ok(match target {
                 Some((reservation, file, resumed)) => {
-                    Some(Partial::new(&shared.fetch, &shared.partials, *found, reservation, file, resumed))
+                    Some(Partial::new(&shared.fetch, &shared.partials, *file_origin, reservation, file, resumed))
                 }
                 None => {
-                    origin = Some(found);
+                    origin = Some(file_origin);
                     None
                 }
             })

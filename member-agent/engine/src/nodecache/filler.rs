@@ -36,13 +36,16 @@ impl Filling for Filler {
         self.orders.record_miss(&self.uid, &file.path, (offset, length), file.bytes);
         loop {
             let mismatches = partial.mismatches();
+            // Fail if this reader has received bytes of a download that later failed its verification.
             if self.served_after.get().is_some_and(|served_after| *served_after != mismatches) {
                 return Err(partial.origin.mismatch());
             }
             partial.fill_parallel(offset, length).await?;
+            // A read that reaches the end of a fully fetched file waits for the digest check.
             if file.digest.is_some() && offset.saturating_add(length) >= file.bytes && !partial.has_missing_parts() {
                 partial.fill_all().await?;
             }
+            // If a verification failed during this fill, the fetched bytes were discarded, so try again.
             if partial.mismatches() == mismatches && *self.served_after.get_or_init(|| mismatches) == mismatches {
                 return Ok(());
             }

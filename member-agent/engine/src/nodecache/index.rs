@@ -163,6 +163,7 @@ impl Unfinished {
     }
 }
 
+/// Returns a function that wraps an SQLite error with the name of the operation that failed.
 fn failed(op: &'static str) -> impl Fn(rusqlite::Error) -> EngineError {
     move |source| EngineError::Index { op, source }
 }
@@ -178,6 +179,7 @@ fn stored(number: u64) -> i64 {
 }
 
 impl Index {
+    /// Opens or creates the index. An index with another schema version is emptied.
     pub(super) fn open(file: &Path) -> Result<Self, EngineError> {
         let open = || {
             let connection = CheckedDatabase::open_or_reset(file, Durability::Later, "files are cached again")?;
@@ -199,6 +201,7 @@ impl Index {
         self.rows("list objects", "SELECT id, tier, bytes FROM objects")
     }
 
+    /// Runs a statement whose rows are the id, tier and size of objects.
     fn rows(&self, op: &'static str, sql: &str) -> Result<Vec<Object>, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare(sql)?;
@@ -280,11 +283,11 @@ impl Index {
                 )?
                 .query_row([key.as_str(), path], |row| {
                     let tier: Option<String> = row.get(9)?;
-                    let held = match tier {
+                    let cached = match tier {
                         Some(tier) => Some((tier, row.get(10)?)),
                         None => None,
                     };
-                    Ok((missing_of(row)?, held))
+                    Ok((missing_of(row)?, cached))
                 })
                 .optional()?;
             Ok(Openable { dataset, file })
@@ -308,7 +311,7 @@ impl Index {
 
     /// Marks objects as synced.
     pub(super) fn synced(&mut self, objects: &[Object]) -> Result<(), EngineError> {
-        let mut note = || {
+        let mut mark = || {
             let transaction = self.connection.transaction()?;
             {
                 let mut statement = transaction.prepare_cached("UPDATE objects SET synced = 1 WHERE id = ?1")?;
@@ -318,18 +321,18 @@ impl Index {
             }
             transaction.commit()
         };
-        note().map_err(failed("record synced objects"))
+        mark().map_err(failed("record synced objects"))
     }
 
     /// Updates the last open time of objects.
     pub(super) fn opened(&self, ids: &[String], now: i64) -> Result<(), EngineError> {
-        let checkpointed = self
+        let updated = self
             .connection
             .prepare_cached(
                 "UPDATE objects SET opened = ?2 WHERE id IN (SELECT value FROM json_each(?1)) AND +opened < ?2",
             )
             .and_then(|mut statement| statement.execute(params![serde_json::json!(ids).to_string(), now]));
-        checkpointed.map(drop).map_err(failed("note opening"))
+        updated.map(drop).map_err(failed("note opening"))
     }
 
     #[cfg(test)]
@@ -407,14 +410,14 @@ impl Index {
             return Ok(Some(totals.clone()));
         }
         let read = || {
-            let known: Option<(String, u64, bool)> = self
+            let dataset: Option<(String, u64, bool)> = self
                 .connection
                 .query_row("SELECT root, links, on_demand FROM datasets WHERE uid = ?1", [uid], |row| {
                     Ok((row.get(0)?, number(row, 1)?, row.get(2)?))
                 })
                 .optional()?;
-            let Some((root, links, on_demand)) = known else { return Ok(None) };
-            let sums = self.connection.query_row(
+            let Some((root, links, on_demand)) = dataset else { return Ok(None) };
+            let (total_files, total_bytes, cached_files, cached_bytes) = self.connection.query_row(
                 "SELECT COUNT(*), COALESCE(SUM(u.bytes), 0), COUNT(o.id),
                         COALESCE(SUM(CASE WHEN o.id IS NULL THEN 0 ELSE u.bytes END), 0)
                  FROM uses u LEFT JOIN objects o ON o.id = u.object
@@ -431,10 +434,11 @@ impl Index {
             Ok(Some(DatasetTotals {
                 root,
                 on_demand,
-                total_files: sums.0 + links,
-                total_bytes: sums.1,
-                cached_files: sums.2 + links,
-                cached_bytes: sums.3,
+                // Symbolic links have no contents to fetch, so they always count as cached files.
+                total_files: total_files + links,
+                total_bytes,
+                cached_files: cached_files + links,
+                cached_bytes,
                 by_tier,
             }))
         };

@@ -84,7 +84,8 @@ impl OpenObject {
         }
         let recorded = shared.store.lock().index.checksums(&object.id)?;
         let checksums = match recorded {
-            Some(it) if it.blocks.is_empty() && object.bytes > BLOCK_BYTES => {
+            // An earlier release recorded no block checksums, so compute them now.
+            Some(recorded) if recorded.blocks.is_empty() && object.bytes > BLOCK_BYTES => {
                 self.conclude(Checksums::of_file(file, object.bytes))?
             }
             recorded => recorded.map(Arc::new),
@@ -105,6 +106,7 @@ impl CheckedFile for OpenObject {
             return Ok(Bytes::new());
         }
         let checksums = self.checksums()?.ok_or_else(damaged)?;
+        // Checksums cover whole blocks, so read the blocks around the range and return only the range.
         let start = offset / BLOCK_BYTES * BLOCK_BYTES;
         let mut data = vec![0; (end.next_multiple_of(BLOCK_BYTES).min(self.object.bytes) - start) as usize];
         match self.file.read_exact_at(&mut data, start) {
@@ -149,16 +151,19 @@ async fn check(shared: &Arc<Shared>, object: Object, pause: fn(u64) -> Duration)
     blocking(OP, move || Ok(Some(open.conclude(found)?.is_some()))).await
 }
 
+/// Examines the next page of objects after the id `after`. Returns the page's last id and the objects that are due, or
+/// `None` at the end.
 async fn page(shared: &Arc<Shared>, due: &Due, after: String) -> Result<Option<(String, Vec<Object>)>, EngineError> {
     let due = due.clone();
     with_index(shared, OP, move |inner| inner.index.due_for_check(&due, &after, PAGE)).await
 }
 
-/// See [`crate::Engine::verify`].
+/// Verifies all cached files of a dataset and stores the result, unless that was already done for `request`. Implements
+/// [`crate::Engine::verify`].
 pub(super) async fn verify(shared: &Arc<Shared>, uid: &str, request: &str) -> Result<(), EngineError> {
     let due = Due::OfDataset(uid.to_owned());
-    let own = uid.to_owned();
-    let last = with_index(shared, OP, move |inner| inner.index.verification(&own)).await?;
+    let owned_uid = uid.to_owned();
+    let last = with_index(shared, OP, move |inner| inner.index.verification(&owned_uid)).await?;
     if last.is_some_and(|last| last.request == request) {
         return Ok(());
     }
@@ -193,6 +198,7 @@ pub(super) async fn keep_checking(cache: Weak<Shared>, interval: Duration) {
     }
 }
 
+/// Verifies, at the background rate, all objects that have not been verified for `interval`.
 async fn check_due(shared: &Arc<Shared>, interval: Duration) -> Result<(), EngineError> {
     let pause = |bytes: u64| {
         let for_bytes = Duration::from_secs(bytes) / BACKGROUND_BYTES_PER_SECOND;

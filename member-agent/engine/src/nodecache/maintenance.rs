@@ -58,6 +58,7 @@ pub(super) async fn end(shared: &Shared) {
     }
 }
 
+/// Runs one round of maintenance: checkpoints partial files, saves access orders and evicts from full tiers.
 fn round(shared: &Shared) -> Result<(), EngineError> {
     checkpoint(shared)?;
     super::pattern_prefetch::write(shared)?;
@@ -72,16 +73,16 @@ pub(super) fn checkpoint(shared: &Shared) -> Result<(), EngineError> {
     if files.is_empty() {
         return Ok(());
     }
-    let lost = shared.store.sync_tiers_of(&files);
-    let synced = |file: &Unfinished| !lost.contains(&file.tier);
+    let unsynced_tiers = shared.store.sync_tiers_of(&files);
+    let synced = |file: &Unfinished| !unsynced_tiers.contains(&file.tier);
     // Do this before locking the store, because downloads take these two locks in the opposite order.
     open.iter().filter(|object| !synced(&object.file)).for_each(|object| object.retry_checkpoint());
     {
         let mut inner = shared.store.lock();
-        let mut good: Vec<&Unfinished> =
+        let mut durable: Vec<&Unfinished> =
             open.iter().filter(|object| synced(&object.file) && object.is_valid()).map(|object| &object.file).collect();
-        good.extend(suspended.iter().filter(|file| synced(file) && inner.mark_checkpointed(file)));
-        inner.index.write_checkpoints(&good)?;
+        durable.extend(suspended.iter().filter(|file| synced(file) && inner.mark_checkpointed(file)));
+        inner.index.write_checkpoints(&durable)?;
     }
     // Drop the downloads while the store is unlocked: dropping the last reference suspends a download, which locks the
     // store.

@@ -17,7 +17,8 @@ use super::open::{OpenedObject, open_as, open_complete};
 use super::state::Shared;
 use crate::engine::{Contents, EngineError, OpenFile};
 
-/// See [`crate::Engine::open_object`].
+/// Opens a file of a dataset's main version if it has the contents of the bucket's object with this size and tag.
+/// Implements [`crate::Engine::open_object`].
 pub(super) async fn open(
     shared: &Arc<Shared>,
     uid: &str,
@@ -45,16 +46,18 @@ pub(super) async fn open(
     blocking("open", move || Ok(has_tag(&shared, &object, &open, &tag)?.then_some(open))).await
 }
 
+/// Whether a complete cached file has the contents that `tag` identifies. If `tag` looks like an MD5 and the recorded
+/// tag does not, the file's MD5 is computed and recorded.
 fn has_tag(shared: &Shared, object: &str, open: &OpenFile, tag: &str) -> Result<bool, EngineError> {
-    let known = shared.store.lock().index.tag_of(object)?;
+    let recorded = shared.store.lock().index.tag_of(object)?;
     let Contents::Complete(file) = &open.contents else { return Ok(false) };
-    if !could_be_md5(tag) || known.as_deref().is_some_and(could_be_md5) {
-        return Ok(known.as_deref() == Some(tag));
+    if !could_be_md5(tag) || recorded.as_deref().is_some_and(could_be_md5) {
+        return Ok(recorded.as_deref() == Some(tag));
     }
     let failed = |source| EngineError::Io { op: "read", file: object.to_owned(), source };
-    let own = md5_tag(file, open.size).map_err(failed)?;
-    shared.store.lock().index.set_tag(object, &own)?;
-    Ok(own == tag)
+    let computed = md5_tag(file, open.size).map_err(failed)?;
+    shared.store.lock().index.set_tag(object, &computed)?;
+    Ok(computed == tag)
 }
 
 /// Whether the ETag in a tag (`ETAG-SIZE`) has the form of an MD5 digest. The ETag of a multipart upload does not,

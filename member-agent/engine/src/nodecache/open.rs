@@ -24,6 +24,7 @@ pub(super) struct OpenedObject {
     pub file: OpenFile,
 }
 
+/// Opens a file for a reader, and prefetches the files that follow it in the dataset's access order.
 pub(super) async fn open(
     shared: &Arc<Shared>,
     uid: &str,
@@ -43,19 +44,20 @@ pub(super) async fn open_for_peer(
     open_as(shared, uid, root, path, false).await
 }
 
-/// Opens a file. `reads` is true for real readers, whose access order is recorded.
+/// Opens a file, and starts its download if it is not cached. `is_reader` is false for a peer's request, which neither
+/// triggers prefetching nor counts as a hit or miss.
 pub(super) async fn open_as(
     shared: &Arc<Shared>,
     uid: &str,
     root: Root,
     path: &RelativePath,
-    reads: bool,
+    is_reader: bool,
 ) -> Result<OpenedObject, EngineError> {
     let root = shared.fetch.resolve(uid, root);
     // Most opens are of complete files, which need only one blocking call.
     let (dataset, file) = match lookup(shared, uid, root, path).await? {
         Lookup::Open(object, open) => {
-            if reads {
+            if is_reader {
                 pattern_prefetch::opened(shared, uid, root, path.as_str(), false);
             }
             return Ok(OpenedObject { object, tag: None, file: open });
@@ -65,7 +67,7 @@ pub(super) async fn open_as(
     let size = file.bytes;
     let mounts = shared.fetch.mounts_of(uid, root)?;
     let object = file.object.clone();
-    if reads {
+    if is_reader {
         pattern_prefetch::opened(shared, uid, root, path.as_str(), !shared.partials.has(&object));
     }
     let of = DatasetVersion { uid: uid.to_owned(), root };
@@ -140,6 +142,8 @@ async fn lookup(shared: &Arc<Shared>, uid: &str, root: Root, path: &RelativePath
     blocking("open", move || lookup_blocking(&shared, &uid, root, &path)).await
 }
 
+/// Looks up a path in the index, and opens its file if it is complete and intact. Otherwise returns what is needed to
+/// fetch it.
 fn lookup_blocking(shared: &Arc<Shared>, uid: &str, root: Root, path: &str) -> Result<Lookup, EngineError> {
     let openable = shared.store.lock().index.openable(uid, root, path)?;
     match openable.file {

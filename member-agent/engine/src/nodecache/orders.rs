@@ -20,8 +20,8 @@ impl AccessOrders {
 
     /// Updates a dataset's order for a newly prepared version, loading it from the index if needed.
     pub(super) fn prepared(&self, uid: &str, index: &Index) -> Result<(), EngineError> {
-        let known = self.all().remove(uid);
-        let mut order = match known {
+        let in_memory = self.all().remove(uid);
+        let mut order = match in_memory {
             Some(order) => order,
             None => index.order(uid)?.map(|text| AccessOrder::read(&text)).unwrap_or_default(),
         };
@@ -31,9 +31,9 @@ impl AccessOrders {
     }
 
     /// Records a cache miss.
-    pub(super) fn record_miss(&self, uid: &str, path: &str, range: (u64, u64), size: u64) {
+    pub(super) fn record_miss(&self, uid: &str, path: &str, (offset, length): (u64, u64), size: u64) {
         if let Some(order) = self.all().get_mut(uid) {
-            order.record_miss(path, range.0, range.1, size);
+            order.record_miss(path, offset, length, size);
         }
     }
 }

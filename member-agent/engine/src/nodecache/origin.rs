@@ -53,6 +53,7 @@ struct Deliveries {
     avoided: Vec<Arc<dyn Reader>>,
 }
 
+/// Whether the backend of `place` is one of `backends`, compared by identity.
 fn contains(backends: &[Arc<dyn Reader>], place: &Place) -> bool {
     backends.iter().any(|backend| Arc::ptr_eq(backend, &place.backend))
 }
@@ -124,6 +125,7 @@ impl Origin {
         Ok(origin)
     }
 
+    /// Looks up the file's current size, time and tag at a place. A missing file counts as a changed source.
     async fn stat(&self, place: &Place) -> Result<ListedFile, EngineError> {
         match place.backend.stat(&place.path).await {
             Ok(Found { entry: Entry::File(found), tag, .. }) => {
@@ -143,6 +145,8 @@ impl Origin {
         place.tag.get_or_try_init(|| self.matching_tag(place)).await.map(Some)
     }
 
+    /// Returns the file's current tag at a place, if that version has the contents in the manifest. Reads the whole
+    /// file to compare digests if size and time cannot decide.
     async fn matching_tag(&self, place: &Place) -> Result<Tag, EngineError> {
         let found = self.stat(place).await?;
         let tag = Tag(found.tag);
@@ -220,6 +224,7 @@ impl Origin {
         self.deliveries.locked()
     }
 
+    /// Counts the bytes that were read from the source version `tag`, for `proven_tag`.
     fn record_delivery(&self, tag: Option<&Tag>, data: &Bytes) {
         if let Some(tag) = tag {
             *self.deliveries().bytes_by_tag.entry(tag.0.clone()).or_default() += data.len() as u64;
@@ -234,23 +239,25 @@ impl Origin {
     /// data is no longer among them, it comes first. That happens after a rotation of keys, or when the version is no
     /// longer held.
     fn places(&self) -> Vec<(Arc<Place>, Arc<Health>)> {
-        let held =
+        let alternatives =
             self.context.upgrade().map(|context| context.alternatives(&self.of.uid, self.of.root)).unwrap_or_default();
         // A file without a digest is identified by its tag, which is valid only at its own source, so it has no
         // fallbacks.
         let fallbacks = if self.file.digest.is_some() { usize::MAX } else { 0 };
-        let all = held
+        let all = alternatives
             .iter()
             .flat_map(|alternative| std::iter::once(alternative).chain(alternative.fallbacks.iter().take(fallbacks)));
         let mut known = self.known_places();
         let mut places = Vec::<(Arc<Place>, Arc<Health>)>::new();
-        for found in all.filter_map(|sources| Place::find(sources, &self.file.path)) {
-            if !places.iter().any(|(place, _)| place.has_backend_of(&found)) {
-                let health = found.health.clone();
-                let same = known.iter().find(|place| place.has_backend_of(&found)).cloned();
-                places.push((same.unwrap_or_else(|| Arc::new(found)), health));
+        for candidate in all.filter_map(|sources| Place::find(sources, &self.file.path)) {
+            if !places.iter().any(|(place, _)| place.has_backend_of(&candidate)) {
+                let health = candidate.health.clone();
+                // Reuse a known place, because it remembers the source version that is being read.
+                let same = known.iter().find(|place| place.has_backend_of(&candidate)).cloned();
+                places.push((same.unwrap_or_else(|| Arc::new(candidate)), health));
             }
         }
+        // Remember the place that last delivered data, followed by the current places.
         known.truncate(1);
         if let Some(last) = known.first().cloned() {
             known.extend(places.iter().map(|(place, _)| place).filter(|place| !place.has_backend_of(&last)).cloned());
@@ -265,6 +272,7 @@ impl Origin {
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         let mut places = self.places();
         let avoided = self.deliveries().avoided.clone();
+        // Skip the places that delivered wrong data, unless no other is left.
         if places.iter().any(|(place, _)| !contains(&avoided, place)) {
             places.retain(|(place, _)| !contains(&avoided, place));
         }
@@ -322,6 +330,8 @@ impl Origin {
         Ok((place, data))
     }
 
+    /// Reads a range at one place. If the file's version at the source is still unknown, fetches the whole file and
+    /// checks its size and time against the manifest.
     async fn read_from(&self, place: &Place, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         if !self.unseen {
             let tag = self.tag_at(place).await?;
@@ -340,6 +350,7 @@ impl Origin {
         }
     }
 
+    /// Converts an error of the source's backend to an engine error.
     fn of_source(&self, error: TransferError) -> EngineError {
         // The requested version no longer exists, so retrying cannot help.
         if matches!(error, TransferError::Changed { .. }) {

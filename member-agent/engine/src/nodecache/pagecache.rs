@@ -97,6 +97,7 @@ pub(super) fn prefetch(file: &File, bytes: u64, budget: &Budget) -> io::Result<u
     Ok(at)
 }
 
+/// Reads at an offset, and retries if a signal interrupts the call.
 fn read_some(file: &File, piece: &mut [u8], at: u64) -> io::Result<usize> {
     loop {
         match file.read_at(piece, at) {
@@ -123,8 +124,8 @@ fn cgroup_headroom(groups: &str, text: &impl Fn(&Path) -> Option<String>) -> Opt
         let number = |file: &str| text(&group.join(file))?.trim().parse::<u64>().ok();
         if let (Some(limit), Some(used)) = (number("memory.max"), number("memory.current")) {
             let stat = text(&group.join("memory.stat")).unwrap_or_default();
-            let files = stat.lines().find_map(|line| line.strip_prefix("file ")?.trim().parse::<u64>().ok());
-            let room = limit.saturating_sub(used.saturating_sub(files.unwrap_or(0)));
+            let file_cache = stat.lines().find_map(|line| line.strip_prefix("file ")?.trim().parse::<u64>().ok());
+            let room = limit.saturating_sub(used.saturating_sub(file_cache.unwrap_or(0)));
             min = Some(min.unwrap_or(u64::MAX).min(room));
         }
         if !group.pop() {

@@ -262,11 +262,15 @@ impl Partial {
         self.fill_range(offset, length, false).await
     }
 
+    /// Waits until a range is in the file, and fetches its missing parts with up to `PARALLEL_RANGES` concurrent
+    /// requests.
     pub(super) async fn fill_parallel(self: &Arc<Self>, offset: u64, length: u64) -> Result<(), EngineError> {
-        let useful = usize::try_from(length.div_ceil(RANGE_BYTES)).unwrap_or(usize::MAX).clamp(1, PARALLEL_RANGES);
-        futures::future::try_join_all((0..useful).map(|_| self.fill_range(offset, length, false))).await.map(drop)
+        let workers = usize::try_from(length.div_ceil(RANGE_BYTES)).unwrap_or(usize::MAX).clamp(1, PARALLEL_RANGES);
+        futures::future::try_join_all((0..workers).map(|_| self.fill_range(offset, length, false))).await.map(drop)
     }
 
+    /// Fetches the missing parts of a range, one claim at a time, and waits for the parts that other tasks have
+    /// claimed. With `source_only`, no peer is asked.
     async fn fill_range(self: &Arc<Self>, offset: u64, length: u64, source_only: bool) -> Result<(), EngineError> {
         let refused = self.parts().refused;
         let last = offset.saturating_add(length).min(self.origin.file.bytes);
@@ -287,6 +291,8 @@ impl Partial {
         }
     }
 
+    /// Decides what a caller that needs the parts `wanted` does next, and claims parts if it is to fetch. `refused` is
+    /// the count of final verification failures when the caller started.
     fn step(self: &Arc<Self>, wanted: &Range<usize>, refused: u32) -> Step {
         let mut parts = self.parts();
         if parts.complete {
@@ -310,9 +316,11 @@ impl Partial {
         }
         let within = wanted.start.min(parts.parts.len())..wanted.end.min(parts.parts.len());
         let Some(first) = within.clone().find(|at| parts.parts[*at] == Part::Missing) else {
-            let there = within.into_iter().all(|at| parts.parts[at] == Part::Present);
-            return if there { Step::Done } else { Step::Wait };
+            let all_present = within.into_iter().all(|at| parts.parts[at] == Part::Present);
+            return if all_present { Step::Done } else { Step::Wait };
         };
+        // Claim consecutive missing parts. Stop at the end of the range that one node owns, so that one peer can serve
+        // the request.
         let same_owner = usize::try_from(range_end(first as u64 * PART_BYTES) / PART_BYTES).unwrap_or(usize::MAX);
         let max = within.end.min(first + RANGE_PARTS).min(same_owner);
         let end = (first..max).find(|at| parts.parts[*at] != Part::Missing).unwrap_or(max);
@@ -324,6 +332,8 @@ impl Partial {
         self.reservation.locked()
     }
 
+    /// Fetches the claimed parts from a peer or the source, and writes them to the file. If the file then has all its
+    /// parts, starts its verification.
     async fn fetch(
         self: &Arc<Self>,
         mut claim: Claim,
@@ -396,12 +406,12 @@ impl Partial {
         }
         let range = self.origin.shared(start, length)?;
         let permit = context.asked.clone().acquire_owned().await.ok()?;
-        let given = peers.read(&range).await?;
-        if given.data.len() as u64 == length {
-            return Some((given, permit));
+        let response = peers.read(&range).await?;
+        if response.data.len() as u64 == length {
+            return Some((response, permit));
         }
-        tracing::warn!(node = given.node, path = self.origin.file.path, "a node returned too few bytes");
-        peers.distrust(&given.node);
+        tracing::warn!(node = response.node, path = self.origin.file.path, "a node returned too few bytes");
+        peers.distrust(&response.node);
         None
     }
 
@@ -637,11 +647,11 @@ impl Partials {
 
     /// The object, tier and fetched bytes of each download.
     pub(super) fn present_bytes(&self) -> Vec<PartialBytes> {
-        let of = |partial: &Arc<Partial>| PartialBytes {
+        let to_partial_bytes = |partial: &Arc<Partial>| PartialBytes {
             object: partial.object().to_owned(),
             tier: partial.place.0.clone(),
             bytes: partial.present_bytes(),
         };
-        self.all().iter().map(of).collect()
+        self.all().iter().map(to_partial_bytes).collect()
     }
 }

@@ -27,8 +27,8 @@ pub(super) const PARTS: u32 = 16;
 
 /// Writes the orders that have changed.
 pub(super) fn write(shared: &Shared) -> Result<(), EngineError> {
-    let of = |(uid, order): (&String, &mut AccessOrder)| Some((uid.clone(), order.write()?));
-    let changed: Vec<(String, String)> = shared.orders.all().iter_mut().filter_map(of).collect();
+    let serialize_if_changed = |(uid, order): (&String, &mut AccessOrder)| Some((uid.clone(), order.write()?));
+    let changed: Vec<(String, String)> = shared.orders.all().iter_mut().filter_map(serialize_if_changed).collect();
     for (uid, text) in changed {
         shared.store.lock().index.store_order(&uid, &text)?;
     }
@@ -54,6 +54,7 @@ pub(super) fn everything(shared: &Arc<Shared>, uid: &str, root: Root) {
     fetch(shared, uid, root, all);
 }
 
+/// Prefetches the recorded accesses in a background task, which ends early if the engine is stopped.
 fn fetch(shared: &Arc<Shared>, uid: &str, root: Root, accesses: Vec<Access>) {
     if accesses.is_empty() {
         return;
@@ -62,24 +63,26 @@ fn fetch(shared: &Arc<Shared>, uid: &str, root: Root, accesses: Vec<Access>) {
     let uid = uid.to_owned();
     let mut stopped = shared.stopped.subscribe();
     fluvial_runtime::spawn(async move {
-        let one = |access: Access| {
+        let prefetch = |access: Access| {
             let shared = &shared;
             let uid = &uid;
             async move {
                 // A failed prefetch is harmless: a real read retries and gets the error.
-                if let Err(error) = one(shared, uid, root, &access).await {
+                if let Err(error) = prefetch_access(shared, uid, root, &access).await {
                     tracing::debug!(error = &error as &dyn std::error::Error, path = access.path, "not replayed");
                 }
             }
         };
         tokio::select! {
             _ = stopped.wait_for(|stopped| *stopped) => {}
-            () = futures::stream::iter(accesses).for_each_concurrent(CONCURRENT_FILES, one) => {}
+            () = futures::stream::iter(accesses).for_each_concurrent(CONCURRENT_FILES, prefetch) => {}
         }
     });
 }
 
-async fn one(shared: &Arc<Shared>, uid: &str, root: Root, access: &Access) -> Result<(), EngineError> {
+/// Fetches the recorded ranges of one file, unless the file is cached, is not in the version or does not fit without
+/// eviction.
+async fn prefetch_access(shared: &Arc<Shared>, uid: &str, root: Root, access: &Access) -> Result<(), EngineError> {
     if RelativePath::parse(&access.path).is_err() {
         return Ok(());
     }

@@ -229,14 +229,16 @@ impl Run {
         .await
     }
 
+    /// Loads one file, and returns its size together with the outcome.
     async fn file(&self, file: Missing, tier: Option<String>) -> (u64, Result<Ended, EngineError>) {
         let bytes = file.bytes;
         (bytes, self.fetch_file(file, tier).await)
     }
 
-    async fn fetch_file(&self, file: Missing, held: Option<String>) -> Result<Ended, EngineError> {
+    /// Downloads a file unless `cached_in` names its tier, and reads it into the page cache if the load asks for that.
+    async fn fetch_file(&self, file: Missing, cached_in: Option<String>) -> Result<Ended, EngineError> {
         let mut object = Object { id: file.object.clone(), tier: String::new(), bytes: file.bytes };
-        match held {
+        match cached_in {
             Some(tier) => object.tier = tier,
             None => {
                 let path = file.path.clone();
@@ -269,6 +271,7 @@ impl Run {
         .await
     }
 
+    /// Remembers a download, so that its fetched parts count as progress. Forgets the downloads that have ended.
     fn track(&self, partial: &Arc<Partial>) {
         let mut all = self.in_flight.locked();
         all.retain(|known| known.strong_count() > 0);

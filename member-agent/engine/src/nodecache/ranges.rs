@@ -18,9 +18,9 @@ impl PathRanges {
             return Self(std::iter::once(String::new()..char::MAX.to_string().repeat(64)).collect());
         }
         // `0` is the character after `/`, so the range from `PATH/` to `PATH0` holds exactly the paths below `PATH`.
-        let of =
+        let ranges_of =
             |path: &RelativePath| [path.to_string()..successor(path.as_str()), format!("{path}/")..format!("{path}0")];
-        let mut ranges: Vec<_> = paths.iter().flat_map(of).collect();
+        let mut ranges: Vec<_> = paths.iter().flat_map(ranges_of).collect();
         ranges.sort_by(|a, b| a.start.cmp(&b.start));
         ranges.dedup_by(|inner, outer| inner.end <= outer.end);
         Self(ranges.into())

@@ -31,14 +31,15 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
     }
     let OpenedObject { tag: known_tag, file: OpenFile { size, contents, checked, lease }, .. } =
         open_for_peer(shared, &uid, root, &path).await?;
-    if let (Some(asked), Some(known)) = (&tag, &known_tag)
-        && asked != known
+    if let (Some(requested_tag), Some(known)) = (&tag, &known_tag)
+        && requested_tag != known
     {
         let dataset = uid;
         let path = path.to_string();
         return Err(EngineError::SourceDiffers { dataset, path, why: "the nodes have different versions of it" });
     }
     let length = length.min(size.saturating_sub(offset));
+    // Hashes cover whole parts, so a range must end at a part boundary or at the end of the file.
     if offset + length < size && !length.is_multiple_of(PART_BYTES) {
         return Err(damaged(&path));
     }
@@ -68,6 +69,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
     }
 }
 
+/// The number of the part that contains the byte at `offset`.
 fn first_part(offset: u64) -> usize {
     usize::try_from(offset / PART_BYTES).unwrap_or(usize::MAX)
 }
@@ -84,6 +86,6 @@ fn read_checked(
     let mut data = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
     let read = file.read_exact_at(&mut data, offset);
     read.map_err(|source| EngineError::Io { op: "share", file: path.to_string(), source })?;
-    let right = parts.zip(hashes_of(&data)).all(|(part, found)| hash(part) == Some(found));
-    if right { Ok(data.into()) } else { Err(damaged(path)) }
+    let is_intact = parts.zip(hashes_of(&data)).all(|(part, found)| hash(part) == Some(found));
+    if is_intact { Ok(data.into()) } else { Err(damaged(path)) }
 }

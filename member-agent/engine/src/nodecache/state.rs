@@ -47,6 +47,7 @@ pub(super) struct ByBlocks;
 
 impl Weighter<String, Arc<Checksums>> for ByBlocks {
     fn weight(&self, _: &String, checksums: &Arc<Checksums>) -> u64 {
+        // Four bytes for each block's checksum, plus an estimate for the entry itself.
         256 + 4 * checksums.blocks.len() as u64
     }
 }

@@ -94,6 +94,7 @@ pub(super) struct Lease {
     id: String,
 }
 
+/// Returns a function that wraps an I/O error with the operation and the file that it concerns.
 fn failed(op: &'static str, file: &Path) -> impl FnOnce(io::Error) -> EngineError {
     let file = file.display().to_string();
     move |source| EngineError::Io { op, file, source }
@@ -105,6 +106,7 @@ pub(super) fn now() -> i64 {
     i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX)
 }
 
+/// The name by which the index refers to a tier: the path of its directory.
 fn key(tier: &Tier) -> String {
     tier.dir.display().to_string()
 }
@@ -221,9 +223,8 @@ impl Store {
     /// The error of a tier that is currently skipped, if any.
     pub(super) fn tier_failure(&self, op: &'static str) -> Option<EngineError> {
         let inner = self.lock();
-        let found = inner.tier_failure.iter().enumerate().find(|(_, error)| is_backing_off(error))?;
-        let tier = found.0;
-        let (_, why) = found.1.as_ref()?;
+        let (tier, failure) = inner.tier_failure.iter().enumerate().find(|(_, error)| is_backing_off(error))?;
+        let (_, why) = failure.as_ref()?;
         Some(EngineError::TierFailed { op, tier: key(&self.tiers[tier]), why: why.clone() })
     }
 
@@ -272,6 +273,7 @@ impl Store {
         self.leased(&mut self.lock(), id)
     }
 
+    /// Like `lease`, for a caller that already holds the store's lock.
     fn leased(self: &Arc<Self>, inner: &mut Inner, id: &str) -> Lease {
         *inner.open.entry(id.to_owned()).or_default() += 1;
         Lease { store: self.clone(), id: id.to_owned() }
@@ -289,6 +291,7 @@ impl Store {
         self.remove(&mut inner, std::slice::from_ref(object))
     }
 
+    /// Logs a warning for each dataset that uses a damaged object, and notifies the watchers of the damage counts.
     fn report_damage(&self, inner: &Inner, object: &Object, why: &str) -> Result<(), EngineError> {
         for Use { uid, dataset, path } in inner.index.uses(&object.id)? {
             tracing::warn!(
@@ -328,8 +331,9 @@ impl Store {
             inner.synced_at = Instant::now();
             std::mem::take(&mut inner.unsynced)
         };
-        let lost = self.sync_tiers(|_| true);
-        let (lost, synced): (Vec<_>, Vec<_>) = objects.into_iter().partition(|object| lost.contains(&object.tier));
+        let failed_tiers = self.sync_tiers(|_| true);
+        let (lost, synced): (Vec<_>, Vec<_>) =
+            objects.into_iter().partition(|object| failed_tiers.contains(&object.tier));
         let mut inner = self.lock();
         inner.index.forget(&lost)?;
         if let Err(error) = self.remove(&mut inner, &lost) {
@@ -367,6 +371,8 @@ impl Store {
         })
     }
 
+    /// Sums the capacity and usage of the tiers for each medium. `used` returns the bytes in the tier with a given
+    /// number.
     fn by_medium(&self, used: impl Fn(usize) -> u64) -> Vec<MediumUsage> {
         let mut media: Vec<MediumUsage> = Vec::new();
         for (number, tier) in self.tiers.iter().enumerate() {
@@ -427,16 +433,16 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
     if unsynced.is_empty() {
         return Ok(());
     }
-    let mut right = Vec::new();
+    let mut intact = Vec::new();
     let mut lost = Vec::new();
     for (object, digest) in unsynced {
         let file = tiers.iter().find(|tier| key(tier) == object.tier).map(|tier| object_path(&tier.dir, &object.id));
-        let found = file.and_then(|file| fs::File::open(file).ok()).and_then(|file| {
-            let long = file.metadata().is_ok_and(|found| found.len() == object.bytes);
-            long.then(|| Checksums::of_file(&file, object.bytes).ok()).flatten().map(|found| found.digest)
+        let actual_digest = file.and_then(|file| fs::File::open(file).ok()).and_then(|file| {
+            let has_size = file.metadata().is_ok_and(|metadata| metadata.len() == object.bytes);
+            has_size.then(|| Checksums::of_file(&file, object.bytes).ok()).flatten().map(|checksums| checksums.digest)
         });
-        if found == Some(digest) {
-            right.push(object);
+        if actual_digest == Some(digest) {
+            intact.push(object);
         } else {
             tracing::warn!(object = object.id, "cached file did not reach the disk; it will be fetched again");
             lost.push(object);
@@ -446,30 +452,31 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
         sync_tier(tier).map_err(failed("sync", &tier.dir))?;
     }
     index.forget(&lost)?;
-    index.synced(&right)
+    index.synced(&intact)
 }
 
 /// Recovers the previous run's partial files that fit, and discards the rest.
 fn recover_suspended(index: &Index, tiers: &[Tier], used: &[u64]) -> Result<VecDeque<Suspended>, EngineError> {
-    let mut found = VecDeque::new();
+    let mut recovered = VecDeque::new();
     let mut taken = used.to_vec();
     for file in index.unfinished()? {
         let tier = tiers.iter().position(|tier| key(tier) == file.tier);
-        let there = tier.filter(|tier| {
-            let long = fs::metadata(tiers[*tier].dir.join(UNFINISHED).join(&file.file)).map(|found| found.len());
-            long.is_ok_and(|bytes| bytes == file.bytes)
+        let usable_tier = tier.filter(|tier| {
+            let length =
+                fs::metadata(tiers[*tier].dir.join(UNFINISHED).join(&file.file)).map(|metadata| metadata.len());
+            length.is_ok_and(|bytes| bytes == file.bytes)
                 && taken[*tier].saturating_add(file.bytes) <= tiers[*tier].quota_bytes
         });
         let wanted = index.is_used(&file.object)? && index.tier_of(&file.object)?.is_none();
-        match there {
-            Some(tier) if wanted && found.len() < MAX_SUSPENDED => {
+        match usable_tier {
+            Some(tier) if wanted && recovered.len() < MAX_SUSPENDED => {
                 taken[tier] += file.bytes;
-                found.push_back(Suspended { file, from: Provenance::earlier(), tier, checkpointed: true });
+                recovered.push_back(Suspended { file, from: Provenance::earlier(), tier, checkpointed: true });
             }
             _ => index.forget_unfinished(&file.object, &file.file)?,
         }
     }
-    Ok(found)
+    Ok(recovered)
 }
 
 /// Syncs a tier's file system.
@@ -477,6 +484,7 @@ fn sync_tier(tier: &Tier) -> io::Result<()> {
     nix::unistd::syncfs(fs::File::open(&tier.dir)?).map_err(io::Error::from)
 }
 
+/// Lists a directory. A missing directory counts as empty.
 fn entries(dir: &Path) -> Result<Vec<fs::DirEntry>, EngineError> {
     match fs::read_dir(dir) {
         Ok(entries) => entries.collect::<Result<Vec<_>, _>>().map_err(failed("list", dir)),
@@ -547,13 +555,13 @@ pub(super) fn partial_files(inner: &Inner, open: Vec<PartialBytes>) -> Result<Ve
 
 /// A dataset's cached totals, including partial files, accurate to one part.
 pub(super) fn totals(inner: &Inner, uid: &str, open: Vec<PartialBytes>) -> Result<Option<DatasetTotals>, EngineError> {
-    let Some(mut held) = inner.index.totals(uid)? else { return Ok(None) };
+    let Some(mut totals) = inner.index.totals(uid)? else { return Ok(None) };
     for PartialBytes { object, tier, bytes } in partial_files(inner, open)? {
         let uses = inner.index.uses_of(uid, &object)?;
         if uses > 0 {
-            held.cached_bytes += bytes * uses;
-            held.by_tier.push((tier, bytes));
+            totals.cached_bytes += bytes * uses;
+            totals.by_tier.push((tier, bytes));
         }
     }
-    Ok(Some(held))
+    Ok(Some(totals))
 }

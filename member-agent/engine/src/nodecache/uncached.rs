@@ -59,6 +59,7 @@ struct Piece {
 }
 
 impl Inner {
+    /// Reads a range from the source, within the engine's memory limit.
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         let _permit = self.shared.fetch.acquire(length).await?;
         let data = self.origin.read(offset, length).await?;
@@ -66,10 +67,12 @@ impl Inner {
         Ok(data)
     }
 
+    /// The size of a piece in bytes. Only the file's last piece can be shorter than `PIECE`.
     fn length(&self, piece: &Piece) -> u64 {
         PIECE.min(self.origin.file.bytes - piece.number * PIECE)
     }
 
+    /// Returns the contents of a piece, and fetches them on first use.
     async fn piece<'a>(&self, piece: &'a Piece) -> Result<&'a Bytes, EngineError> {
         piece.contents.get_or_try_init(|| self.read(piece.number * PIECE, self.length(piece))).await
     }
@@ -88,9 +91,9 @@ impl Direct {
     /// Records a read up to `end`, and returns whether the access is sequential.
     fn record_read(&self, offset: u64, end: u64) -> bool {
         let expected = self.expected.swap(end, Ordering::Relaxed);
-        let on = offset <= expected.saturating_add(MAX_SEQUENTIAL_GAP)
+        let is_near = offset <= expected.saturating_add(MAX_SEQUENTIAL_GAP)
             && offset.saturating_add(MAX_SEQUENTIAL_GAP) >= expected;
-        if !on {
+        if !is_near {
             self.row.store(0, Ordering::Relaxed);
             *self.window() = Window::default();
             return false;
@@ -157,14 +160,15 @@ impl UncachedFile for Direct {
         if length == 0 {
             return Ok(Bytes::new());
         }
-        let border = PIECE - offset % PIECE;
-        if length > border && length <= PIECE {
-            let first = self.read(offset, border).await?;
-            let second = self.read(offset + border, length - border).await?;
+        let left_in_piece = PIECE - offset % PIECE;
+        // Split a read that spans two pieces, so that both halves can be served from the buffers.
+        if length > left_in_piece && length <= PIECE {
+            let first = self.read(offset, left_in_piece).await?;
+            let second = self.read(offset + left_in_piece, length - left_in_piece).await?;
             return Ok([first, second].concat().into());
         }
         if self.record_read(offset, offset + length)
-            && length <= border
+            && length <= left_in_piece
             && let Some(piece) = self.piece_at(offset)
         {
             let contents = self.inner.piece(&piece).await?;

@@ -8,7 +8,8 @@ use super::state::Shared;
 use super::{pattern_prefetch, store};
 use crate::engine::{CacheRequest, EngineError, Fallback};
 
-/// See [`crate::Engine::prepare_versions`].
+/// Sets the versions that the cache holds for a dataset, and removes the files that none of them uses. Implements
+/// [`crate::Engine::prepare_versions`].
 pub(super) fn prepare(
     shared: &Shared,
     main: &CacheRequest,
@@ -19,6 +20,8 @@ pub(super) fn prepare(
     let mut requests: Vec<CacheRequest> = std::iter::once(main).chain(others).cloned().collect();
     let mut sources: Vec<_> = requests.iter().map(Sources::of).collect();
     let mut inner = shared.store.lock();
+    // A mounted version that is prepared but no longer requested is kept as an on-demand cache, with its earlier
+    // sources.
     for shown in mounted {
         let root = shared.fetch.resolve(uid, *shown);
         if requests.iter().any(|request| request.root == *shown || request.aliases.contains(shown))
@@ -51,7 +54,7 @@ pub(super) fn prepare(
     shared.orders.prepared(uid, &inner.index)
 }
 
-/// See [`crate::Engine::status`].
+/// Reports a dataset's main version, with its other versions nested in it. Implements [`crate::Engine::status`].
 pub(super) fn status(shared: &Shared, uid: &str) -> Result<Option<CacheReport>, EngineError> {
     let Some(mut main) = status_of(shared, uid)? else { return Ok(None) };
     main.verification = shared.store.lock().index.verification(uid)?.map(Box::new);
@@ -62,15 +65,16 @@ pub(super) fn status(shared: &Shared, uid: &str) -> Result<Option<CacheReport>, 
     Ok(Some(main))
 }
 
+/// Reports the phase and totals of the version with this key, or `None` if it is not prepared.
 fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineError> {
     let partial_files = shared.partials.present_bytes();
-    let (held, partial) = {
+    let (totals, partial) = {
         let inner = shared.store.lock();
         (store::totals(&inner, key, partial_files)?, inner.partial.contains_key(key))
     };
-    let Some(held) = held else { return Ok(None) };
-    let complete = held.cached_files == held.total_files;
-    let phase = match (complete, held.on_demand, partial) {
+    let Some(totals) = totals else { return Ok(None) };
+    let complete = totals.cached_files == totals.total_files;
+    let phase = match (complete, totals.on_demand, partial) {
         (true, ..) => CachePhase::Ready,
         (false, true, _) => CachePhase::OnDemand,
         (false, false, true) => CachePhase::Partial,
@@ -78,17 +82,17 @@ fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineEr
     };
     Ok(Some(CacheReport {
         phase,
-        cached_bytes: held.cached_bytes,
-        total_bytes: held.total_bytes,
-        cached_files: held.cached_files,
-        total_files: held.total_files,
-        nodes: vec![NodeUsage { media: shared.store.media_of(&held.by_tier), ..shared.node.clone() }],
-        root: held.root,
+        cached_bytes: totals.cached_bytes,
+        total_bytes: totals.total_bytes,
+        cached_files: totals.cached_files,
+        total_files: totals.total_files,
+        nodes: vec![NodeUsage { media: shared.store.media_of(&totals.by_tier), ..shared.node.clone() }],
+        root: totals.root,
         ..CacheReport::default()
     }))
 }
 
-/// See [`crate::Engine::evict`].
+/// Removes all versions of a dataset, and the files that no other dataset uses. Implements [`crate::Engine::evict`].
 pub(super) fn evict(shared: &Shared, uid: &str) -> Result<(), EngineError> {
     shared.fetch.mounts().remove(uid);
     pattern_prefetch::write(shared)?;

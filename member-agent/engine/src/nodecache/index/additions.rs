@@ -14,6 +14,7 @@ CREATE TRIGGER IF NOT EXISTS forget_checksums AFTER DELETE ON objects
 CREATE TABLE IF NOT EXISTS verifications(uid TEXT PRIMARY KEY, body TEXT NOT NULL) WITHOUT ROWID;
 ";
 
+/// Adds the newer columns and tables to an index that does not have them yet.
 pub(super) fn extend_schema(connection: &Connection) -> rusqlite::Result<()> {
     if !connection.column_exists(None, "objects", "checked")? {
         connection.execute_batch(COLUMNS)?;

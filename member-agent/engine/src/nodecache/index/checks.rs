@@ -26,6 +26,7 @@ pub(in crate::nodecache) struct Use {
 }
 
 impl Index {
+    /// The recorded digest and block checksums of an object, or `None` if it is not cached.
     pub(in crate::nodecache) fn checksums(&self, id: &str) -> Result<Option<Checksums>, EngineError> {
         let sql = "SELECT digest, blocks FROM objects LEFT JOIN checksums ON object = id WHERE id = ?1";
         let read = || self.connection.prepare_cached(sql)?.query_row([id], |row| row.try_into()).optional();
@@ -71,6 +72,7 @@ impl Index {
                    FROM objects WHERE id > ?1 ORDER BY id LIMIT ?2";
         let uid = if let Due::OfDataset(uid) = due { Some(uid) } else { None };
         let is_due = |row: &rusqlite::Row<'_>| match due {
+            // A check time more than a minute in the future cannot be trusted, so that object is due too.
             Due::CheckedBefore { time, now } => row.get(3).map(|checked| !(*time..=*now + 60).contains(&checked)),
             Due::OfDataset(_) => row.get(4),
         };
@@ -114,6 +116,7 @@ impl Index {
         Ok(read().map_err(failed("look up verification"))?.and_then(|body| serde_json::from_str(&body).ok()))
     }
 
+    /// Stores the result of a dataset's verification, or deletes the stored result if `result` is `None`.
     pub(in crate::nodecache) fn set_verification(
         &self,
         uid: &str,

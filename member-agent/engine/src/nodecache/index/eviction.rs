@@ -38,14 +38,16 @@ impl Index {
         memo.open.extend(open);
     }
 
-    /// Call this when an object's last reader is gone.
+    /// Notes that an object's last reader is gone. If an eviction search skipped the object because it was open, the
+    /// remembered search results are discarded.
     pub(in crate::nodecache) fn closed(&self, object: &str) {
         if self.memo.borrow_mut().open.remove(object) {
             self.clear_max_evictable();
         }
     }
 
-    /// Call this when objects become evictable without a change to the index.
+    /// Discards the remembered results of eviction searches. Needed when objects become evictable without a change to
+    /// the index.
     pub(in crate::nodecache) fn clear_max_evictable(&self) {
         self.memo.borrow_mut().max_evictable.clear();
     }

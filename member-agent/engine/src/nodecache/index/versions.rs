@@ -79,12 +79,12 @@ impl Index {
             wanted.entry(format!("{uid}@{}", other.root)).or_insert(other);
         }
         let mut donors = Vec::new();
-        for (key, known) in versions_of(&self.connection, uid).map_err(failed(OP))? {
-            let is_replaced = wanted.get(&key).is_none_or(|request| Selected::of(request) != known);
+        for (key, stored) in versions_of(&self.connection, uid).map_err(failed(OP))? {
+            let is_replaced = wanted.get(&key).is_none_or(|request| Selected::of(request) != stored);
             if !is_replaced {
                 wanted.remove(&key);
             }
-            donors.push(Donor { key, root: known.root, is_replaced });
+            donors.push(Donor { key, root: stored.root, is_replaced });
         }
         if wanted.is_empty() && donors.iter().all(|donor| !donor.is_replaced) {
             return Ok(Vec::new());
@@ -96,6 +96,8 @@ impl Index {
         dropped
     }
 
+    /// In one transaction, removes the replaced `donors` and adds the `new` versions. Returns the objects that no
+    /// version uses any more.
     fn replace(
         &mut self,
         new: BTreeMap<String, &CacheRequest>,
@@ -110,6 +112,7 @@ impl Index {
         // Add the main version last, so that it can share downloads with an earlier version that is kept.
         for (key, request) in new.into_iter().rev() {
             let root = request.root.to_string();
+            // Prefer donors with the same root, and then those that are being replaced.
             donors.sort_by_key(|donor| (donor.root != root, !donor.is_replaced));
             add_version(&transaction, &key, request, &donors[..donors.len().min(MAX_DONORS)], &blocks.getter())?;
             donors.push(Donor { key, root, is_replaced: false });
@@ -120,6 +123,7 @@ impl Index {
     }
 }
 
+/// The versions that the index holds for a dataset, by key.
 fn versions_of(connection: &Connection, uid: &str) -> rusqlite::Result<BTreeMap<String, Selected>> {
     let sql = "SELECT uid, root, paths, on_demand FROM datasets WHERE uid = ?1 OR uid BETWEEN ?1 || '@' AND ?1 || 'A'";
     let mut statement = connection.prepare_cached(sql)?;
@@ -130,6 +134,8 @@ fn versions_of(connection: &Connection, uid: &str) -> rusqlite::Result<BTreeMap<
         .collect()
 }
 
+/// Deletes a version's rows, but saves its files in the table `previous`, where new versions can still find their
+/// objects.
 fn move_to_previous(connection: &Connection, key: &str) -> rusqlite::Result<()> {
     connection.execute(
         "INSERT INTO previous SELECT uid, path, object, bytes, mtime, digest FROM uses WHERE uid = ?1",
@@ -141,6 +147,8 @@ fn move_to_previous(connection: &Connection, key: &str) -> rusqlite::Result<()> 
     Ok(())
 }
 
+/// Inserts a version and a row for each file in its manifest. A file reuses a donor's object for the same contents, if
+/// there is one.
 fn add_version(
     connection: &Connection,
     key: &str,
@@ -164,8 +172,9 @@ fn add_version(
             Entry::File(file) => {
                 let digest = file.digest.map(|digest| digest.to_string());
                 let shared = shared_object(connection, donors, &root, &path, &file).map_err(failed(OP))?;
-                let own = || Digest::of(format!("{}\0{root}\0{path}", request.dataset.uid).as_bytes()).to_string();
-                let object = shared.or_else(|| digest.clone()).unwrap_or_else(own);
+                let id_from_path =
+                    || Digest::of(format!("{}\0{root}\0{path}", request.dataset.uid).as_bytes()).to_string();
+                let object = shared.or_else(|| digest.clone()).unwrap_or_else(id_from_path);
                 let row =
                     params![key, path.as_str(), object, stored(file.size), file.mtime_ns, digest, chosen && !on_demand];
                 insert.execute(row).map_err(failed(OP))?;
@@ -201,17 +210,19 @@ fn shared_object(
         };
     }
     let digest = file.digest.map(|digest| digest.to_string());
-    let mut unread = None;
+    let mut not_fetched = None;
     for donor in donors {
         let sql = if donor.is_replaced { select_from!("previous") } else { select_from!("uses") };
         let values = params![donor.key, path.as_str(), stored(file.size), file.mtime_ns, digest];
         match connection.prepare_cached(sql)?.query_row(values, |row| Ok((row.get(0)?, row.get(1)?))).optional()? {
             Some((object, true)) => return Ok(Some(object)),
-            Some((object, false)) if !donor.is_replaced || donor.root == root => unread = unread.or(Some(object)),
+            Some((object, false)) if !donor.is_replaced || donor.root == root => {
+                not_fetched = not_fetched.or(Some(object))
+            }
             _ => {}
         }
     }
-    Ok(unread)
+    Ok(not_fetched)
 }
 
 /// Deletes the rows of objects in `previous` that are now unreferenced, and empties it.

@@ -40,13 +40,14 @@ impl Store {
         bytes: u64,
     ) -> Result<Option<Reservation>, EngineError> {
         let mut inner = self.lock();
-        let all = (0..self.tiers.len()).filter(|tier| !is_backing_off(&inner.tier_failure[*tier])).collect::<Vec<_>>();
-        if !all.iter().any(|tier| bytes <= self.tiers[*tier].quota_bytes) {
+        let usable_tiers =
+            (0..self.tiers.len()).filter(|tier| !is_backing_off(&inner.tier_failure[*tier])).collect::<Vec<_>>();
+        if !usable_tiers.iter().any(|tier| bytes <= self.tiers[*tier].quota_bytes) {
             return Ok(None);
         }
         let tier = loop {
-            let mut found = all.iter().copied().find(|tier| self.bytes_to_free(&inner, *tier, bytes) == 0);
-            for tier in &all {
+            let mut found = usable_tiers.iter().copied().find(|tier| self.bytes_to_free(&inner, *tier, bytes) == 0);
+            for tier in &usable_tiers {
                 if found.is_none() && self.make_space(&mut inner, *tier, bytes)? {
                     found = Some(*tier);
                 }
@@ -123,7 +124,8 @@ impl Store {
         inner.index.max_evictable(&key(&self.tiers[tier])).is_none_or(|max| bytes <= max)
     }
 
-    /// Chooses objects to evict to free `aim` bytes, and returns them with their total size.
+    /// Chooses at most `max` objects to evict to free `aim` bytes, and returns them with their total size. Skips
+    /// objects that are open or that a running load needs.
     fn choose(&self, inner: &Inner, tier: usize, aim: u64, max: usize) -> Result<(Vec<Object>, u64), EngineError> {
         let tier = key(&self.tiers[tier]);
         let mut chosen = Vec::new();
@@ -151,20 +153,20 @@ impl Store {
     /// shared files.
     pub(in crate::nodecache) fn trim(&self, uid: &str, most_bytes: u64) -> Result<(), EngineError> {
         let mut inner = self.lock();
-        let bytes = |held: Option<DatasetTotals>| {
-            held.iter().flat_map(|held| &held.by_tier).map(|(_, bytes)| bytes).sum::<u64>()
+        let bytes = |totals: Option<DatasetTotals>| {
+            totals.iter().flat_map(|totals| &totals.by_tier).map(|(_, bytes)| bytes).sum::<u64>()
         };
         if bytes(store::totals(&inner, uid, Vec::new())?) > most_bytes {
             inner.discard_partial_files(self, uid)?;
         }
-        let mut held = bytes(inner.index.totals(uid)?);
+        let mut remaining = bytes(inner.index.totals(uid)?);
         let mut chosen = Vec::new();
         for object in inner.index.read_of(uid)? {
-            if held <= most_bytes {
+            if remaining <= most_bytes {
                 break;
             }
             if !inner.open.contains_key(&object.id) && !is_loaded(&inner, &object.id)? {
-                held = held.saturating_sub(object.bytes);
+                remaining = remaining.saturating_sub(object.bytes);
                 chosen.push(object);
             }
         }
@@ -198,14 +200,14 @@ impl Store {
     /// Evicts tiers above their high watermark down to the low one, as far as possible. Releases the lock between
     /// batches.
     pub(in crate::nodecache) fn sweep(&self) -> Result<(), EngineError> {
-        for (tier, made) in self.tiers.iter().enumerate() {
-            let mut sweeping = self.used_bytes(&self.lock(), tier) > made.high_bytes();
+        for (tier, config) in self.tiers.iter().enumerate() {
+            let mut sweeping = self.used_bytes(&self.lock(), tier) > config.high_bytes();
             while sweeping {
                 let mut inner = self.lock();
                 if !self.may_free(&inner, tier, 1) {
                     break;
                 }
-                let aim = self.used_bytes(&inner, tier).saturating_sub(made.low_bytes());
+                let aim = self.used_bytes(&inner, tier).saturating_sub(config.low_bytes());
                 let (chosen, _) = self.choose(&inner, tier, aim, SWEEP_BATCH)?;
                 sweeping = aim > 0 && !chosen.is_empty();
                 if sweeping {

@@ -43,13 +43,14 @@ impl Inner {
         self.discard_unless(store, |index, object| Ok(index.uses_of(uid, object)? == 0))
     }
 
+    /// Discards the suspended downloads for whose object `should_keep` returns false.
     fn discard_unless(
         &mut self,
         store: &Store,
-        kept: impl Fn(&Index, &str) -> Result<bool, EngineError>,
+        should_keep: impl Fn(&Index, &str) -> Result<bool, EngineError>,
     ) -> Result<(), EngineError> {
         for suspended in std::mem::take(&mut self.suspended) {
-            if kept(&self.index, &suspended.file.object)? {
+            if should_keep(&self.index, &suspended.file.object)? {
                 self.suspended.push_back(suspended);
             } else {
                 self.discard(store, &suspended);
@@ -64,6 +65,7 @@ impl Inner {
         self.suspended.remove(at)
     }
 
+    /// Releases the space of a download that is no longer in the suspended list, and deletes its file.
     fn discard(&mut self, store: &Store, suspended: &Suspended) {
         let Suspended { file, tier, .. } = suspended;
         self.promised[*tier] = self.promised[*tier].saturating_sub(file.bytes);
