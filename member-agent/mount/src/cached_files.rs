@@ -74,6 +74,8 @@ impl Locations {
         }
     }
 
+    /// The index of a tier's directory, which is added to the list if it is new. `None` if the index does not fit in a
+    /// byte.
     fn tier(&mut self, directory: PathBuf) -> Option<u8> {
         let index = self.tiers.iter().position(|known| *known == directory).unwrap_or_else(|| {
             self.tiers.push(directory);

@@ -243,6 +243,7 @@ impl Client {
         }
     }
 
+    /// Asks the agent to open a file of exactly this version. If the connection breaks, asks again on the next one.
     async fn open_in(&self, root: Root, path: &RelativePath) -> io::Result<AgentFileHandle> {
         loop {
             let link = self.link().await?;
@@ -286,14 +287,16 @@ impl AgentFileHandle {
         HandleId { link: self.link, handle: self.handle }
     }
 
+    /// Whether the bytes `offset..end` are known to be in the cache file.
     fn has(&self, offset: u64, end: u64) -> bool {
-        let present_parts = |part: u64| {
+        let is_present = |part: u64| {
             let word = usize::try_from(part / 64).unwrap_or(usize::MAX);
             self.present_parts.get(word).is_some_and(|bits| bits & (1 << (part % 64)) != 0)
         };
-        self.complete || (offset / PART_BYTES..end.div_ceil(PART_BYTES)).all(present_parts)
+        self.complete || (offset / PART_BYTES..end.div_ceil(PART_BYTES)).all(is_present)
     }
 
+    /// Records that the parts which overlap the bytes `offset..end` are in the cache file.
     fn mark_present(&mut self, offset: u64, end: u64) {
         for part in offset / PART_BYTES..end.div_ceil(PART_BYTES) {
             let word = usize::try_from(part / 64).unwrap_or(usize::MAX);
@@ -465,6 +468,7 @@ impl Complete {
         *self.handle.locked()
     }
 
+    /// Asks the agent on `link` to protect the file from eviction, and closes the handle that did so before.
     async fn pin(&self, link: &Link) {
         let keep = |request| FromMount::Keep { request, root: self.root, path: self.path.clone() };
         match self.client.ask(link, keep).await {
@@ -537,22 +541,23 @@ impl Files for RemoteFiles {
 
     async fn open(&self, root: Root, path: &RelativePath, size: u64) -> io::Result<Opened> {
         let client = self.0.clone();
-        let held = client.open(root, path).await?;
-        if let (OpenedAs::Complete, Some(file)) = (held.opened, &held.file) {
-            let complete = client.track_complete(root, path.clone(), Some(held.id()));
+        let handle = client.open(root, path).await?;
+        if let (OpenedAs::Complete, Some(file)) = (handle.opened, &handle.file) {
+            let complete = client.track_complete(root, path.clone(), Some(handle.id()));
             return Ok(Opened { contents: Contents::Complete(file.clone()), lease: Some(Box::new(complete)) });
         }
-        let whole = held.opened == OpenedAs::Filling && MODEL_SUFFIXES.iter().any(|end| path.as_str().ends_with(end));
+        let prefetch_whole =
+            handle.opened == OpenedAs::Filling && MODEL_SUFFIXES.iter().any(|end| path.as_str().ends_with(end));
         let remote = Arc::new(Remote {
             client: client.clone(),
             root,
             path: path.clone(),
             size,
-            held: Mutex::new(held),
+            held: Mutex::new(handle),
             opening: tokio::sync::Mutex::default(),
             readahead: Mutex::default(),
         });
-        if whole {
+        if prefetch_whole {
             remote.clone().read_ahead(0, size);
         }
         let lease = Lease(remote.clone());

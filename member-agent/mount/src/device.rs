@@ -108,6 +108,8 @@ impl Device {
     fn resend(&self) {
         const HEADER_BYTES: u32 = 16;
         const NOTIFY_RESEND: i32 = 7;
+        // A notification is a bare reply header: its length, the notification's code in the error field, and request id
+        // 0.
         let mut message = Vec::with_capacity(HEADER_BYTES as usize);
         message.extend(HEADER_BYTES.to_ne_bytes());
         message.extend(NOTIFY_RESEND.to_ne_bytes());
@@ -123,9 +125,9 @@ pub(crate) fn mount_fuse(directory: &Path, source: &str, fs_type: &str, access: 
     let file = OpenOptions::new().read(true).write(true).open(DEVICE)?;
     let uid = nix::unistd::getuid();
     let gid = nix::unistd::getgid();
-    let by_modes = if access == Access::WriteForAll { "" } else { ",default_permissions" };
+    let permissions = if access == Access::WriteForAll { "" } else { ",default_permissions" };
     let options = format!(
-        "fd={},rootmode=40755,user_id={uid},group_id={gid},allow_other{by_modes},max_read={MAX_READ_BYTES}",
+        "fd={},rootmode=40755,user_id={uid},group_id={gid},allow_other{permissions},max_read={MAX_READ_BYTES}",
         file.as_raw_fd()
     );
     let read_only = if access == Access::Read { MsFlags::MS_RDONLY } else { MsFlags::empty() };
@@ -183,6 +185,7 @@ pub fn unmount_if(directory: &Path, matches: impl Fn(&MountLine) -> bool) -> io:
     // The descriptor refers to exactly the mount that is on top now, and opening with `O_PATH` sends no request to the
     // mount's process.
     let top = OpenOptions::new().read(true).custom_flags(nix::libc::O_PATH).open(directory)?;
+    // Check again, because another caller may have unmounted the matching mount before it was opened.
     if !is_there()? {
         return Ok(());
     }

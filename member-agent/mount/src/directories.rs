@@ -50,6 +50,7 @@ pub(crate) const fn follows(ino: u64) -> bool {
     ino & MARK != 0
 }
 
+/// The inode number of the directory at `path`: the first eight bytes of the path's hash, with `MARK` set.
 pub(crate) fn number(path: &RelativePath) -> u64 {
     let mut start = [0; 8];
     start.copy_from_slice(&Digest::of(path.as_str().as_bytes()).as_bytes()[..8]);
@@ -66,6 +67,7 @@ impl Directories {
         self.count(ino, path, 1);
     }
 
+    /// Adds to a directory's lookup count, and enters the directory in the table if it is new.
     fn count(&self, ino: u64, path: RelativePath, lookups: u64) {
         let mut known = self.known.write().ignore_poison();
         known.entry(ino).or_insert(Directory { path, lookups: 0, found: None, listed: None }).lookups += lookups;
@@ -112,6 +114,8 @@ impl Directories {
         known.get_mut(&ino).is_some_and(|directory| directory.listed.replace(version) == Some(version))
     }
 
+    /// Enters all directories below the root of `tree`, with a lookup count that never runs out, because an earlier
+    /// process may have given any of them to the kernel.
     fn enter_all(&self, tree: &Tree) -> Result<(), ReadError> {
         let Some((_, Item::Directory { block, .. })) = tree.find(&RelativePath::root())? else { return Ok(()) };
         let mut waiting = vec![(RelativePath::root(), block)];

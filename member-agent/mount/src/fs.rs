@@ -171,8 +171,8 @@ impl Shared {
     fn opened(&self, request: u64, inode: u64, size: u64, opened: Opened, reply: ReplyOpen) {
         let opened = Arc::new(opened);
         let backing = {
-            let mut all = self.opens();
-            let opens = all.inode(inode);
+            let mut all_opens = self.opens();
+            let opens = all_opens.inode(inode);
             let backing = match &opened.contents {
                 // A registered backing file is complete, even if the cache has since evicted it.
                 _ if opens.backing.is_some() => opens.backing.clone(),
@@ -218,6 +218,7 @@ impl Shared {
             Some(backing) => raw::with_registered(reply, backing.number, |reply, name| {
                 reply.opened_passthrough(FileHandle(handle), FopenFlags::empty(), name);
             }),
+            // Without `FOPEN_KEEP_CACHE`, the kernel drops the inode's cached pages, which may be wrong.
             None if self.distrusted().remove(&inode) => reply.opened(FileHandle(handle), FopenFlags::empty()),
             None => reply.opened(FileHandle(handle), FopenFlags::FOPEN_KEEP_CACHE),
         }
@@ -279,9 +280,9 @@ impl DatasetFs {
         };
         let owner = Owner { uid: nix::unistd::getuid().as_raw(), gid: nix::unistd::getgid().as_raw() };
         let fs_group = volume.and_then(|volume| volume.fs_group);
-        let made = Self { shared: Arc::new(shared), requests, runtime, owner, fs_group, refused: Mutex::default() };
-        made.inherit(&kernel.found);
-        made
+        let fs = Self { shared: Arc::new(shared), requests, runtime, owner, fs_group, refused: Mutex::default() };
+        fs.inherit(&kernel.found);
+        fs
     }
 
     /// Takes over the previous process's open files. Unregisters its unused backing files, and one it may have been
@@ -297,11 +298,12 @@ impl DatasetFs {
             let registered = Registered::known(&self.shared.device, &self.shared.table, number);
             let Some(inode) = opens.known(ino).filter(|inode| inode.passthrough > 0) else { continue };
             inode.backing = Some(Arc::new(registered));
-            if let Ok(found) = self.shared.inode(INodeNo(ino)) {
-                inode.lease = Some(self.shared.files.keep(found.tree.root, found.place.path.clone()));
+            if let Ok(resolved) = self.shared.inode(INodeNo(ino)) {
+                inode.lease = Some(self.shared.files.keep(resolved.tree.root, resolved.place.path.clone()));
             }
         }
         if let Some(number) = found.unrecorded {
+            // Dropping the registration releases it in the kernel.
             drop(Registered::known(&self.shared.device, &self.shared.table, number));
         }
     }
@@ -388,6 +390,7 @@ fn version_of(number: u64) -> u32 {
     u32::try_from(number >> PREORDER_BITS).unwrap_or(u32::MAX)
 }
 
+/// The pre-order index in an inode number or in the offset of a listing.
 const fn preorder_of(number: u64) -> u64 {
     number & ((1 << PREORDER_BITS) - 1)
 }
@@ -403,6 +406,7 @@ fn unreadable(error: &ReadError) -> Errno {
     Errno::EIO
 }
 
+/// Answers a read from a complete cache file, and counts the bytes as usage.
 fn read_complete(file: &File, offset: u64, length: u32, reply: ReplyData, usage: &Counter) {
     match read_file(file, offset, length).inspect(|data| usage.add(0, data.len() as u64)) {
         Ok(data) => reply.data(&data),
@@ -410,6 +414,8 @@ fn read_complete(file: &File, offset: u64, length: u32, reply: ReplyData, usage:
     }
 }
 
+/// Answers a read from a file that may have to be fetched. After a failure, the inode is marked so that its next open
+/// drops the kernel's cached pages.
 async fn read_partial(
     contents: Arc<dyn ReadAt>,
     offset: u64,

@@ -121,13 +121,16 @@ impl Requests {
         pending
     }
 
+    /// Answers with `EINTR` each slow request whose calling thread has been killed or has a signal that should end the
+    /// call.
     fn interrupt_signalled(&self, agent_is_down: bool) {
-        let slow = |(number, request): (&u64, &InFlight)| {
+        let if_slow = |(number, request): (&u64, &InFlight)| {
             let is_slow =
                 request.thread != 0 && request.interrupt.is_some() && request.since.elapsed() >= CHECK_INTERVAL;
             is_slow.then_some((*number, request.thread, request.repeatable))
         };
-        let slow: Vec<(u64, u32, bool)> = self.in_flight().iter().filter_map(slow).collect();
+        let slow: Vec<(u64, u32, bool)> = self.in_flight().iter().filter_map(if_slow).collect();
+        // A thread may have several requests, so remember each decision instead of reading `/proc` again.
         let mut decided = HashMap::new();
         for (number, thread, repeatable) in slow {
             let decide = || should_interrupt(thread, repeatable, agent_is_down);
@@ -142,6 +145,7 @@ impl Requests {
     }
 }
 
+/// Periodically interrupts the requests of signalled callers, until the `Requests` are dropped.
 async fn check_callers(requests: Weak<Requests>, agent_is_down: impl Fn() -> bool) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -192,6 +196,8 @@ fn take<R>(reply: &Mutex<Option<R>>) -> Option<R> {
     reply.locked().take()
 }
 
+/// Decides from the thread's files in `/proc` whether its request should fail with `EINTR`. A killed thread's request
+/// always does; other signals end only `repeatable` requests.
 fn should_interrupt(thread: u32, repeatable: bool, agent_is_down: bool) -> bool {
     let read = |file: &str| {
         let bytes = std::fs::read(format!("/proc/{thread}/task/{thread}/{file}")).unwrap_or_default();

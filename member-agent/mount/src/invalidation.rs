@@ -37,6 +37,8 @@ impl Switch {
         }
     }
 
+    /// Invalidates what the kernel may have cached for one changed path: a changed directory's attributes, or else the
+    /// entry's name.
     fn forget_change(&self, Difference { path, change }: &Difference) {
         match change {
             // Nothing to invalidate: the kernel caches no failed lookups here, and rereads listings for each version.

@@ -38,7 +38,7 @@ impl MountLock {
             let file = OpenOptions::new().create(true).append(true).open(&path)?;
             match file.try_lock() {
                 // The file may have been unlinked and recreated since it was opened.
-                Ok(()) if std::fs::metadata(&path).is_ok_and(|there| is_same(&there, &file)) => {
+                Ok(()) if std::fs::metadata(&path).is_ok_and(|at_path| is_same(&at_path, &file)) => {
                     return Ok(Self { _locked: file });
                 }
                 Ok(()) => {}
@@ -52,8 +52,9 @@ impl MountLock {
     }
 }
 
-fn is_same(there: &Metadata, file: &File) -> bool {
-    file.metadata().is_ok_and(|own| (own.dev(), own.ino()) == (there.dev(), there.ino()))
+/// Whether `file` is the inode that `at_path` describes.
+fn is_same(at_path: &Metadata, file: &File) -> bool {
+    file.metadata().is_ok_and(|own| (own.dev(), own.ino()) == (at_path.dev(), at_path.ino()))
 }
 
 fn path(data_dir: &Path, mount: &str) -> PathBuf {

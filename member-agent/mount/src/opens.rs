@@ -105,20 +105,22 @@ impl Opens {
         self.inodes.contains_key(&inode)
     }
 
-    /// Opens a file that is complete and registered already.
+    /// Reopens an inode whose complete file is still registered with the kernel, and counts the new passthrough handle.
+    /// `None` if there is no such file, or it is no longer intact.
     pub(crate) fn again(&mut self, inode: u64) -> Option<(Arc<Opened>, Arc<Registered>)> {
         let opens = self.inodes.get_mut(&inode)?;
-        let found = opens.kept.clone().zip(opens.backing.clone())?;
+        let (opened, backing) = opens.kept.clone().zip(opens.backing.clone())?;
         // The cache may have found damage in the file. An inode that is open cannot change its backing file.
-        if !opens.is_open() && matches!(&found.0.contents, Contents::Complete(file) if !is_untouched(file)) {
+        if !opens.is_open() && matches!(&opened.contents, Contents::Complete(file) if !is_untouched(file)) {
             self.inodes.remove(&inode);
             return None;
         }
         opens.passthrough += 1;
-        Some(found)
+        Some((opened, backing))
     }
 
-    /// Closes a handle.
+    /// Counts a handle as closed. After the last one, a reusable file is kept for a while, and any other inode is
+    /// forgotten.
     pub(crate) fn close(&mut self, inode: u64, passthrough: bool, now: Instant) {
         let Some(opens) = self.inodes.get_mut(&inode) else { return };
         let count = if passthrough { &mut opens.passthrough } else { &mut opens.daemon };

@@ -39,6 +39,7 @@ impl Passthrough {
         }
     }
 
+    /// How complete files are read, judging by the kernel's capabilities and its answer to the last registration.
     pub(crate) fn mode(&self) -> Mode {
         match (self.unsupported, &self.refusal) {
             (Some(reason), _) => Mode::Daemon(reason.to_owned()),

@@ -43,7 +43,7 @@ use crate::write::targets::WriteTargets;
 pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the first connection may take.
 const CONNECT: Duration = Duration::from_secs(10);
-/// Interval for releasing closed files, and for telling the agent about direct opens.
+/// Interval for releasing closed files, and for reporting direct opens to the agent.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between usage reports to the agent.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
@@ -376,6 +376,7 @@ async fn begin<F: Filesystem + 'static>(
     Ok((RunningSession { device, notifier, end, serving }, served))
 }
 
+/// Mounts or inherits the device, and completes the handshake. Unmounts a fresh mount if that fails. Blocking.
 fn begin_session<F: Filesystem>(
     at: &MountParams,
     inherited: Option<InheritedDevice>,
@@ -405,6 +406,7 @@ fn begin_session<F: Filesystem>(
     }
 }
 
+/// Connects to the agent and sends the hello message. Retries until `CONNECT` has passed.
 async fn connect(
     socket: &Path,
     mount: &str,
@@ -429,6 +431,7 @@ async fn connect(
 }
 
 impl Process {
+    /// Serves the mount until its FUSE session ends, and reconnects whenever the connection to the agent breaks.
     async fn serve(
         mut self,
         first: Arc<UnixSeqpacket>,
@@ -595,6 +598,7 @@ impl Process {
         }
     }
 
+    /// Lazily unmounts this process's own mount, but never another mount at the same directory.
     async fn remove_mount(&mut self) {
         // Flush the usage counts first: an agent that is shutting down sends its last report as soon as the mount is
         // gone.
@@ -609,6 +613,7 @@ impl Process {
         }
     }
 
+    /// Handles the end of the FUSE session: saves the usage counts, notifies the agent, and returns the outcome.
     async fn ended(
         &self,
         socket: Option<&UnixSeqpacket>,
@@ -665,7 +670,7 @@ async fn gather(write_notifier: Arc<WriteNotifier>, written: Arc<Notify>) {
     }
 }
 
-/// Tells the agent each time a requested hold on writes has taken effect, until sending fails.
+/// Notifies the agent each time a requested hold on writes has taken effect, until sending fails.
 async fn confirm_holds(served: Served, socket: &UnixSeqpacket) {
     let Served::WriteTargets(probe, ..) = served else { return std::future::pending().await };
     let mut confirmed = probe.gate().confirmed();

@@ -18,8 +18,8 @@ use nix::unistd::{ForkResult, Pid, fork};
 pub(crate) fn replace_fd(file: &File, number: i32) -> io::Result<()> {
     // SAFETY: `number` is open and owned by the live session, and the socket it refers to is no longer used. `dup3`
     // replaces it atomically, and the session keeps ownership of the descriptor.
-    let made = unsafe { libc::dup3(file.as_raw_fd(), number, libc::O_CLOEXEC) };
-    if made == number { Ok(()) } else { Err(io::Error::last_os_error()) }
+    let descriptor = unsafe { libc::dup3(file.as_raw_fd(), number, libc::O_CLOEXEC) };
+    if descriptor == number { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Lends `answer` a `BackingId` for a registered file, without ending the registration.
@@ -173,6 +173,7 @@ pub fn limit_capabilities(kept: &[libc::c_ulong]) -> io::Result<()> {
             Err(error) => return Err(error.into()),
         }
     }
+    // Also clear the inheritable set, through which a started program could regain the dropped capabilities.
     let mut header = [VERSION_3, 0];
     let mut sets = [[0_u32; 3]; 2];
     // SAFETY: the arrays have the layout of this version in linux/capability.h, and outlive the calls.

@@ -35,6 +35,7 @@ pub(crate) struct Readahead {
 impl Readahead {
     /// Records a read in a file of `size` bytes, and returns the ranges to request.
     pub(crate) fn step(&mut self, read: Range<u64>, size: u64) -> Vec<Range<u64>> {
+        // After a seek, start again with no readahead.
         if read.start.abs_diff(self.position) > self.run.clamp(MIN_GAP, MAX_GAP) {
             *self = Self { position: read.end, ..Self::default() };
             return Vec::new();

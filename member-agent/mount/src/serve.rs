@@ -206,6 +206,7 @@ impl Slot {
         true
     }
 
+    /// Makes `shown` the current version under the next number, unless it is current already.
     fn show_version(&self, shown: ShownVersion) {
         self.versions.send_if_modified(|versions| {
             let last = versions.last().copied();
@@ -347,6 +348,8 @@ pub fn serve(
 }
 
 impl Connection {
+    /// Sends the welcome, then forwards changes of the mount to its process and serves its messages, until it
+    /// disconnects.
     async fn run(self: Arc<Self>, pid: u32, serving: bool, known: Vec<NumberedVersion>) -> io::Result<()> {
         let slot = self.slot.clone();
         // A reconnecting process may know versions that this restarted agent does not. Preserve their numbers.
@@ -364,7 +367,7 @@ impl Connection {
         self.write_block_files(&first).await;
         self.welcome(serving, first, &first_targets).await?;
         let mut requests = JoinSet::new();
-        let mut reported = false;
+        let mut unmount_sent = false;
         loop {
             tokio::select! {
                 Some(_) = requests.join_next() => {}
@@ -378,12 +381,12 @@ impl Connection {
                     }
                 }
                 Ok(()) = targets.changed() => {
-                    let now = targets.borrow_and_update().clone();
-                    self.send(&FromAgent::WriteTargets(now.len())).await?;
-                    self.send_write_targets(&now).await?;
+                    let current = targets.borrow_and_update().clone();
+                    self.send(&FromAgent::WriteTargets(current.len())).await?;
+                    self.send_write_targets(&current).await?;
                 }
-                () = async { drop(unwanted.wait_for(|unwanted| *unwanted).await) }, if !reported => {
-                    reported = true;
+                () = async { drop(unwanted.wait_for(|unwanted| *unwanted).await) }, if !unmount_sent => {
+                    unmount_sent = true;
                     self.send(&FromAgent::Unmount).await?;
                 }
                 received = wire::receive::<FromMount>(&self.socket) => {
@@ -445,6 +448,7 @@ impl Connection {
         Ok(())
     }
 
+    /// Sends the mount's settings. A process that is not `serving` yet also gets the takeover state, if there is any.
     async fn welcome(
         &self,
         serving: bool,
@@ -483,6 +487,7 @@ impl Connection {
         self.send_write_targets(targets).await
     }
 
+    /// Serves one request for file contents. A failure is sent to the process, and recorded in the mount's status.
     async fn request(&self, message: FromMount) {
         let Ok(_permit) = self.permits.acquire().await else { return };
         let (request, answered) = match message {
@@ -537,6 +542,7 @@ impl Connection {
         Ok(())
     }
 
+    /// Keeps an opened file under a new handle, and sends the handle to the process with the cache file's descriptor.
     async fn hand_over(&self, request: u64, open: OpenFile) {
         let (opened, file) = match &open.contents {
             Contents::Complete(file) => (OpenedAs::Complete, Some(file.clone())),
@@ -589,6 +595,7 @@ impl Connection {
         }
     }
 
+    /// Retries transient errors, and shows a long wait in the mount's status.
     async fn retry<T, F>(&self, attempt: impl FnMut() -> F) -> Result<T, EngineError>
     where
         F: Future<Output = Result<T, EngineError>>,
@@ -610,6 +617,8 @@ impl Connection {
         self.files().get(&handle).cloned()
     }
 
+    /// Fetches a range into the handle's cache file. If its tier has failed, replies `Lost`, so that the file is
+    /// reopened.
     async fn fill(&self, request: u64, handle: u64, offset: u64, length: u64) -> Result<(), EngineError> {
         // The handle may have been closed after another reader of the file received `Lost`.
         let Some(open) = self.open_file(handle) else { return self.lost(request).await };
@@ -632,6 +641,7 @@ impl Connection {
         Ok(())
     }
 
+    /// Reads a range of an uncached file from its source, and sends the data to the process in a memfd.
     async fn read(&self, request: u64, handle: u64, offset: u64, length: u32) -> Result<(), EngineError> {
         let Some(open) = self.open_file(handle) else { return self.lost(request).await };
         let Some(Contents::Uncached(reader)) = &open.contents else { return Err(local("read", nix::libc::EINVAL)) };
@@ -646,6 +656,7 @@ impl Connection {
         Ok(())
     }
 
+    /// Replies that the request's file is not available, or no longer available, under a handle.
     async fn lost(&self, request: u64) -> Result<(), EngineError> {
         self.answer(FromAgent::Lost { request }, None).await;
         Ok(())

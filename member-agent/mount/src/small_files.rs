@@ -82,8 +82,8 @@ impl SmallFiles {
             }
             let missing = files.into_iter().filter(|(at, _)| this.locations().get(inode.version, *at).is_none());
             let missing: Vec<_> = missing.map(|(_, path)| path).collect();
-            for some in missing.chunks(BATCH / 4) {
-                this.files.prefetch_files(inode.tree.root, some.to_vec()).await;
+            for paths in missing.chunks(BATCH / 4) {
+                this.files.prefetch_files(inode.tree.root, paths.to_vec()).await;
             }
         });
     }
@@ -96,6 +96,7 @@ impl SmallFiles {
         self.ask(inode, due).await;
     }
 
+    /// Asks the agent for the locations of `files`, and records each one as found or as unknown.
     async fn ask(&self, inode: &Inode, files: Batch) {
         if files.is_empty() {
             return;
@@ -112,9 +113,9 @@ impl SmallFiles {
     /// Reports direct opens to the cache, which needs them for its eviction order and its metrics.
     pub(crate) async fn report(&self, opens: &[DirectOpen]) {
         for of_version in opens.chunk_by(|one, other| one.root == other.root) {
-            for some in of_version.chunks(BATCH) {
-                let paths = some.iter().map(|open| open.path.clone()).collect();
-                self.files.locate(some[0].root, paths, true).await;
+            for chunk in of_version.chunks(BATCH) {
+                let paths = chunk.iter().map(|open| open.path.clone()).collect();
+                self.files.locate(chunk[0].root, paths, true).await;
             }
         }
     }
@@ -124,14 +125,14 @@ impl SmallFiles {
 fn batch(inode: &Inode, from: u64) -> (Batch, u64) {
     let mut files = Vec::new();
     let mut visited = 0;
-    let mut to = from;
+    let mut end = from;
     // Errors surface when a file is opened.
     if let Ok(Some(directory)) = inode.tree.entry_at(inode.place.parent)
         && let Item::Directory { block, .. } = directory.item
     {
         let _ = inode.tree.entries(&block, inode.place.parent, from, &mut |preorder, entry| {
             visited += 1;
-            to = preorder + weight(&entry.item);
+            end = preorder + weight(&entry.item);
             if let (Item::File(file), Ok(path)) = (&entry.item, directory.path.join(&entry.name))
                 && file.size <= SMALL_BYTES
             {
@@ -140,5 +141,5 @@ fn batch(inode: &Inode, from: u64) -> (Batch, u64) {
             if visited < BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
     }
-    (files, to)
+    (files, end)
 }

@@ -121,6 +121,7 @@ impl Table {
         Ok((table, found))
     }
 
+    /// A table over `file` that so far knows only the header record.
     fn of(file: File) -> Self {
         Self { file, files: BTreeMap::new(), registered: BTreeMap::new(), free: Vec::new(), records: 1 }
     }
@@ -165,6 +166,7 @@ impl Table {
         }
     }
 
+    /// Writes a record into a free slot or at the end of the table, and returns its index.
     fn add(&mut self, record: [u64; 4]) -> io::Result<u64> {
         let at = self.free.last().copied().unwrap_or(self.records);
         self.write(at, record)?;
@@ -191,6 +193,7 @@ impl Table {
     }
 }
 
+/// Decodes a record into its four numbers.
 fn numbers(record: &[u8]) -> [u64; 4] {
     let mut numbers = [0; 4];
     for (number, bytes) in numbers.iter_mut().zip(record.chunks_exact(8)) {

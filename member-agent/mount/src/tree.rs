@@ -58,6 +58,7 @@ impl Nodes {
         Self { blocks, cache, entries: Arc::new(Cache::new(INODE_CACHE_CAPACITY)) }
     }
 
+    /// Returns a decoded manifest block, from the cache or else from the block store.
     fn get(&self, hash: &BlockHash) -> Result<Arc<Node>, ReadError> {
         if let Some(node) = self.cache.get(hash) {
             return Ok(node);
@@ -104,10 +105,12 @@ impl Versions {
     /// The root of the current version, if that has the same file at `path` as the version `root`.
     pub(crate) fn root_with_same_file(&self, root: Root, path: &RelativePath) -> Option<Root> {
         let all = self.0.read().ignore_poison();
-        let earlier = all.iter().rfind(|(_, tree)| tree.root == root)?.1.clone();
-        let current = all.last()?.1.clone();
+        let earlier = all.iter().rfind(|(_, tree)| tree.root == root).map(|(_, tree)| tree.clone())?;
+        let current = all.last().map(|(_, tree)| tree.clone())?;
         drop(all);
-        is_same(&earlier.find(path).ok()??.1, &current.find(path).ok()??.1).then_some(current.root)
+        let (_, earlier_item) = earlier.find(path).ok()??;
+        let (_, current_item) = current.find(path).ok()??;
+        is_same(&earlier_item, &current_item).then_some(current.root)
     }
 
     pub(crate) fn get(&self, number: u32) -> Option<Arc<Tree>> {
@@ -182,6 +185,7 @@ impl Tree {
             return Ok(Some(place));
         }
         let mut found = preorder::by_preorder(self.root, preorder, &|hash| self.nodes.get(hash))?;
+        // The mode of the top directory is not in the manifest's blocks, but is given with the version.
         if let (0, Some(top_mode), Some(IndexedEntry { item: Item::Directory { mode, .. }, .. })) =
             (preorder, self.top_mode, &mut found)
         {

@@ -39,6 +39,8 @@ impl DatasetFs {
         }
     }
 
+    /// The attributes that the mount shows for a manifest entry. If the pods have an `fsGroup`, that group owns the
+    /// entry and may read it.
     pub(super) fn attributes(&self, ino: u64, tree: &Tree, item: &Item) -> FileAttr {
         let (size, mtime_ns, kind, perm, nlink) = match item {
             Item::File(file) => {
@@ -49,6 +51,7 @@ impl DatasetFs {
             Item::Symlink { target } => (target.len() as u64, 0, FileType::Symlink, LINK_MODE, 1),
         };
         let owner = tree.owner.unwrap_or(self.owner);
+        // The group may read everything, and may also enter directories and run files that the owner may run.
         let for_group = match self.fs_group {
             None => 0,
             Some(_) if kind == FileType::Directory || perm & 0o100 != 0 => 0o050,
@@ -75,6 +78,8 @@ impl DatasetFs {
         }
     }
 
+    /// Looks up a name in a directory. A subdirectory that follows the dataset is entered in the table of directories,
+    /// because the kernel now knows its number.
     pub(super) fn find(&self, parent: INodeNo, name: &OsStr) -> Result<FileAttr, Errno> {
         let (inode, block) = self.directory(parent, None)?;
         // A name that is not UTF-8 cannot be in a manifest.
@@ -92,8 +97,8 @@ impl DatasetFs {
 
     /// Passes directory entries from `offset` to `add` until it returns true (full). The offset after an entry is 1
     /// plus the next entry's pre-order index, relative to the directory's. Like an inode number it includes the
-    /// version, so that a listing continues in the version that it began in. With `looks_up`, the kernel remembers each entry
-    /// as after a lookup.
+    /// version, so that a listing continues in the version that it began in. With `looks_up`, the kernel remembers each
+    /// entry as after a lookup.
     pub(super) fn list(
         &self,
         ino: INodeNo,
@@ -105,6 +110,7 @@ impl DatasetFs {
         let offset = preorder_of(offset);
         let (inode, block) = self.directory(ino, (version != 0).then_some(version))?;
         let own = self.attributes(ino.0, &inode.tree, &inode.place.item);
+        // Offsets 0 and 1 stand for `.` and `..`, and the real entries start at offset 2.
         if offset == 0 && add(ino.0, 1, OsStr::new("."), &own) {
             return Ok(());
         }

@@ -32,7 +32,7 @@ impl Probe {
         self.0.passthrough().mode()
     }
 
-    /// Releases files that have been closed for a while, and tells the agent about direct opens. Call periodically.
+    /// Releases files that have been closed for a while, and reports direct opens to the agent. Call periodically.
     pub async fn sweep(&self) {
         self.0.opens().sweep(Instant::now());
         let opens = std::mem::take(&mut *self.0.direct_opens.locked());
@@ -62,12 +62,12 @@ impl Probe {
         let handles = self.0.handles.read().ignore_poison();
         let inodes: HashSet<u64> = handles.values().map(|open| open.inode).collect();
         drop(handles);
-        let named = |ino: u64| {
+        let parent_and_name = |ino: u64| {
             let path = self.0.inode(INodeNo(ino)).ok()?.place.path.clone();
             let parent = path.parent().filter(|parent| !parent.is_root())?;
             Some((INodeNo(directories::number(&parent)), path.name()?.to_owned()))
         };
-        inodes.into_iter().filter_map(named).collect()
+        inodes.into_iter().filter_map(parent_and_name).collect()
     }
 
     /// The number of open files.

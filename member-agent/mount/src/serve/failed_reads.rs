@@ -1,5 +1,5 @@
-//! The latest read of a mount that has failed or is waiting. A reader sees only `EIO` or nothing, so the agent reports the
-//! cause.
+//! The latest read of a mount that has failed or is waiting. A reader sees only `EIO` or nothing, so the agent reports
+//! the cause.
 
 use std::time::Duration;
 
@@ -50,6 +50,7 @@ impl Slot {
         self.forget_failure_if(|_, expires| expires <= Instant::now());
     }
 
+    /// Clears the recorded failure if `is_over` returns true for it and its expiry time.
     pub(super) fn forget_failure_if(&self, is_over: impl Fn(&FailedRead, Instant) -> bool) {
         self.state.send_if_modified(|state| {
             let known = state.failed_read.as_ref().zip(state.failure_expires);

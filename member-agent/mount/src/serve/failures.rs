@@ -24,7 +24,8 @@ const RETRY_PATIENCE: Duration = Duration::from_secs(5);
 /// How long a reader may wait for a source that neither answers nor fails before that is reported.
 const SILENCE_PATIENCE: Duration = Duration::from_secs(20);
 
-/// The problem to report for a request that has failed. `None` for an error that is only the reader's business.
+/// The problem to report for a request that has failed. `None` for a missing file or a replaced version, which concern
+/// only the reader.
 pub(super) fn failure(error: &EngineError) -> Option<Problem> {
     let reason = match error {
         EngineError::NotFound { .. } | EngineError::Superseded { .. } => return None,
@@ -39,12 +40,13 @@ pub(super) fn failure(error: &EngineError) -> Option<Problem> {
     Some(Problem { reason, message: chain(error), retrying: false })
 }
 
+/// An error with this errno, for a request that the agent itself rejects.
 pub(super) fn local(op: &'static str, errno: i32) -> EngineError {
     EngineError::Io { op, file: "of a mount".to_owned(), source: io::Error::from_raw_os_error(errno) }
 }
 
 /// Retries transient errors with backoff, for up to `SOURCE_TIMEOUT`. Once a wait has taken long, `on_wait` is called
-/// with its cause, and then with `None` if the wait ends well.
+/// with its cause, and then with `None` if the attempt finally succeeds.
 pub(super) async fn with_retries<T, F>(
     mut attempt: impl FnMut() -> F,
     on_wait: impl Fn(Option<String>),

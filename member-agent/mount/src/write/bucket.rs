@@ -90,7 +90,7 @@ impl Bucket {
         }
     }
 
-    /// What the store said about a path a moment ago.
+    /// The store's answer about a path, if it was requested less than `ATTR_CACHE_TTL` ago.
     pub fn seen(&self, path: &RelativePath) -> Option<Found> {
         let seen = self.seen.locked();
         seen.get(path).filter(|(asked, _)| asked.elapsed() < ATTR_CACHE_TTL)?.1.clone()
@@ -110,6 +110,7 @@ impl Bucket {
     }
 }
 
+/// Whether an error means that the store is unavailable for now. A changed object or a local I/O error does not.
 fn is_outage(error: &TransferError) -> bool {
     use TransferError::{Changed, Io, SourceChanged};
     error.is_transient() && !matches!(error, Changed { .. } | SourceChanged { .. } | Io { .. })

@@ -64,6 +64,7 @@ impl Directory {
         self.protected.overlap(Path::new(path.as_str())).is_some()
     }
 
+    /// Fails with `EACCES` if the path is protected.
     fn check_open(&self, path: &RelativePath) -> io::Result<()> {
         if self.protected.covers(Path::new(path.as_str())) { Err(errno(libc::EACCES)) } else { Ok(()) }
     }
@@ -92,6 +93,8 @@ impl Directory {
         }
     }
 
+    /// Wraps an open descriptor as a file of the mount. For appending, the file is opened a second time with
+    /// `O_APPEND`.
     fn opened(&self, file: OwnedFd, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
         let append = how.append.then(|| File::options().append(true).open(by_number(&file))).transpose()?;
         Ok(Arc::new(Open {
@@ -146,6 +149,7 @@ fn by_number(file: &impl AsFd) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_fd().as_raw_fd()))
 }
 
+/// Converts a timestamp from `stat`, whose seconds may be negative, to a time.
 fn time(seconds: i64, nanoseconds: i64) -> SystemTime {
     let part = Duration::from_nanos(nanoseconds.unsigned_abs());
     let whole = Duration::from_secs(seconds.unsigned_abs());
@@ -180,6 +184,7 @@ fn attr(stat: &FileStat) -> io::Result<Attr> {
     })
 }
 
+/// Converts a time to the form that `utimensat` takes. `None` leaves the file's time unchanged.
 fn spec(time: Option<Time>) -> TimeSpec {
     match time {
         None => TimeSpec::UTIME_OMIT,
@@ -223,10 +228,10 @@ fn owner(parent: &OwnedFd, attrs: CreateAttrs) -> io::Result<NewOwner> {
 
 /// Ignores `EPERM` from `chown` on a new entry that does not belong to root. The error then means that this process is
 /// unprivileged, or that an NFS server treats it as unprivileged (`root_squash`).
-fn ignore_unprivileged(given: nix::Result<()>, stat: impl FnOnce() -> nix::Result<FileStat>) -> io::Result<()> {
-    match given {
+fn ignore_unprivileged(chowned: nix::Result<()>, stat: impl FnOnce() -> nix::Result<FileStat>) -> io::Result<()> {
+    match chowned {
         Err(nix::errno::Errno::EPERM) if stat()?.st_uid != 0 => Ok(()),
-        given => Ok(given?),
+        chowned => Ok(chowned?),
     }
 }
 
@@ -284,8 +289,8 @@ impl WritableBackend for Directory {
         };
         let NewOwner { user, group, .. } = owner(&parent, attrs)?;
         ignore_unprivileged(fchown(&file, user, group), || fstat(&file))?;
-        let made = fstat(&file)?;
-        let has_owner = (user, group) == (Some(Uid::from_raw(made.st_uid)), Some(Gid::from_raw(made.st_gid)));
+        let created = fstat(&file)?;
+        let has_owner = (user, group) == (Some(Uid::from_raw(created.st_uid)), Some(Gid::from_raw(created.st_gid)));
         fchmod(&file, Mode::from_bits_truncate(if has_owner { attrs.mode } else { written_mode(attrs.mode) }))?;
         self.opened(file, how)
     }
@@ -294,9 +299,9 @@ impl WritableBackend for Directory {
         let (parent, name) = self.parent(path)?;
         mkdirat(&parent, name, Mode::from_bits_truncate(0o700))?;
         let NewOwner { user, group, inherited_mode } = owner(&parent, attrs)?;
-        let made = below(&parent, name, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
-        ignore_unprivileged(fchown(&made, user, group), || fstat(&made))?;
-        Ok(fchmod(&made, Mode::from_bits_truncate(attrs.mode | inherited_mode))?)
+        let created = below(&parent, name, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
+        ignore_unprivileged(fchown(&created, user, group), || fstat(&created))?;
+        Ok(fchmod(&created, Mode::from_bits_truncate(attrs.mode | inherited_mode))?)
     }
 
     fn make_link(&self, path: &RelativePath, target: &str, attrs: CreateAttrs) -> io::Result<()> {
@@ -379,6 +384,7 @@ impl WritableBackend for Directory {
     }
 }
 
+/// Applies the changes of owner, mode and times to an open file. The size is left to the caller.
 fn change_open(file: &impl AsFd, changes: &Changes) -> io::Result<()> {
     if changes.user.is_some() || changes.group.is_some() {
         fchown(file, changes.user.map(Uid::from_raw), changes.group.map(Gid::from_raw))?;

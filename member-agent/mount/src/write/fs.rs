@@ -73,11 +73,13 @@ macro_rules! respond {
 fn respond_entry(shared: &Shared, reply: &Pending<ReplyEntry>, entry: io::Result<FileAttr>) {
     let forget = |attr: FileAttr| shared.nodes().forget(attr.ino.0, 1);
     let ttl = shared.attr_ttl();
+    // The kernel may cache only the names of directories, so that each open of a file looks it up again.
     let is_directory = entry.as_ref().is_ok_and(|attr| attr.kind == FileType::Directory);
     let name_ttl = if is_directory { ttl } else { Duration::ZERO };
     respond!(reply, entry, |attr: FileAttr| reply.entry_with_ttls(&ttl, &name_ttl, &attr, shared.generation), forget);
 }
 
+/// Answers an open with its handle, and with its backing file if it uses passthrough.
 fn respond_opened(reply: ReplyOpen, Opened { handle, flags, backing }: Opened) {
     match backing {
         Some(backing) => {
@@ -147,6 +149,7 @@ impl WritableFs {
         });
     }
 
+    /// Handles `unlink` and `rmdir`: runs `remove` on the locked path, and then drops the name from the inode table.
     fn remove(
         &self,
         req: &Request,
@@ -322,6 +325,7 @@ impl Filesystem for WritableFs {
         flags: RenameFlags,
         reply: ReplyEmpty,
     ) {
+        // Only `RENAME_NOREPLACE` is supported, so an exchange of two entries is refused.
         if !(flags - RenameFlags::RENAME_NOREPLACE).is_empty() {
             return reply.error(Errno::EINVAL);
         }
@@ -512,11 +516,11 @@ impl Filesystem for WritableFs {
         self.call([], reply, move |shared, reply| {
             respond!(reply, shared.targets().space(), |space: Space| {
                 let unit = u64::from(BLOCK_SIZE);
-                let all = space.bytes / unit;
+                let total = space.bytes / unit;
                 let free = space.bytes_free / unit;
                 let available = space.bytes_available / unit;
                 let longest = u32::try_from(MAX_COMPONENT_BYTES).unwrap_or(u32::MAX);
-                reply.statfs(all, free, available, space.files, space.files_free, BLOCK_SIZE, longest, BLOCK_SIZE);
+                reply.statfs(total, free, available, space.files, space.files_free, BLOCK_SIZE, longest, BLOCK_SIZE);
             });
         });
     }

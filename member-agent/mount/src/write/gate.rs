@@ -56,6 +56,7 @@ impl Gate {
         self.state.locked()
     }
 
+    /// Changes the state, and then publishes the hold as confirmed if nothing can write any more.
     fn update(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         change(&mut state);
@@ -82,6 +83,8 @@ impl Gate {
         self.enter_within(effect, TIMEOUT)
     }
 
+    /// Like `enter`, but fails with `ETIMEDOUT` after `timeout`. An open for writing first waits up to `DRAIN_TIMEOUT`,
+    /// so that the files that are already open can be closed.
     fn enter_within(self: &Arc<Self>, effect: Effect, timeout: Duration) -> io::Result<Permit> {
         let mut state = self.state();
         if effect == Effect::OpensForWriting {

@@ -215,12 +215,14 @@ impl Shared {
         done
     }
 
+    /// Looks up a name at the write target, enters it in the inode table, and returns its attributes.
     pub(super) fn enter(&self, parent: INodeNo, name: &str, path: &RelativePath) -> Done<FileAttr> {
         let attr = self.targets().stat(path)?;
         let number = self.nodes().enter(parent.0, name, &attr);
         Ok(file_attr(number, &attr))
     }
 
+    /// Returns an inode's attributes, from one of its open files if there is one, and otherwise from its path.
     pub(super) fn attr(&self, ino: INodeNo, fh: Option<FileHandle>) -> Done<FileAttr> {
         // Prefer the open handle: the path may now refer to another file.
         let handle = {
@@ -249,15 +251,18 @@ impl Shared {
         self.locked(Lock::Shared, |nodes| Ok([nodes.last_path(ino.0)?]), |[path]| self.targets().read_link(path))
     }
 
+    /// Applies `setattr`, and returns the new attributes. Uses an open file for a truncation through a handle or for an
+    /// unlinked inode, and the path otherwise.
     pub(super) fn change(&self, ino: INodeNo, fh: Option<FileHandle>, changes: &Changes) -> Done<FileAttr> {
         let is_directory = self.nodes().kind(ino.0) == Some(Kind::Directory);
         let change = |[path]: &[RelativePath; 1]| {
-            let (given, is_gone) = {
+            let (truncated_file, is_gone) = {
                 let nodes = self.nodes();
                 nodes.check_attached(ino.0)?;
-                (fh.filter(|_| changes.size.is_some()).and_then(|fh| nodes.handle(ino.0, fh.0)), nodes.is_gone(ino.0))
+                let truncating_handle = fh.filter(|_| changes.size.is_some());
+                (truncating_handle.and_then(|fh| nodes.handle(ino.0, fh.0)), nodes.is_gone(ino.0))
             };
-            let file = match given {
+            let file = match truncated_file {
                 Some(file) => file,
                 None if is_gone => self.nodes().any_handle(ino.0).ok_or_else(|| errno(libc::ESTALE))?,
                 None => return self.targets().change(path, changes),
@@ -271,6 +276,7 @@ impl Shared {
         self.attr(ino, fh)
     }
 
+    /// Records that a writable handle has written since its last flush. Does nothing for a read-only handle.
     pub(super) fn mark_written(&self, handle: u64) {
         if let Some(Some(written)) = self.written().get_mut(&handle) {
             *written = true;
@@ -281,6 +287,7 @@ impl Shared {
     fn add(&self, number: u64, file: Arc<dyn OpenFile>, how: OpenMode, thread: u32) -> Done<Opened> {
         let (identity, size) = file.attr().map_or((None, 0), |attr| (Some(attr.identity), attr.size));
         let writes = how.write || how.truncate;
+        // Passthrough is offered only for large files that are opened for reading.
         let large = if !writes && size > backing::MIN_BYTES { file.for_passthrough() } else { None };
         let offered = large.and_then(|file| self.registrar.as_ref()?.register(file));
         let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
@@ -313,6 +320,8 @@ impl Shared {
         self.locked(Lock::Exclusive, |nodes| path_of_file(nodes, ino), |[path]| self.open_at(ino, path, how, thread))
     }
 
+    /// Opens an inode whose path is locked. An unlinked or replaced inode is reopened through one of its open files; if
+    /// it has none, a reader gets the file that replaced it.
     fn open_at(&self, ino: INodeNo, path: &RelativePath, how: OpenMode, thread: u32) -> Done<Opened> {
         let (is_gone, open) = {
             let nodes = self.nodes();
@@ -338,6 +347,7 @@ impl Shared {
         self.add(ino.0, file, how, thread)
     }
 
+    /// Creates and opens a file, and enters it in the inode table.
     pub(super) fn create(
         &self,
         parent: INodeNo,
@@ -350,6 +360,7 @@ impl Shared {
             let file = self.targets().create(path, attrs, how)?;
             let attr = file.attr()?;
             let number = self.nodes().enter(parent.0, name, &attr);
+            // With `truncate` set, the handle counts as having written, so that even an empty new file is stored.
             let opened = self.add(number, file, OpenMode { truncate: true, ..how }, thread)?;
             Ok((file_attr(number, &attr), opened))
         })
@@ -366,6 +377,8 @@ impl Shared {
             return Ok(());
         }
         let file = self.file(ino, fh)?;
+        // This may be the close of a duplicate descriptor. Storing the file now would replace it with an empty or
+        // partial one.
         if file.would_discard_contents() && self.openers.is_still_open(fh.0, thread, file.attr()?.size == 0) {
             return Ok(());
         }
@@ -409,24 +422,28 @@ impl Shared {
         }
     }
 
+    /// Renames an entry at the write target and in the inode table. Except on an engine's mount, refuses a move after
+    /// which a link would lead out of the dataset.
     pub(super) fn rename(
         &self,
         (parent, name): (INodeNo, &str),
-        (to, new_name): (INodeNo, &str),
+        (new_parent, new_name): (INodeNo, &str),
         replace: bool,
     ) -> Done<()> {
-        let resolve = |nodes: &Nodes| Ok([child(nodes, parent, name)?, child(nodes, to, new_name)?]);
+        let resolve = |nodes: &Nodes| Ok([child(nodes, parent, name)?, child(nodes, new_parent, new_name)?]);
         self.locked(Lock::Exclusive, resolve, |[old_path, new_path]| {
             let targets = self.targets();
             if !targets.is_engine() {
                 links::check_move(targets.as_ref(), old_path, new_path)?;
             }
             targets.rename(old_path, new_path, replace)?;
-            self.nodes().renamed(parent.0, name, to.0, new_name);
+            self.nodes().renamed(parent.0, name, new_parent.0, new_name);
             Ok(())
         })
     }
 
+    /// The entries of an open directory. They are listed once at offset 0, and later calls on the handle reuse that
+    /// list.
     pub(super) fn listed(&self, ino: INodeNo, fh: FileHandle, offset: u64) -> Done<Arc<Vec<Listed>>> {
         let directories = || self.directories.locked();
         // Offset 0 refreshes the listing.
@@ -440,6 +457,7 @@ impl Shared {
         Ok(listed)
     }
 
+    /// Adds the entries from `offset` on to a `readdir` reply, until the reply is full.
     pub(super) fn read_directory(&self, ino: INodeNo, listed: &[Listed], offset: u64, reply: &mut ReplyDirectory) {
         for (dots, at) in [(".", 0_u64), ("..", 1)] {
             if offset <= at && reply.add(ino, at + 1, FileType::Directory, dots) {
@@ -450,6 +468,7 @@ impl Shared {
         let nodes = self.nodes();
         for (at, entry) in listed.iter().enumerate().skip(from) {
             let number = nodes.inode_number(ino.0, &entry.name, entry.number);
+            // The offset is that of the next entry, and `.` and `..` take the first two offsets.
             if reply.add(INodeNo(number), at as u64 + 3, file_type(entry.kind), &entry.name) {
                 break;
             }
@@ -471,6 +490,7 @@ impl Shared {
     }
 }
 
+/// The path of `name` in the directory `parent`.
 fn child(nodes: &Nodes, parent: INodeNo, name: &str) -> Done<RelativePath> {
     nodes.path(parent.0)?.join(name).map_err(|error| bad_path(&error))
 }
@@ -522,6 +542,7 @@ pub(super) fn text(name: &OsStr) -> Done<String> {
     name.to_str().map(str::to_owned).ok_or_else(|| errno(libc::EILSEQ))
 }
 
+/// The errno for the kernel: that of the error, or `EIO` if it has none.
 pub(super) fn answer(error: &io::Error) -> Errno {
     Errno::from_i32(error.raw_os_error().unwrap_or(libc::EIO))
 }
@@ -536,6 +557,7 @@ pub(super) fn open_mode(flags: OpenFlags) -> OpenMode {
     }
 }
 
+/// Converts a time from a `setattr` request to the form that backends take.
 pub(super) fn set(time: Option<TimeOrNow>) -> Option<Time> {
     time.map(|time| match time {
         TimeOrNow::Now => Time::Now,

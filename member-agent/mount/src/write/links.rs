@@ -21,6 +21,8 @@ const MAX_SEARCHED: usize = 100_000;
 pub(super) fn stored_target(link: &RelativePath, target: &Path, mount_point: &Path) -> io::Result<String> {
     let target = match target.strip_prefix(mount_point) {
         Ok(inside) => {
+            // Go up from the link's directory to the ancestor that it shares with the target, and then down to the
+            // target.
             let above: Vec<&str> = link.components().take(link.depth() - 1).collect();
             let is_same = |(own, other): &(&&str, Component<'_>)| other.as_os_str() == **own;
             let shared = above.iter().zip(inside.components()).take_while(is_same).count();

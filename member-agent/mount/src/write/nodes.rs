@@ -156,8 +156,8 @@ impl Nodes {
         if let Some(number) = self.by_place.get(&place).copied()
             && let Some(node) = self.by_number.get_mut(&number)
         {
-            let other = node.kind != attr.kind || (node.identity != attr.identity && !node.handles.is_empty());
-            if !other {
+            let is_other_file = node.kind != attr.kind || (node.identity != attr.identity && !node.handles.is_empty());
+            if !is_other_file {
                 node.identity = attr.identity;
                 node.lookups += 1;
                 return number;
@@ -195,6 +195,7 @@ impl Nodes {
         self.drop_if_unknown(number);
     }
 
+    /// Removes an inode from the table once the kernel has forgotten it and no handle is open.
     fn drop_if_unknown(&mut self, number: u64) {
         let Some(node) = self.by_number.get(&number).filter(|node| node.lookups == 0 && node.handles.is_empty()) else {
             return;
@@ -206,7 +207,7 @@ impl Nodes {
         self.by_number.remove(&number);
     }
 
-    /// Detaches all open files from their names, so that the next lookup of such a name gives a new inode.
+    /// Detaches all open files from their names, so that the next lookup of such a name returns a new inode.
     pub fn detach_open_files(&mut self) {
         for node in self.by_number.values_mut().filter(|node| !node.handles.is_empty()) {
             if !node.gone {

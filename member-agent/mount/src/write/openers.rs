@@ -1,7 +1,9 @@
-//! Tells the last `close` of an open file from that of a duplicate descriptor. The kernel sends the same request for both.
+//! Distinguishes the last `close` of an open file from that of a duplicate descriptor. The kernel sends the same
+//! request for both.
 //!
-//! A shell's `>` closes a duplicate before its command has written anything, a child process closes the descriptors that
-//! it has inherited, and `mmap` in Python keeps a duplicate. Storing the file then would replace a good one by a part.
+//! A shell's `>` closes a duplicate before its command has written anything, a child process closes the descriptors
+//! that it has inherited, and `mmap` in Python keeps a duplicate. Storing the file then would replace a complete file
+//! with a partial one.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};

@@ -24,6 +24,7 @@ struct Claim {
 }
 
 impl Claim {
+    /// Whether this claim is exclusive, and one of the other claim's paths is at or below one of its own.
     fn excludes(&self, other: &Self) -> bool {
         let covers = |path: &RelativePath| self.paths.iter().any(|own| path.strip_prefix(own).is_some());
         self.lock == Lock::Exclusive && other.paths.iter().any(covers)
@@ -68,6 +69,7 @@ impl Drop for Guard<'_> {
     fn drop(&mut self) {
         let mut claims = self.locks.claims();
         claims.remove(&self.number);
+        // Only later claims can be waiting for this one.
         if claims.range(self.number..).next().is_some() {
             self.locks.released.notify_all();
         }

@@ -67,6 +67,7 @@ fn connect(location: &Location) -> Result<Objects, TransferError> {
     Objects::s3(location, location.uri.strip_prefix("s3://").unwrap_or_default())
 }
 
+/// Turns `ENOENT` into `None`.
 fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(None),
@@ -116,6 +117,7 @@ impl S3Target {
         paths.into_iter().filter_map(|path| self.staged(&path).map(|staged| (path, staged))).collect()
     }
 
+    /// Enters a file in the table of open files, and drops the entries of files that have been closed.
     fn keep(&self, path: &RelativePath, staged: &Arc<Staged>) {
         let mut table = self.table();
         table.retain(|_, staged| staged.strong_count() > 0);
@@ -178,6 +180,8 @@ impl S3Target {
         if_present(self.current(path, Self::stat_uncached))
     }
 
+    /// The attributes of a stored entry. Buckets store no owners, inode numbers or times of directories and links, so
+    /// the mount supplies these.
     fn attr(&self, found: &Found) -> Attr {
         let (kind, size, mode, modified) = match &found.entry {
             Entry::File(file) => (Kind::File, file.size, file.mode, system_time(file.mtime_ns)),
@@ -214,6 +218,7 @@ impl S3Target {
         }
     }
 
+    /// Opens the object with this tag as a staged file, or a new file if there is no tag, and records it as open.
     fn stage(&self, path: &RelativePath, entry: &FileEntry, tag: Option<Tag>) -> io::Result<Arc<Staged>> {
         let staged = Staged::open(self.bucket.clone(), path.clone(), hash(path), entry, tag)?;
         self.keep(path, &staged);
@@ -264,6 +269,7 @@ impl S3Target {
         made
     }
 
+    /// Whether a directory has neither stored entries nor new files that have not been uploaded yet.
     fn is_empty(&self, path: &RelativePath) -> io::Result<bool> {
         let has_open_files =
             self.all_staged(|open| open.strip_prefix(path).is_some()).iter().any(|(_, staged)| staged.is_new());
@@ -272,9 +278,10 @@ impl S3Target {
     }
 }
 
-fn hash(of: &(impl Hash + ?Sized)) -> u64 {
+/// Derives an inode number or an identity from a path or a tag.
+fn hash(value: &(impl Hash + ?Sized)) -> u64 {
     let mut hasher = DefaultHasher::new();
-    of.hash(&mut hasher);
+    value.hash(&mut hasher);
     // Leave the high bits free for the write target index and the fallback inode range.
     hasher.finish() >> 9
 }
@@ -389,6 +396,7 @@ impl WritableBackend for S3Target {
             Some(Time::At(time)) => nanoseconds(time),
         };
         let file = FileEntry { mtime_ns, mode: changes.mode.unwrap_or(entry.mode), ..entry };
+        // An object's metadata can be changed only by copying the object onto itself.
         if file.size > MAX_SERVER_SIDE_COPY_BYTES {
             return Err(errno(libc::EPERM));
         }

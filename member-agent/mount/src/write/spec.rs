@@ -151,6 +151,8 @@ pub async fn open(
     Ok((opener.open(specs, &unfinished).await?, opener))
 }
 
+/// Opens a directory as a write target. If it is an engine's mount, checks that the same mount is still there, and
+/// decides whether its files may use passthrough.
 fn open_directory(path: &Path, spec: &WriteTargetSpec) -> io::Result<Directory> {
     let WriteTargetSpec { options, read_only, protected, .. } = spec;
     let protected: Protected = protected.iter().map(PathBuf::from).collect();
@@ -248,6 +250,8 @@ impl Opener {
         Ok(WriteTargets::new(placed).hiding(hidden))
     }
 
+    /// Returns the bucket for a write target. The bucket that is already open at this index is reused if only its
+    /// credentials or other details have changed.
     fn open_bucket(
         &mut self,
         index: usize,

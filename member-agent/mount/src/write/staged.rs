@@ -1,8 +1,8 @@
 //! The local copy of an open object, which buffers reads and writes until the whole file is uploaded.
 //!
-//! Programs write a few bytes at any offset, but a bucket can only replace whole objects. All handles of a file therefore
-//! share one [`Staged`]. Its data is a sparse file in the staging area, in [`chunks`]. The *base* is the stored object
-//! that the file was opened as or last uploaded to.
+//! Programs write a few bytes at any offset, but a bucket can only replace whole objects. All handles of a file
+//! therefore share one [`Staged`]. Its data is a sparse file in the staging area, in [`chunks`]. The *base* is the
+//! stored object that the file was opened as or last uploaded to.
 //!
 //! 1. Opening fetches no data. A chunk that is read or partly written is first fetched from the base, unless the agent's
 //!    cache can answer the read.
@@ -19,9 +19,9 @@
 //! mixes two objects: if the base was replaced from outside, the fetch fails with `ESTALE`. Once a write has failed, the
 //! file is never stored, because it lacks some of what its writer meant it to have.
 //!
-//! After a failed write, every later attempt to write or store the file returns the same error. A failed upload leaves the
-//! file changed, so the next close or sync tries again. If the process dies, the changes since the last upload are lost,
-//! because the local file has no name; its successor aborts any multipart upload that was left.
+//! After a failed write, every later attempt to write or store the file returns the same error. A failed upload leaves
+//! the file changed, so the next close or sync tries again. If the process dies, the changes since the last upload are
+//! lost, because the local file has no name; its successor aborts any multipart upload that was left.
 
 mod chunks;
 mod upload;
@@ -103,6 +103,7 @@ pub(super) struct Held<'a> {
 }
 
 impl Content {
+    /// Whether the file still has a name, and is new or differs from its stored object.
     fn is_dirty(&self) -> bool {
         !self.is_gone && (self.has_new_data || self.has_new_metadata || self.chunks.base.is_none())
     }
@@ -170,6 +171,7 @@ impl Staged {
         self.content.locked()
     }
 
+    /// Locks the state, after waiting until `is_ready` returns true for it.
     fn content_once(&self, is_ready: impl Fn(&Content) -> bool) -> MutexGuard<'_, Content> {
         self.settled.wait_while(self.content(), |content| !is_ready(content)).ignore_poison()
     }
@@ -249,6 +251,7 @@ impl Staged {
 
     /// Reads a range of an unchanged file from the agent's cache, if that has the object.
     fn read_cached(&self, range: &Range<u64>) -> Option<Bytes> {
+        // The agent's cache is used only until this mount first stores the file.
         let Stored { tag, stores: 0 } = self.stored()? else { return None };
         let Bucket { settings, runtime, .. } = &*self.bucket;
         let look_up = || {
@@ -290,6 +293,7 @@ impl Held<'_> {
         })
     }
 
+    /// Writes data chunk by chunk. If the disk is full, evicts staged chunks and tries again.
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let staged = self.staged;
         let staging = &self.staged.bucket.settings.staging;
@@ -308,6 +312,7 @@ impl Held<'_> {
         Ok(())
     }
 
+    /// Writes data that lies within one chunk, after fetching the chunk's old contents or reserving space for it.
     fn write_in_chunk(&self, chunk: u64, offset: u64, data: &[u8]) -> io::Result<()> {
         let staged = self.staged;
         let staging = &self.staged.bucket.settings.staging;
@@ -334,6 +339,7 @@ impl Held<'_> {
         Ok(())
     }
 
+    /// Truncates or extends the file to `size` bytes.
     pub(super) fn resize(&self, size: u64) -> io::Result<()> {
         self.change_data(|| {
             let mut content = self.staged.content();
@@ -490,6 +496,7 @@ impl OpenFile for Staged {
             } else {
                 data.extend(part)
             }
+            // Fill in the zeros that `read_in_chunk` leaves out at the end of the range.
             data.resize((range.end - offset) as usize, 0);
         }
         Ok(data)

@@ -121,6 +121,7 @@ impl Staging {
         let reserve = || self.0.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, fits).is_ok();
         while !reserve() {
             if !self.evict() {
+                // Another thread may have released space while this one searched for data to evict.
                 return if reserve() { Ok(()) } else { Err(errno(libc::ENOSPC)) };
             }
         }
@@ -146,6 +147,7 @@ impl Staging {
     }
 }
 
+/// Creates the staging directory, accessible only to its owner, unless it exists.
 fn make(directory: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)
 }

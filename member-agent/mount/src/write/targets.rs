@@ -54,6 +54,7 @@ impl WriteTargets {
         Self { hidden, ..self }
     }
 
+    /// Finds the write target that holds a path, and the path within it. Hidden paths do not exist.
     fn find(&self, path: &RelativePath) -> io::Result<Found<'_>> {
         if self.hidden.iter().any(|hidden| path.strip_prefix(hidden).is_some()) {
             return Err(errno(libc::ENOENT));
@@ -82,8 +83,10 @@ impl WriteTargets {
         if inside.is_root() { Err(errno(libc::EBUSY)) } else { Ok((source, inside)) }
     }
 
+    /// The attributes of a read-only directory that exists only because a write target is below it.
     fn synthetic_parent(&self, path: &RelativePath) -> Attr {
         let hash = fluvial_base::manifest::Digest::of(path.as_str().as_bytes());
+        // Fourteen hex digits are the `NUMBER_BITS` bits below the index. Synthetic directories use index 255.
         let number = hash.to_string().get(..14).and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(1);
         Attr {
             number: tagged(usize::from(u8::MAX), number),
@@ -101,6 +104,7 @@ impl WriteTargets {
     }
 }
 
+/// Mixes a write target's index into one of its inode numbers, so that the numbers of different targets differ.
 fn tagged(index: usize, number: u64) -> u64 {
     number ^ (u64::try_from(index).unwrap_or(0) << NUMBER_BITS)
 }
@@ -183,6 +187,7 @@ impl WritableBackend for WriteTargets {
     }
 
     fn rename(&self, from: &RelativePath, to: &RelativePath, replace: bool) -> io::Result<()> {
+        // Refuse to move or replace a hidden path, or a directory that contains one.
         if self.hidden.iter().any(|hidden| [from, to].iter().any(|path| hidden.strip_prefix(path).is_some())) {
             return Err(errno(libc::EROFS));
         }

@@ -33,6 +33,7 @@ fn is_directory(current: &Current) -> bool {
 }
 
 impl S3Target {
+    /// Renames a file, link or directory by copying and deleting, after checking the destination as `rename(2)` does.
     pub(super) fn rename_entry(&self, from: &RelativePath, to: &RelativePath, replace: bool) -> io::Result<()> {
         let source = self.current(from, Self::stat_uncached)?;
         match self.find(to)?.map(|target| (is_directory(&source), is_directory(&target))) {
@@ -54,6 +55,8 @@ impl S3Target {
         }
     }
 
+    /// Copies an object within the store, and returns the copy's tag. Fails with `EXDEV` if it is too large for that,
+    /// so that programs copy it themselves.
     fn copy_file(&self, from: &RelativePath, to: &RelativePath, size: u64) -> io::Result<Tag> {
         if size > MAX_SERVER_SIDE_COPY_BYTES {
             return Err(errno(libc::EXDEV));
@@ -61,6 +64,8 @@ impl S3Target {
         self.replacing(to, || self.bucket.call(async |store| Ok(store.copy(from, to, size, None).await?.tag)))
     }
 
+    /// Renames a file that is open. An unchanged file is copied within the store, and a changed one is uploaded to its
+    /// new path.
     fn rename_open_file(&self, staged: &Arc<Staged>, from: &RelativePath, to: &RelativePath) -> io::Result<()> {
         let held = staged.hold();
         let is_new = staged.is_new();
@@ -78,6 +83,8 @@ impl S3Target {
         if is_new { Ok(()) } else { self.remove(from) }
     }
 
+    /// Copies all objects below a directory to their new paths, and then deletes the originals. Fails with `EXDEV` if
+    /// there are too many, or one is too large to copy.
     fn rename_directory(&self, from: &RelativePath, to: &RelativePath, mode: u32) -> io::Result<()> {
         let new_path = |path: &RelativePath| {
             let inside = path.strip_prefix(from).ok_or_else(|| errno(libc::EINVAL))?;
@@ -131,6 +138,7 @@ impl S3Target {
         copies
     }
 
+    /// Deletes objects concurrently, and drops the cached attributes of each and of the directories above it.
     async fn remove_all(&self, paths: impl Iterator<Item = &RelativePath>) -> io::Result<()> {
         let remove = async |path: &RelativePath| {
             let removed = self.bucket.with_retries(async |store| store.remove(path).await).await;

@@ -53,7 +53,7 @@ impl Chunks {
         self.clean.insert(chunk);
     }
 
-    /// Returns whether the chunk is new, and so takes space that it did not take before.
+    /// Marks a chunk as written. Returns whether the chunk is new, and so takes space that it did not take before.
     pub fn mark_written(&mut self, chunk: u64) -> bool {
         let was_clean = self.clean.remove(&chunk);
         self.written.insert(chunk) && !was_clean

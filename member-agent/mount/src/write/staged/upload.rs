@@ -52,7 +52,8 @@ impl Upload<'_> {
         bucket.call(async |store| self.attempt(store, &mut unfinished).await)
     }
 
-    /// `unfinished` is the multipart upload of the last attempt, which an outage may have kept from being aborted.
+    /// Makes one attempt to upload the file. First aborts `unfinished`, the multipart upload of the last attempt, which
+    /// an outage may have kept from being aborted.
     async fn attempt(
         &self,
         store: &Arc<Objects>,
