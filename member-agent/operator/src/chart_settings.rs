@@ -1,5 +1,5 @@
-//! ⑤ What the chart tells the operator about pods: where node agents run, and how to configure the pods and containers
-//! that the operator adds to users' namespaces. Pure.
+//! ⑤ The Helm chart's settings for pods: where node agents run, and how to configure the pods and containers that the
+//! operator adds to users' namespaces. Pure.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;

@@ -24,7 +24,7 @@ pub struct ClaimUser {
     is_terminating: bool,
     /// For an exporter: the value of its label [`CLAIMS_OF`].
     exporter: Option<String>,
-    /// For an exporter: whether it was told to run on its node.
+    /// For an exporter: whether its spec pins it to its node.
     is_pinned: bool,
     /// Whether it is the exporter of a source, which gives way to all other pods.
     gives_way: bool,
@@ -69,7 +69,7 @@ pub(crate) async fn claim(
     })
 }
 
-/// The names of the pods that use a claim, or will once they start, and are no exporters.
+/// The names of the pods, other than exporters, that use a claim or will once they start.
 pub fn applications_of<'a>(claim: &str, users: &'a [ClaimUser]) -> impl Iterator<Item = &'a str> {
     let is_application =
         move |user: &&ClaimUser| user.exporter.is_none() && user.claims.iter().any(|used| used == claim);

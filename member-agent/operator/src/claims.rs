@@ -115,13 +115,13 @@ impl Context {
 
     /// The pods that use claims. All Datasets of a namespace share one recent list.
     async fn claim_users(&self, namespace: &str) -> Result<ClaimUsers, Error> {
-        let known = || self.claim_users.locked();
-        known().retain(|_, (_, at)| at.elapsed() < RETRY / 2);
-        if let Some((users, _)) = known().get(namespace) {
+        let cached = || self.claim_users.locked();
+        cached().retain(|_, (_, at)| at.elapsed() < RETRY / 2);
+        if let Some((users, _)) = cached().get(namespace) {
             return Ok(users.clone());
         }
         let users = claim_sharing::users(&self.client, namespace).await?;
-        known().insert(namespace.to_owned(), (users.clone(), Instant::now()));
+        cached().insert(namespace.to_owned(), (users.clone(), Instant::now()));
         Ok(users)
     }
 
@@ -130,7 +130,8 @@ impl Context {
         let meta = &dataset.metadata;
         let key = (meta.namespace.clone(), meta.name.clone());
         let exporters = || self.exporters.locked();
-        if exporters().get(&key).is_some_and(|(known, at)| *known == desired && at.elapsed() < REREGISTER_INTERVAL) {
+        if exporters().get(&key).is_some_and(|(applied, at)| *applied == desired && at.elapsed() < REREGISTER_INTERVAL)
+        {
             return Ok(());
         }
         // Forget the old Deployment first, because a request that fails may still have changed it.

@@ -139,8 +139,8 @@ pub(crate) fn waits(kind: &'static str) -> impl Fn(Arc<DynamicObject>, &Error, A
             error = error as &dyn std::error::Error,
             "reconcile failed; the object is waiting for a retry"
         );
-        let may_pass = matches!(error, Error::Api { .. }) && error.refusal().is_none();
-        Action::requeue(if may_pass { RETRY } else { RECHECK * 2 })
+        let is_transient = matches!(error, Error::Api { .. }) && error.refusal().is_none();
+        Action::requeue(if is_transient { RETRY } else { RECHECK * 2 })
     }
 }
 

@@ -91,6 +91,7 @@ pub fn definition(kind: &Kind) -> Value {
     })
 }
 
+/// The columns that `kubectl get` prints for a kind. Datasets also show the reason of their condition `Ready`.
 fn columns(info: &KindInfo) -> Vec<Value> {
     let column = |column: &fluvial_model::resource::PrinterColumn| {
         let mut shown = json!({ "name": column.name, "type": column.kind, "jsonPath": json_path(column.pointer) });
@@ -105,6 +106,7 @@ fn columns(info: &KindInfo) -> Vec<Value> {
     info.columns.iter().map(column).chain(reason).collect()
 }
 
+/// The CRD's `status` and `scale` subresources, or `None` if the kind has neither.
 fn subresources(kind: &Kind) -> Option<Value> {
     let mut parts = Map::new();
     if kind.info.status {

@@ -234,10 +234,10 @@ impl Inputs<'_> {
     /// latest [`Self::progress_time`] of all Datasets. Without the delay, most status writes and events of a burst of
     /// new Datasets would only say that they are waiting, and would slow down what they wait for.
     pub fn status_delay(&self, last_progress: Timestamp) -> Option<Duration> {
-        let is_well = self.known_as.is_ok()
+        let is_healthy = self.known_as.is_ok()
             && self.surroundings.exporter.is_none()
             && self.dataset_state.is_none_or(|dataset_state| dataset_state.problem.is_none());
-        if self.dataset.status.is_some() || (self.is_served() && *self.binding != Binding::Pending) || !is_well {
+        if self.dataset.status.is_some() || (self.is_served() && *self.binding != Binding::Pending) || !is_healthy {
             return None;
         }
         let age = self.now.duration_since(self.dataset.metadata.creation_timestamp?);
@@ -266,7 +266,7 @@ pub(crate) fn is_dataset(owner: &OwnerReference) -> bool {
     owner.kind == Dataset::INFO.kind && owner.api_version == Dataset::INFO.api_version()
 }
 
-/// Whether an object belongs to another Dataset than the one with this uid.
+/// Whether an object is owned by a Dataset other than the one with this uid.
 pub(crate) fn is_left_over(object: &ObjectMeta, uid: &str) -> bool {
     object.owner_references.iter().flatten().any(|owner| is_dataset(owner) && owner.uid != uid)
 }
@@ -279,6 +279,7 @@ pub fn volume_names(dataset: &Dataset) -> [String; 2] {
     [name, second]
 }
 
+/// The access modes of a Dataset's volume and claim. The default is `ReadOnlyMany`.
 pub(crate) fn access_modes(dataset: &Dataset) -> Vec<String> {
     let mut modes = dataset.spec.access_modes.clone();
     // Put `ReadWriteMany` first, because the kubelet passes only the first mode to the CSI driver.
@@ -286,6 +287,7 @@ pub(crate) fn access_modes(dataset: &Dataset) -> Vec<String> {
     if modes.is_empty() { vec!["ReadOnlyMany".to_owned()] } else { modes }
 }
 
+/// The `storage` quantity of a volume or claim: that of the Dataset's size annotation, or else `default`.
 fn size(dataset: &Dataset, default: &str) -> Value {
     json!({ "storage": dataset.metadata.annotations.get(SIZE).map_or(default, String::as_str) })
 }
@@ -335,27 +337,27 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     let meta = &dataset.metadata;
     let mut status = dataset.status.clone().unwrap_or_default();
     status.observed_generation = meta.generation;
-    let held = dataset_state.and_then(|dataset_state| dataset_state.cache_report.as_ref());
+    let report = dataset_state.and_then(|dataset_state| dataset_state.cache_report.as_ref());
     let engine = choice.engine(dataset_state);
     let readiness = readiness(inputs, engine.as_ref());
     status.phase = readiness.phase;
     set_condition(&mut status.conditions, readiness.into_condition(meta.generation, now));
-    if let Some(held) = held.filter(|held| !held.root.is_empty()) {
-        status.root = Some(held.root.clone());
-        status.total_bytes = held.total_bytes;
-        status.files = held.total_files;
-        status.cache_states = cache_states([&cache_status(held, now)].into_iter());
+    if let Some(report) = report.filter(|report| !report.root.is_empty()) {
+        status.root = Some(report.root.clone());
+        status.total_bytes = report.total_bytes;
+        status.files = report.total_files;
+        status.cache_states = cache_states([&cache_status(report, now)].into_iter());
         if let Some(objects) = engine.as_ref().and_then(|engine| engine.objects) {
-            status.total_bytes = held.cached_bytes;
+            status.total_bytes = report.cached_bytes;
             status.files = objects;
         }
         let is_native =
             dataset_state.and_then(|dataset_state| dataset_state.cache.as_ref()?.external.as_ref()).is_none();
-        if let Some(capacities) =
-            dataset_state.map(|state| &state.worker_capacities).filter(|capacities| is_native && !capacities.is_empty())
-        {
+        let capacities = dataset_state.map(|state| &state.worker_capacities);
+        if let Some(capacities) = capacities.filter(|capacities| is_native && !capacities.is_empty()) {
             status.cache_states.insert("cacheCapacity".to_owned(), fluid_bytes(capacities.values().sum()));
         }
+        // A runtime's quota for each node takes precedence over the capacity of the nodes.
         if let Some(quota) = runtime.and_then(|runtime| runtime.quota_bytes)
             && is_native
         {
@@ -569,6 +571,7 @@ fn served_message(dataset: &Dataset, state: Option<&DatasetState>) -> String {
     }
 }
 
+/// Describes, for a status, a read that has failed or that pods are waiting for.
 pub(crate) fn describe_failed_read(FailedRead { problem, .. }: &FailedRead) -> String {
     match problem {
         Problem { retrying: true, message, .. } => format!("pods wait for files that are not cached: {message}"),

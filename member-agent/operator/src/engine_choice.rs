@@ -21,6 +21,8 @@ pub enum Choice {
 }
 
 impl Choice {
+    /// Chooses the engine that a runtime asks for, if it is enabled and can serve the Dataset. Otherwise falls back to
+    /// the native cache, and says why.
     pub fn new(dataset: &Dataset, runtime: Runtime, enabled: &EnabledEngines) -> Self {
         let runtime = Runtime { cluster: Some(enabled.cluster.clone()), ..runtime };
         let Some(name) = &runtime.engine else { return Self::Native };

@@ -75,9 +75,9 @@ impl EnginePods {
                 let kind = resource(info);
                 let changed = templates_changed.clone();
                 let api = Api::<DynamicObject>::all_with(client.clone(), &kind);
-                let (known, touched) = follow(api, kind.clone(), watcher::Config::default());
+                let (informer, touched) = follow(api, kind.clone(), watcher::Config::default());
                 watches.spawn(touched.map(move |_| changed.send_replace(())).collect::<()>());
-                templates.push((prefix, kind, known));
+                templates.push((prefix, kind, informer));
             }
         }
         let resolver = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
@@ -90,21 +90,21 @@ impl EnginePods {
 
     async fn wait_for_sync(&self) {
         self.pods.wait_for_sync().await;
-        for (_, _, known) in &self.templates {
-            known.wait_for_sync().await;
+        for (_, _, informer) in &self.templates {
+            informer.wait_for_sync().await;
         }
     }
 
     /// Whether the pods, profiles and classes have been listed.
     pub fn is_synced(&self) -> bool {
-        self.pods.is_synced() && self.templates.iter().all(|(_, _, known)| known.is_synced())
+        self.pods.is_synced() && self.templates.iter().all(|(_, _, informer)| informer.is_synced())
     }
 
     /// The names of the enabled engines, profiles and classes included.
     pub fn enabled(&self) -> BTreeSet<String> {
         let mut names: BTreeSet<String> = self.config.images.keys().cloned().collect();
-        for (prefix, _, known) in &self.templates {
-            names.extend(known.state().iter().map(|object| format!("{prefix}{}", object.name_any())));
+        for (prefix, _, informer) in &self.templates {
+            names.extend(informer.state().iter().map(|object| format!("{prefix}{}", object.name_any())));
         }
         names
     }
@@ -114,9 +114,10 @@ impl EnginePods {
         self.templates_changed.subscribe()
     }
 
+    /// What defines an engine: its profile or class, or else its configured images. `None` if it is not enabled.
     fn source(&self, engine: &str) -> Option<Source> {
-        let template = self.templates.iter().find_map(|(prefix, kind, known)| {
-            let object = known.get(&ObjectRef::new_with(engine.strip_prefix(prefix)?, kind.clone()))?;
+        let template = self.templates.iter().find_map(|(prefix, kind, informer)| {
+            let object = informer.get(&ObjectRef::new_with(engine.strip_prefix(prefix)?, kind.clone()))?;
             Some(Source::Template(json!(*object)))
         });
         template.or_else(|| self.config.images.get(engine).cloned().map(Source::Images))
@@ -177,12 +178,14 @@ impl EnginePods {
         Api::default_namespaced_with(self.client.clone(), kind)
     }
 
+    /// Deletes and creates the planned pods. The Services and ConfigMaps that they need are applied before any pod is
+    /// created.
     async fn apply(&self, renderer: &Renderer<'_>, changes: Changes) -> kube::Result<()> {
         let pods = self.api(&ApiResource::erase::<Pod>(&()));
         for pod in changes.delete {
             // Delete by uid, because the informer cache may be out of date, and the pod's successor has the same name.
-            let only = kube::api::Preconditions { uid: pod.uid(), resource_version: None };
-            ignore_stale(pods.delete(&pod.name_any(), &DeleteParams::default().preconditions(only)).await)?;
+            let same_uid = kube::api::Preconditions { uid: pod.uid(), resource_version: None };
+            ignore_stale(pods.delete(&pod.name_any(), &DeleteParams::default().preconditions(same_uid)).await)?;
         }
         if changes.create.is_empty() {
             return Ok(());

@@ -58,6 +58,7 @@ fn summary(status: &Value) -> Option<Summary<'_>> {
     Some(Summary { phase, reason, message: text("/message").unwrap_or(phase), is_warning })
 }
 
+/// The summary of the new status, if its phase or reason differs from that of the old one.
 fn transition<'a>(before: &Value, after: &'a Value) -> Option<Summary<'a>> {
     summary(after).filter(|new| summary(before).is_none_or(|old| (old.phase, old.reason) != (new.phase, new.reason)))
 }

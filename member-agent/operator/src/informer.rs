@@ -143,8 +143,8 @@ where
     let name = K::plural(&kind).into_owned();
     let writer = Writer::new(kind);
     let (is_listed, listed) = watch::channel(false);
-    let known = Informer { objects: writer.as_reader(), listed };
-    let store = known.store();
+    let informer = Informer { objects: writer.as_reader(), listed };
+    let store = informer.store();
     let mut before_relist = Vec::new();
     let touched = reflector(writer, events).flat_map(move |event| {
         let touched = match event {
@@ -157,6 +157,8 @@ where
             Ok(watcher::Event::InitApply(_)) => Vec::new(),
             Ok(watcher::Event::InitDone) => {
                 is_listed.send_replace(true);
+                // After a list, report every object as changed, and also those that were deleted since the previous
+                // list.
                 let mut touched = store.state();
                 let uids: HashSet<_> = touched.iter().map(|object| object.meta().uid.clone()).collect();
                 touched.extend(before_relist.drain(..).filter(|object| !uids.contains(&object.meta().uid)));
@@ -170,7 +172,7 @@ where
         };
         futures::stream::iter(touched).map(|object| Ok(Arc::unwrap_or_clone(object)))
     });
-    (known, touched.boxed())
+    (informer, touched.boxed())
 }
 
 /// Converts one of Fluvial's kinds to the description that `kube` uses.

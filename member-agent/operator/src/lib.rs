@@ -5,15 +5,15 @@
 //!
 //! `controller` registers Datasets with the hub and serves them to pods, and `inventory` syncs the list of them.
 //! `placed_claims` finds the claim that shows a dataset of the hub.
-//! `runtime` writes runtime statuses, `machines` evaluates node constraints, [`controllers::shared`] serves reference Datasets, and
-//! `claims` runs PVC exporters, and `claim_sharing` keeps them out of the way of other pods.
-//! `hub_operations` forwards operations to the hub, and `processes` runs DataProcesses as
-//! [`work::jobs`]. [`webhook`] steers new pods to their data. `binding` keeps volumes and claims bound, `owners` sets owner
-//! references, `events` records Events, and [`leave()`] cleans up when the cluster is removed. `obstacles` says why a
-//! pod does not run. [`chart_settings`] and `namespaces` decide what the pods of the operator look like.
-//! [`engine_choice`] decides whether an external engine serves a Dataset, and [`engines`] runs its pods. [`kueue`]
-//! holds Kueue's Workloads until their datasets are cached. [`namespace_roles`] renders what a namespace lets the agent read,
-//! and [`controllers::fluid`] takes over what Fluid has left.
+//! `runtime` writes runtime statuses, `machines` evaluates node constraints, [`controllers::shared`] serves reference
+//! Datasets, `claims` runs PVC exporters, and `claim_sharing` keeps them out of the way of other pods. `hub_operations`
+//! forwards operations to the hub, and `processes` runs DataProcesses as [`work::jobs`]. [`webhook`] steers new pods to
+//! their data. `binding` keeps volumes and claims bound, `owners` sets owner references, `events` records Events, and
+//! [`leave()`] cleans up when the cluster is removed. `obstacles` says why a pod does not run. [`chart_settings`] and
+//! `namespaces` decide what the pods of the operator look like. [`engine_choice`] decides whether an external engine
+//! serves a Dataset, and [`engines`] runs its pods. [`kueue`] holds Kueue's Workloads until their datasets are cached.
+//! [`namespace_roles`] renders what a namespace lets the agent read, and [`controllers::fluid`] takes over what Fluid
+//! has left.
 //!
 //! Deliberately absent: mounts. Pods get those from the agent's CSI driver.
 
@@ -161,8 +161,8 @@ async fn run_controllers(
     let mut operations = Operations::default();
     // Operations are watched only if the cluster has their kind and Fluid does not run them.
     let mut watch_operations = |kind: OperationKind, info: &'static KindInfo| {
-        let (_, known, touched) = (service == Service::Ours && is_served(info.kind)).then(|| watch(info))?;
-        operations.add(kind, known);
+        let (_, store, touched) = (service == Service::Ours && is_served(info.kind)).then(|| watch(info))?;
+        operations.add(kind, store);
         Some(touched)
     };
     let of_loads = watch_operations(OperationKind::DataLoad, &DataLoad::INFO);

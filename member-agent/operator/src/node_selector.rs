@@ -24,6 +24,7 @@ fn holds(term: &Value, machine: &str, labels: &Labels) -> bool {
     all.peek().is_some() && all.all(|met| met)
 }
 
+/// Whether a node's value for a label, or its lack of one, meets a node selector requirement.
 fn is_met(rule: &Value, label: Option<&str>) -> bool {
     let mut values = rule["values"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let number = |text: &str| text.parse::<i64>().ok();

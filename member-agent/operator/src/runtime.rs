@@ -35,18 +35,18 @@ const SELECTOR: &str = "app.kubernetes.io/name=fluvial-node";
 
 /// Extracts the settings of a runtime that apply to its dataset.
 pub fn bound(kind: &str, runtime: &DynamicObject) -> BoundRuntime {
-    let reported = |pointer: &str| runtime.data.pointer(pointer);
+    let field = |pointer: &str| runtime.data.pointer(pointer);
     let workers = match kind {
         // A ThinRuntime has no workers unless they are enabled.
-        "ThinRuntime" if reported("/spec/worker/enabled") != Some(&Value::Bool(true)) => None,
-        "CacheRuntime" => reported("/spec/worker/replicas"),
-        _ => reported("/spec/replicas"),
+        "ThinRuntime" if field("/spec/worker/enabled") != Some(&Value::Bool(true)) => None,
+        "CacheRuntime" => field("/spec/worker/replicas"),
+        _ => field("/spec/replicas"),
     };
     let quota_bytes = match kind {
         "CacheRuntime" => {
-            reported("/spec/worker/tieredStore").and_then(|store| CacheTiers::deserialize(store).ok()?.bytes())
+            field("/spec/worker/tieredStore").and_then(|store| CacheTiers::deserialize(store).ok()?.bytes())
         }
-        _ => reported("/spec/tieredstore").and_then(|store| TieredStore::deserialize(store).ok()?.bytes()),
+        _ => field("/spec/tieredstore").and_then(|store| TieredStore::deserialize(store).ok()?.bytes()),
     };
     BoundRuntime {
         name: runtime.metadata.name.clone(),
@@ -221,7 +221,7 @@ fn workers(dataset_state: Option<&DatasetState>) -> [i32; 2] {
     if let Some(replicas) = dataset_state.cache.as_ref().and_then(|cache| cache.replicas) {
         return [i32::try_from(replicas).unwrap_or(i32::MAX), number(dataset_state.workers)];
     }
-    let nodes = dataset_state.cache_report.iter().flat_map(|held| &held.nodes).map(|usage| usage.node.as_str());
+    let nodes = dataset_state.cache_report.iter().flat_map(|report| &report.nodes).map(|usage| usage.node.as_str());
     [number(nodes.collect::<BTreeSet<_>>().len()); 2]
 }
 

@@ -99,13 +99,13 @@ impl WebhookEndpoint {
         }
     }
 
-    /// The webhook's `clientConfig`, with `known` as the CA bundle.
-    fn client_config(&self, known: &str) -> Value {
-        let known = BASE64_STANDARD.encode(known);
+    /// The webhook's `clientConfig`, with these PEM certificates as the CA bundle.
+    fn client_config(&self, ca_bundle: &str) -> Value {
+        let ca_bundle = BASE64_STANDARD.encode(ca_bundle);
         match self {
-            Self::Address(address) => json!({ "url": format!("https://{address}{PATH}"), "caBundle": known }),
+            Self::Address(address) => json!({ "url": format!("https://{address}{PATH}"), "caBundle": ca_bundle }),
             Self::Service { namespace, name } => {
-                json!({ "service": { "namespace": namespace, "name": name, "path": PATH }, "caBundle": known })
+                json!({ "service": { "namespace": namespace, "name": name, "path": PATH }, "caBundle": ca_bundle })
             }
         }
     }
@@ -162,22 +162,24 @@ impl Webhook {
             let (namespace, dataset) =
                 self.context.source_of(namespace, name).unwrap_or_else(|| (namespace.to_owned(), name.to_owned()));
             let known_as = self.context.hub_name_of(&namespace, &dataset)?;
-            let held = dataset_states.get(&(namespace, known_as))?.cache_report.as_ref()?;
+            let report = dataset_states.get(&(namespace, known_as))?.cache_report.as_ref()?;
             let mut nodes: BTreeMap<String, u64> = BTreeMap::new();
-            for usage in &held.nodes {
+            for usage in &report.nodes {
                 *nodes.entry(usage.node.clone()).or_default() +=
-                    usage.media.iter().map(|m| m.cached_bytes).sum::<u64>();
+                    usage.media.iter().map(|medium| medium.cached_bytes).sum::<u64>();
             }
-            let (start, end, word) = REQUIRED;
+            let (label_prefix, label_suffix, label_value) = REQUIRED;
             // Check the label under both names, because a job's claim may have been replaced by the claim of a version.
             let required = [name, dataset.as_str()]
                 .iter()
-                .any(|name| pod["metadata"]["labels"][format!("{start}{name}{end}")] == word);
-            Some(Data { name: name.to_owned(), bytes: held.total_bytes, held: nodes, required })
+                .any(|name| pod["metadata"]["labels"][format!("{label_prefix}{name}{label_suffix}")] == label_value);
+            Some(Data { name: name.to_owned(), bytes: report.total_bytes, held: nodes, required })
         };
         datasets.iter().copied().filter_map(read).collect()
     }
 
+    /// Reviews a new pod, and always allows it. If it uses datasets, patches it with node affinity and with the way in
+    /// which it gets their files.
     fn answer(&self, AdmissionRequest { uid, namespace, object: pod }: AdmissionRequest) -> Answer {
         let datasets: BTreeSet<&str> =
             claims(&pod).into_iter().filter(|claim| self.context.has_claim(&namespace, claim)).collect();
@@ -206,6 +208,8 @@ impl Webhook {
         Answer { uid, allowed: true, patch_type: patch.is_ok().then_some("JSONPatch"), patch: patch.ok(), warnings }
     }
 
+    /// Replaces the locality profile, or restores the default if there is no text. An invalid profile is logged and
+    /// ignored.
     fn set_profile(&self, text: Option<&str>) {
         match text.map_or_else(|| Ok(Profile::default()), Profile::parse) {
             Ok(profile) => *self.profile.write().ignore_poison() = profile,
@@ -260,8 +264,8 @@ async fn follow_profile(client: &Client, (namespace, name): &NamespacedName, cha
 async fn keep_registered(client: &Client, way: &WebhookEndpoint, mut current: Certificate, tls: &RustlsConfig) {
     let mut next = None;
     loop {
-        let known: String = std::iter::once(&current).chain(&next).map(Certificate::pem).collect();
-        if let Err(error) = register(client, way, &known).await {
+        let ca_bundle: String = std::iter::once(&current).chain(&next).map(Certificate::pem).collect();
+        if let Err(error) = register(client, way, &ca_bundle).await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "the webhook is not registered with the API server yet"
@@ -289,7 +293,9 @@ async fn keep_registered(client: &Client, way: &WebhookEndpoint, mut current: Ce
     }
 }
 
-async fn register(client: &Client, way: &WebhookEndpoint, known: &str) -> Result<(), Error> {
+/// Applies the MutatingWebhookConfiguration. It sends only new pods with claims to the webhook, and admits them
+/// unchanged if that fails.
+async fn register(client: &Client, way: &WebhookEndpoint, ca_bundle: &str) -> Result<(), Error> {
     let claims = "has(object.spec.volumes) && object.spec.volumes.exists(volume, has(volume.persistentVolumeClaim))";
     let desired = json!({
         "apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration",
@@ -297,7 +303,7 @@ async fn register(client: &Client, way: &WebhookEndpoint, known: &str) -> Result
         "webhooks": [{
             "name": "pods.fluvial.io",
             "admissionReviewVersions": ["v1"],
-            "clientConfig": way.client_config(known),
+            "clientConfig": way.client_config(ca_bundle),
             "rules": [{ "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE"], "scope": "Namespaced" }],
             "matchConditions": [{ "name": "has-claims", "expression": claims }],
             "objectSelector": { "matchExpressions": [{ "key": "fluid.io/enable-injection", "operator": "NotIn", "values": ["false"] }] },

@@ -103,7 +103,8 @@ impl Exporter<'_> {
             },
             "spec": {
                 "replicas": 1,
-                // Stop the old pod before starting a new one, because a claim may be attachable to only one node at a time.
+                // Stop the old pod before starting a new one, because a claim may be attachable to only one node at a
+                // time.
                 "strategy": { "type": "Recreate" },
                 "selector": { "matchLabels": labels },
                 "template": {
@@ -215,6 +216,7 @@ pub(super) async fn why_unusable(client: &Client, pod: &Pod, is_unreachable: boo
     Ok(pod_obstacle(client, pod).await?.map(|obstacle| obstacle.message))
 }
 
+/// Whether the pod's first container has been running for at least `time`.
 fn has_run_for(pod: &Pod, time: SignedDuration) -> bool {
     let container = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref()?.first());
     let since = container.and_then(|container| container.state.as_ref()?.running.as_ref()?.started_at.as_ref());

@@ -1,8 +1,8 @@
 //! The exporter through which a sync writes to a claim. It exists only while the sync is assigned.
 //!
-//! Invariants: nothing is written to a claim that an application uses; the hub's word alone never opens a claim for
-//! writing, since a user of the hub may have no permissions in this cluster. An annotation on the claim, or a DataMigrate in
-//! the cluster, must name the dataset.
+//! Invariants: nothing is written to a claim that an application uses; an assignment from the hub alone never opens a
+//! claim for writing, since a user of the hub may have no permissions in this cluster. An annotation on the claim, or a
+//! DataMigrate in the cluster, must name the dataset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,6 +47,7 @@ pub fn export(work: &MigrateWork) -> String {
     format!("{}{}", id(&work.operation), work.target.uri.path())
 }
 
+/// Why this cluster does not let a sync write to the claim, as a message for the user. `None` if the sync is allowed.
 fn refusal(
     work: &MigrateWork,
     claim: &PersistentVolumeClaim,
@@ -152,9 +153,9 @@ async fn remove_named(client: &Client, namespace: &str, id: &str) -> Result<(), 
 pub async fn sweep(client: &Client, running: impl FnOnce() -> Vec<String>) -> Result<(), Error> {
     let pods = Api::<Pod>::all(client.clone()).list(&ListParams::default().labels(RECEIVER).match_any()).await;
     let pods = pods.map_err(Error::api("list the pods that write to claims"))?.items;
-    let kept: BTreeSet<String> = running().iter().map(|operation| id(operation)).collect();
+    let running_ids: BTreeSet<String> = running().iter().map(|operation| id(operation)).collect();
     for pod in pods {
-        if let Some(id) = pod.labels().get(RECEIVER).filter(|id| !kept.contains(*id)) {
+        if let Some(id) = pod.labels().get(RECEIVER).filter(|id| !running_ids.contains(*id)) {
             remove_named(client, &pod.namespace().unwrap_or_default(), id).await?;
         }
     }

@@ -77,6 +77,8 @@ impl Context {
         Some((namespace.to_owned(), split_reference(name).0.to_owned()))
     }
 
+    /// Takes one step towards a bound claim: creates the volume, then the claim, or deletes either if it cannot serve
+    /// `handle`. Returns the state of the binding.
     async fn bind(&self, dataset: &Dataset, handle: &str) -> Result<Binding, Error> {
         let meta = &dataset.metadata;
         let claim = self.claim_for(dataset);
@@ -131,7 +133,8 @@ impl Context {
         Ok(Binding::Pending)
     }
 
-    /// Deletes a Dataset's claim and volume, with an event that says `why`. Both remain until the pods that use them exit.
+    /// Deletes a Dataset's claim and volume, with an event that says `why`. Both remain until the pods that use them
+    /// exit.
     pub(crate) async fn unbind(&self, dataset: &Dataset, why: &str) -> Result<(), Error> {
         if let Some(claim) = self.claim_for(dataset) {
             self.record_deletion(&dataset.metadata.namespace, &dataset.metadata.name, why).await;
@@ -160,26 +163,29 @@ impl Context {
         self.claims.get(&ObjectRef::new(&dataset.metadata.name).within(&dataset.metadata.namespace))
     }
 
+    /// The volume that is reserved for a Dataset's claim, from the informer cache.
     fn volume_for(&self, dataset: &Dataset) -> Option<Arc<PersistentVolume>> {
         let meta = &dataset.metadata;
-        let is_its = |volume: &PersistentVolume| claimed_by(volume) == Some((&meta.namespace, &meta.name));
-        let named = |name: &String| self.volumes.get(&ObjectRef::new(name)).filter(|volume| is_its(volume));
+        let is_for_claim = |volume: &PersistentVolume| claimed_by(volume) == Some((&meta.namespace, &meta.name));
+        let named = |name: &String| self.volumes.get(&ObjectRef::new(name)).filter(|volume| is_for_claim(volume));
         // The volume of an earlier Dataset may have a different name.
-        dataset::volume_names(dataset).iter().find_map(named).or_else(|| self.volumes.find(is_its))
+        dataset::volume_names(dataset).iter().find_map(named).or_else(|| self.volumes.find(is_for_claim))
     }
 
     pub(crate) async fn delete_volume(&self, volume: &PersistentVolume) -> Result<(), Error> {
         delete_by_uid(&Api::all(self.client.clone()), volume, "delete the volume").await
     }
 
+    /// Creates a Dataset's volume under its preferred name, or under the fallback name if the API server refuses that
+    /// with a conflict (409) or as invalid (422).
     async fn make_volume(&self, dataset: &Dataset, handle: &str) -> Result<(), Error> {
         let volumes = Api::<PersistentVolume>::all(self.client.clone());
         let [first, second] = dataset::volume_names(dataset);
         // Without force, the apply cannot take over another manager's or another dataset's volume.
-        let carefully = PatchParams::apply(MANAGER);
+        let unforced = PatchParams::apply(MANAGER);
         let make = async |name: &str| {
             let desired = dataset::volume(dataset, name, handle, &self.driver);
-            volumes.patch(name, &carefully, &Patch::Apply(desired)).await.map(drop)
+            volumes.patch(name, &unforced, &Patch::Apply(desired)).await.map(drop)
         };
         let made = match make(&first).await {
             Err(kube::Error::Api(status)) if [409, 422].contains(&status.code) => make(&second).await,
@@ -189,6 +195,7 @@ impl Context {
     }
 }
 
+/// Deletes exactly this object, and never a later one of the same name. Does nothing if it is already terminating.
 async fn delete_by_uid<K: Resource + Clone + DeserializeOwned + Debug>(
     api: &Api<K>,
     object: &K,

@@ -55,9 +55,10 @@ impl Context {
         named.find(|(_, runtime)| !dataset::is_left_over(&runtime.metadata, &uid))
     }
 
+    /// The runtimes of all kinds that have this name, including those that are left over from an earlier Dataset.
     fn runtimes_named(&self, namespace: &str, name: &str) -> Vec<(&ApiResource, Arc<DynamicObject>)> {
         let all = self.runtimes.iter();
-        all.filter_map(|(kind, known)| Some((kind, known.get(&reference(kind, namespace, name))?))).collect()
+        all.filter_map(|(kind, informer)| Some((kind, informer.get(&reference(kind, namespace, name))?))).collect()
     }
 
     /// Registers a Dataset with the hub, unless it was recently registered unchanged. Returns its name on the hub.
@@ -68,17 +69,18 @@ impl Context {
         spec.runtimes = runtime.cloned().into_iter().collect();
         let offer = DatasetRegistration::new(meta, spec);
         let dataset_states = self.dataset_states();
-        let is_fresh = |known: &LastRegistration| {
+        let is_fresh = |last: &LastRegistration| {
             // Register again soon if the hub has lost the dataset. A dataset with a runtime always has a scan or cache
             // assignment here, unless it was deleted on the hub.
-            let is_lost = runtime.is_some() && !dataset_states.contains_key(&(named.0.clone(), known.name.clone()));
-            known.at.elapsed() < if is_lost { RETRY } else { REREGISTER_INTERVAL }
+            let is_lost =
+                runtime.is_some() && !dataset_states.contains_key(&(meta.namespace.clone(), last.name.clone()));
+            last.at.elapsed() < if is_lost { RETRY } else { REREGISTER_INTERVAL }
         };
-        let known = |registrations: &HashMap<NamespacedName, LastRegistration>| {
-            let known = registrations.get(&named).filter(|known| known.offer == offer && is_fresh(known));
-            known.map(|known| known.name.clone())
+        let registered_name = |registrations: &HashMap<NamespacedName, LastRegistration>| {
+            let current = registrations.get(&named).filter(|last| last.offer == offer && is_fresh(last));
+            current.map(|last| last.name.clone())
         };
-        if let Some(name) = known(&self.registrations()) {
+        if let Some(name) = registered_name(&self.registrations()) {
             return Ok(name);
         }
         let _guard = self.registration_lock.read().await;
@@ -115,11 +117,11 @@ impl Context {
     pub(crate) fn hub_name_of(&self, namespace: &str, name: &str) -> Option<String> {
         let offered =
             self.registrations().get(&(namespace.to_owned(), name.to_owned())).map(|offered| offered.name.clone());
-        let brought = || {
+        let placed_by_hub = || {
             let object = self.datasets.get(&reference(&self.kind, namespace, name))?;
             object.labels().contains_key(FROM_HUB).then(|| name.to_owned())
         };
-        offered.or_else(brought)
+        offered.or_else(placed_by_hub)
     }
 
     /// Whether the PVC of this name belongs, or will belong, to a Dataset. An unrelated PVC may share the name of an
@@ -388,16 +390,17 @@ impl Context {
 
     /// The status that was just written to an object, which the informer cache may not show yet.
     fn recently_written(&self, uid: &str) -> Option<Value> {
-        let reported = self.recent_statuses.locked();
-        reported.get(uid).filter(|(_, at)| at.elapsed() < INFORMER_LAG).map(|(last, _)| last.clone())
+        let recent = self.recent_statuses.locked();
+        recent.get(uid).filter(|(_, at)| at.elapsed() < INFORMER_LAG).map(|(last, _)| last.clone())
     }
 
+    /// Remembers a status that was just written, until the informer cache can be expected to show it.
     fn record_status_write(&self, uid: String, status: Value) {
-        let mut reported = self.recent_statuses.locked();
-        if reported.len() >= MAX_RECENT_WRITES {
-            reported.retain(|_, (_, at)| at.elapsed() < INFORMER_LAG);
+        let mut recent = self.recent_statuses.locked();
+        if recent.len() >= MAX_RECENT_WRITES {
+            recent.retain(|_, (_, at)| at.elapsed() < INFORMER_LAG);
         }
-        reported.insert(uid, (status, Instant::now()));
+        recent.insert(uid, (status, Instant::now()));
     }
 
     /// Writes an object's status again if it lacks the conditions of [`readiness`]. Statuses from earlier releases lack
@@ -495,20 +498,20 @@ pub(crate) async fn run(
         };
         controller = controller.watches_stream_with(touched, same_name, runtime);
     }
-    let of_volume = kind.clone();
-    let of_claim = kind;
+    let kind_for_volumes = kind.clone();
+    let kind_for_claims = kind;
     controller = controller
         .watches_stream_with(
             triggers.volumes,
             move |volume: PersistentVolume| {
-                claimed_by(&volume).map(|(namespace, name)| reference(&of_volume, namespace, name))
+                claimed_by(&volume).map(|(namespace, name)| reference(&kind_for_volumes, namespace, name))
             },
             (),
         )
         .watches_stream_with(
             triggers.claims,
             move |claim: PersistentVolumeClaim| {
-                claim.namespace().map(|namespace| reference(&of_claim, &namespace, &claim.name_any()))
+                claim.namespace().map(|namespace| reference(&kind_for_claims, &namespace, &claim.name_any()))
             },
             (),
         );

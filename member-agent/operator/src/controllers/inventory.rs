@@ -74,7 +74,8 @@ pub(crate) async fn follow(context: Arc<Context>) {
     }
 }
 
-/// Runs the sync loop.
+/// Keeps the Datasets of the hub and of the cluster in step. Compares them whenever the agent's state changes or an
+/// object is deleted, and also periodically.
 pub(crate) async fn keep(context: Arc<Context>) {
     if !context.datasets.wait_for_sync().await || !context.volumes.wait_for_sync().await {
         return;
@@ -132,6 +133,8 @@ fn named(object: &DynamicObject) -> NamespacedName {
     (object.namespace().unwrap_or_default(), object.name_any())
 }
 
+/// Runs one pass: reports deletions to the hub, deletes orphaned volumes, and creates or deletes the Datasets that the
+/// hub places. `reported` is the inventory that the hub is known to have.
 async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<(), Error> {
     send_inventory(context, reported).await;
     if context.service == Service::Fluids {
@@ -139,29 +142,30 @@ async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<
     }
     clear_volumes(context).await?;
     let Some(dataset_states) = context.dataset_states.borrow().clone() else { return Ok(()) };
-    let brought: HashMap<NamespacedName, Arc<DynamicObject>> = {
+    let existing: HashMap<NamespacedName, Arc<DynamicObject>> = {
         let all = context.datasets.state();
         all.into_iter().map(|object| (named(&object), object)).collect()
     };
     let mut uncreated = HashMap::new();
     for (name, dataset_state) in &*dataset_states {
         if let Some(cache) = dataset_state.cache.as_ref().filter(|cache| !cache.own && !cache.is_all_released())
-            && !brought.contains_key(name)
+            && !existing.contains_key(name)
         {
             let problem = try_to_create(context, name, cache).await?;
             uncreated.extend(problem.map(|problem| (name.clone(), problem)));
         }
     }
     record_uncreated(context, uncreated);
-    for (name, object) in brought {
+    for (name, object) in existing {
         let placed = dataset_states.get(&name).is_some_and(DatasetState::is_placed_by_hub);
         if object.labels().contains_key(FROM_HUB) && !placed {
-            let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), &name.0, &context.kind);
+            let (namespace, name) = &name;
+            let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), namespace, &context.kind);
             let why = "the hub no longer places the dataset in this cluster: its Placement or the dataset was deleted, or a \
                        grant has ended";
-            context.record_deletion(&name.0, &name.1, why).await;
-            let deleted = delete(&datasets, &name.1, "delete a Dataset that the hub has unassigned").await;
-            skip_refusal(deleted, &name.0, &name.1)?;
+            context.record_deletion(namespace, name, why).await;
+            let deleted = delete(&datasets, name, "delete a Dataset that the hub has unassigned").await;
+            skip_refusal(deleted, namespace, name)?;
         }
     }
     Ok(())
@@ -183,11 +187,12 @@ async fn try_to_create(context: &Context, name: &NamespacedName, cache: &CacheWo
 
 /// Records why Datasets could not be created, and logs the problems that are new.
 fn record_uncreated(context: &Context, uncreated: HashMap<NamespacedName, Problem>) {
-    let mut known = context.uncreated.locked();
-    for ((namespace, name), problem) in uncreated.iter().filter(|(name, problem)| known.get(*name) != Some(*problem)) {
+    let mut recorded = context.uncreated.locked();
+    for ((namespace, name), problem) in uncreated.iter().filter(|(name, problem)| recorded.get(*name) != Some(*problem))
+    {
         tracing::warn!(namespace, name, "{}", problem.message);
     }
-    *known = uncreated;
+    *recorded = uncreated;
     context.claims_changed.notify_one();
 }
 
@@ -200,22 +205,22 @@ fn skip_refusal(outcome: Result<(), Error>, namespace: &str, name: &str) -> Resu
 
 /// Sends the hub the full list if something was deleted. Additions are registered individually.
 async fn send_inventory(context: &Context, reported: &mut Option<Inventory>) {
-    if let Some(before) = reported {
-        let now = inventory_of(context);
-        let is_there = |before: &[NamespacedName], now: &[NamespacedName]| {
+    if let Some((datasets_before, operations_before)) = reported {
+        let (datasets, operations) = inventory_of(context);
+        let still_has_all = |before: &[NamespacedName], now: &[NamespacedName]| {
             before.iter().all(|named| now.binary_search(named).is_ok())
         };
-        if is_there(&before.0, &now.0) && is_there(&before.1, &now.1) {
-            *before = now;
+        if still_has_all(datasets_before, &datasets) && still_has_all(operations_before, &operations) {
+            *reported = Some((datasets, operations));
             return;
         }
     }
     let _guard = context.registration_lock.write().await;
-    let offered = inventory_of(context);
-    match context.agent.keep_offers(&offered.0, &offered.1).await {
+    let (datasets, operations) = inventory_of(context);
+    match context.agent.keep_offers(&datasets, &operations).await {
         Ok(()) => {
-            context.retain_registrations(&offered.0);
-            *reported = Some(offered);
+            context.retain_registrations(&datasets);
+            *reported = Some((datasets, operations));
         }
         Err(refusal) => {
             *reported = None;
@@ -270,6 +275,6 @@ async fn create_local_dataset(
         "spec": spec,
     });
     let datasets = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &context.kind);
-    let made = datasets.patch(name, &apply_params(), &Patch::Apply(desired)).await;
-    made.map(drop).map_err(Error::api("create a Dataset on behalf of the hub"))
+    let applied = datasets.patch(name, &apply_params(), &Patch::Apply(desired)).await;
+    applied.map(drop).map_err(Error::api("create a Dataset on behalf of the hub"))
 }

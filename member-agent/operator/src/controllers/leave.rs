@@ -42,11 +42,11 @@ pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<Remainin
         webhook::forget(client).await?;
         // Delete all Jobs explicitly. Those of processes that users created would survive the deletion of the hub's
         // objects.
-        let all = Api::<Job>::all(client.clone());
+        let all_jobs = Api::<Job>::all(client.clone());
         let ours = ListParams::default().labels(&format!("{MANAGED_BY}={MANAGER}"));
-        for job in all.list(&ours).await.map_err(Error::api("list Jobs"))?.items {
-            let of = Api::<Job>::namespaced(client.clone(), &job.namespace().unwrap_or_default());
-            match of.delete(&job.name_any(), &DeleteParams::background()).await {
+        for job in all_jobs.list(&ours).await.map_err(Error::api("list Jobs"))?.items {
+            let namespace_jobs = Api::<Job>::namespaced(client.clone(), &job.namespace().unwrap_or_default());
+            match namespace_jobs.delete(&job.name_any(), &DeleteParams::background()).await {
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
                 gone => drop(gone.map_err(Error::api("delete the Job of a DataProcess"))?),
             }
@@ -64,16 +64,17 @@ pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<Remainin
         for info in [&Dataset::INFO].into_iter().chain(RUNTIMES) {
             forget_kind(client, info, true).await?;
         }
-        let all = Api::<PersistentVolumeClaim>::all(client.clone());
-        let claims = all.list(&ours).await.map_err(Error::api("list claims"))?.items;
+        let all_claims = Api::<PersistentVolumeClaim>::all(client.clone());
+        let claims = all_claims.list(&ours).await.map_err(Error::api("list claims"))?.items;
         for claim in claims.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none()) {
-            let of = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace().unwrap_or_default());
-            delete(&of, &claim.name_any(), "delete a claim").await?;
+            let namespace_claims =
+                Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace().unwrap_or_default());
+            delete(&namespace_claims, &claim.name_any(), "delete a claim").await?;
         }
-        let all = Api::<PersistentVolume>::all(client.clone());
-        let volumes = all.list(&ours).await.map_err(Error::api("list volumes"))?.items;
+        let all_volumes = Api::<PersistentVolume>::all(client.clone());
+        let volumes = all_volumes.list(&ours).await.map_err(Error::api("list volumes"))?.items;
         for volume in volumes.iter().filter(|volume| volume.metadata.deletion_timestamp.is_none()) {
-            delete(&all, &volume.name_any(), "delete a volume").await?;
+            delete(&all_volumes, &volume.name_any(), "delete a volume").await?;
         }
         Ok(RemainingObjects { in_use: claims.len() + volumes.len() })
     }
@@ -86,17 +87,17 @@ async fn forget_kind(client: &Client, info: &KindInfo, clear_status: bool) -> Re
     for object in list(client, &kind).await? {
         let namespace = object.namespace().unwrap_or_default();
         let name = object.name_any();
-        let of = Api::<DynamicObject>::namespaced_with(client.clone(), &namespace, &kind);
+        let objects = Api::<DynamicObject>::namespaced_with(client.clone(), &namespace, &kind);
         if claims::has_pvc_sources(&object) {
             let exporters = Api::<Deployment>::namespaced(client.clone(), &namespace);
             delete(&exporters, &claims::exporter_name(&name), "delete the Deployment for the claims of a Dataset")
                 .await?;
         }
         if object.labels().contains_key(FROM_HUB) || object.labels().contains_key(VERSION_CLAIM) {
-            delete(&of, &name, "delete an object created by the hub").await?;
+            delete(&objects, &name, "delete an object created by the hub").await?;
         } else if clear_status && object.data.get("status").is_some() {
             let cleared =
-                of.patch_status(&name, &PatchParams::default(), &Patch::Merge(json!({ "status": null }))).await;
+                objects.patch_status(&name, &PatchParams::default(), &Patch::Merge(json!({ "status": null }))).await;
             match cleared {
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
                 cleared => cleared.map(drop).map_err(Error::api("clear the status"))?,
@@ -106,6 +107,7 @@ async fn forget_kind(client: &Client, info: &KindInfo, clear_status: bool) -> Re
     Ok(())
 }
 
+/// Lists the objects of a kind in all namespaces. A kind that the cluster lacks has none.
 async fn list(client: &Client, kind: &ApiResource) -> Result<Vec<DynamicObject>, Error> {
     match Api::<DynamicObject>::all_with(client.clone(), kind).list(&ListParams::default()).await {
         // The cluster does not have the kind.

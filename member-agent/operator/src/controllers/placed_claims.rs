@@ -86,6 +86,8 @@ impl<'a> ClaimFinder<'a> {
         Self { context, local_names: of_volumes.chain(context.called()).collect() }
     }
 
+    /// The problem, if any, of each of a cache's claims. The key is empty for the current version; a pinned version
+    /// appears under each of its references, with and without its number.
     fn states(&self, cache: &CacheWork) -> ClaimStates {
         let mut states = ClaimStates::from([(String::new(), self.problem(cache, None))]);
         for version in &cache.versions {
@@ -213,6 +215,7 @@ impl<'a> ClaimFinder<'a> {
     }
 }
 
+/// The problem to report when the cluster's Dataset `other` has the name that a dataset of the hub needs.
 fn name_taken(other: &Dataset) -> Problem {
     let message = format!(
         "the cluster has another Dataset \"{}\" in namespace {}, with other data: give one of the two another name",

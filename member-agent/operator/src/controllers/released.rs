@@ -43,6 +43,7 @@ impl UsedClaims {
         unused
     }
 
+    /// Whether an unfinished pod names the claim, or the pods cannot be listed. Each namespace is listed only once.
     async fn may_be_used(&mut self, context: &Context, namespace: &str, claim: &str) -> bool {
         if !self.0.contains_key(namespace) {
             let listed = named_claims::list(&context.client, namespace, Pods::Unfinished).await;

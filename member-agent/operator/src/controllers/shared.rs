@@ -2,7 +2,7 @@
 //! same cache. With `@REF` it shows a version that is placed in the cluster.
 //!
 //! Invariants: another namespace sees a Dataset only if it is shared with it ([`SHARED_WITH`]); unsharing takes effect
-//! for new pods at once. Such Datasets are not registered with the hub.
+//! for new pods immediately. Such Datasets are not registered with the hub.
 
 use std::time::Duration;
 
@@ -82,21 +82,21 @@ fn source_status<'a>(
     of: &NamespacedName,
     namespace: &str,
 ) -> Result<&'a DatasetStatus, Refused> {
-    let (its, name) = of;
+    let (owner, name) = of;
     // Do not reveal whether an unshared Dataset exists.
     let Some(source) = source.filter(|source| is_shared(source, namespace)) else {
-        let message = if its == namespace {
+        let message = if owner == namespace {
             format!("there is no Dataset \"{name}\" in this namespace")
         } else {
             format!(
-                "there is no Dataset \"{name}\" in namespace \"{its}\" that is shared with \"{namespace}\": sharing \
+                "there is no Dataset \"{name}\" in namespace \"{owner}\" that is shared with \"{namespace}\": sharing \
                  is set by the annotation {SHARED_WITH}"
             )
         };
         return Err(("NotShared", message));
     };
     if refers_to(source).is_some() {
-        return Err(("InvalidReference", format!("\"{its}/{name}\" is itself a reference: name its source")));
+        return Err(("InvalidReference", format!("\"{owner}/{name}\" is itself a reference: name its source")));
     }
     let status = source.status.as_ref().filter(|status| dataset::has_cache(status));
     status.ok_or_else(|| not_bound(of))
@@ -174,7 +174,8 @@ fn status(
 }
 
 impl Context {
-    /// Reconciles a reference Dataset.
+    /// Reconciles a Dataset that refers to the Dataset `of`: binds its claim to the source's cache or removes the
+    /// claim, and writes its status.
     pub(crate) async fn show(
         &self,
         object: &DynamicObject,
@@ -199,18 +200,19 @@ impl Context {
             return Ok(Action::requeue(RETRY));
         }
         let shown = of.as_ref().map_err(Clone::clone).and_then(|of| {
+            let (source_namespace, source_name) = of;
             let status = source_status(source.as_ref(), of, &meta.namespace)?;
-            let known_as = self.hub_name_of(&of.0, &of.1).ok_or_else(|| not_bound(of))?;
+            let known_as = self.hub_name_of(source_namespace, source_name).ok_or_else(|| not_bound(of))?;
             let (status, known_as) = match version_of(dataset) {
                 Some(version) => (
-                    self.version_status(status, &(of.0.clone(), known_as.clone()), version),
+                    self.version_status(status, &(source_namespace.clone(), known_as.clone()), version),
                     format!("{known_as}@{version}"),
                 ),
                 None => (Ok(status.clone()), known_as),
             };
             // Make the handle unique to this reference. The kubelet treats two volumes with the same handle as one, so
             // a pod with both would never start.
-            Ok((status, format!("{}/{known_as}#{}/{}", of.0, meta.namespace, meta.name)))
+            Ok((status, format!("{source_namespace}/{known_as}#{}/{}", meta.namespace, meta.name)))
         });
         let is_served = shown.is_ok();
         let binding = match (&shown, &source) {
@@ -294,12 +296,12 @@ impl Context {
     ) -> Result<DatasetStatus, Refused> {
         let version = self.placed_version(on_hub, reference)?;
         let states = self.dataset_states();
-        let held = states.get(on_hub).and_then(|state| state.cache_report.as_ref()?.of_root(&version.root));
+        let report = states.get(on_hub).and_then(|state| state.cache_report.as_ref()?.of_root(&version.root));
         let mut status = DatasetStatus {
             root: Some(version.root),
-            files: held.map_or(0, |held| held.total_files),
-            total_bytes: held.map_or(0, |held| held.total_bytes),
-            cache_states: cache_states(held.map(|held| cache_status(held, now())).iter()),
+            files: report.map_or(0, |report| report.total_files),
+            total_bytes: report.map_or(0, |report| report.total_bytes),
+            cache_states: cache_states(report.map(|report| cache_status(report, now())).iter()),
             // A fixed version does not depend on scans of the source, so the source's conditions do not apply.
             conditions: Vec::new(),
             ..source.clone()
@@ -343,10 +345,11 @@ impl Context {
     /// The Datasets that reference this one, and whether each is served.
     pub(crate) fn referenced_by(&self, namespace: &str, name: &str) -> Vec<Referrer> {
         let mut references = self.references();
-        let is_its = |showing: &DatasetReference| (&*showing.of.0, &*showing.of.1) == (namespace, name);
-        references.retain(|by, showing| !is_its(showing) || self.still_references(by, &showing.of));
-        let its = references.iter().filter(|(_, showing)| is_its(showing));
-        its.map(|(by, showing)| Referrer { name: by.clone(), is_served: showing.is_served }).collect()
+        let refers_to_it = |showing: &DatasetReference| (&*showing.of.0, &*showing.of.1) == (namespace, name);
+        // Drop the records of Datasets that have been deleted, or that now refer to something else.
+        references.retain(|by, showing| !refers_to_it(showing) || self.still_references(by, &showing.of));
+        let referrers = references.iter().filter(|(_, showing)| refers_to_it(showing));
+        referrers.map(|(by, showing)| Referrer { name: by.clone(), is_served: showing.is_served }).collect()
     }
 
     /// Enqueues a Dataset.

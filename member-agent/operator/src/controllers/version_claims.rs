@@ -32,7 +32,8 @@ pub(crate) fn claim_name(dataset: &str, reference: &str) -> String {
     format!("{dataset}.{reference}")
 }
 
-/// Runs the sync loop.
+/// Keeps creating the reference Datasets of the placed versions, and periodically deletes those that are no longer
+/// needed.
 pub(crate) async fn keep(context: Arc<Context>) {
     if !context.datasets.wait_for_sync().await {
         return;
@@ -44,6 +45,7 @@ pub(crate) async fn keep(context: Arc<Context>) {
         for (name, mount_point) in wanted(&context) {
             log_failure(create(&context, &name, &mount_point).await);
         }
+        // Before the first contact with a hub, every reference would look unwanted.
         if is_known && swept.elapsed() >= SWEEP_INTERVAL {
             log_failure(sweep(&context).await);
             swept = Instant::now();
@@ -85,6 +87,7 @@ fn wanted(context: &Context) -> BTreeMap<NamespacedName, String> {
     wanted
 }
 
+/// Creates or updates the reference Dataset of a version. A user's Dataset of the same name is left alone.
 async fn create(context: &Context, (namespace, name): &NamespacedName, mount_point: &str) -> Result<(), Error> {
     let existing = context.datasets.get(&reference(&context.kind, namespace, name));
     if existing.is_some_and(|claim| {
@@ -98,17 +101,19 @@ async fn create(context: &Context, (namespace, name): &NamespacedName, mount_poi
         "spec": { "mounts": [{ "mountPoint": mount_point }] },
     });
     let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), namespace, &context.kind);
-    let made = datasets.patch(name, &apply_params(), &Patch::Apply(desired)).await;
-    made.map(drop).map_err(Error::api("create the Dataset of a version"))
+    let applied = datasets.patch(name, &apply_params(), &Patch::Apply(desired)).await;
+    applied.map(drop).map_err(Error::api("create the Dataset of a version"))
 }
 
+/// Deletes the reference Datasets of versions that are no longer wanted, unless a pod still names their claim.
 async fn sweep(context: &Context) -> Result<(), Error> {
     let wanted = wanted(context);
     let mut unwanted = BTreeMap::<String, BTreeSet<String>>::new();
     for object in context.datasets.state().iter().filter(|object| object.labels().contains_key(VERSION_CLAIM)) {
-        let name = (object.namespace().unwrap_or_default(), object.name_any());
-        if !wanted.contains_key(&name) {
-            unwanted.entry(name.0).or_default().insert(name.1);
+        let key = (object.namespace().unwrap_or_default(), object.name_any());
+        if !wanted.contains_key(&key) {
+            let (namespace, name) = key;
+            unwanted.entry(namespace).or_default().insert(name);
         }
     }
     for (namespace, names) in unwanted {

@@ -95,6 +95,7 @@ pub(super) fn expand(schema: &mut Value) {
     }
 }
 
+/// The schema of the Kubernetes type that a placeholder names in its title, if it is a placeholder.
 fn named(schema: &Value) -> Option<&'static Value> {
     let title = schema.get("title")?.as_str()?;
     title.starts_with(PREFIX).then(|| TYPES.get(title))?
@@ -114,6 +115,7 @@ fn resolved(schema: &Value) -> Value {
     }
 }
 
+/// The schema that these fields refer to with `$ref`, if they are a reference to a known type.
 fn reference(fields: &Map<String, Value>) -> Option<&'static Value> {
     // A reference that had a description beside it is written as the only member of an `allOf`.
     let target = match fields.get("allOf").and_then(Value::as_array).map(Vec::as_slice) {

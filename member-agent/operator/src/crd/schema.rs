@@ -15,8 +15,8 @@ pub(super) fn of(kind: &Kind) -> Value {
     openapi(&mut schema);
     structural(&mut schema);
     // The API server defines these fields and rejects more detailed schemas for them.
-    for (field, known) in [("apiVersion", "string"), ("kind", "string"), ("metadata", "object")] {
-        schema["properties"][field] = json!({ "type": known });
+    for (field, json_type) in [("apiVersion", "string"), ("kind", "string"), ("metadata", "object")] {
+        schema["properties"][field] = json!({ "type": json_type });
     }
     if kind.info.group == DATA_GROUP
         && let Some(status) = schema.pointer_mut("/properties/status")

@@ -143,12 +143,14 @@ fn exits<'a>(pods: impl Iterator<Item = &'a Arc<Pod>>, secrets: &[&str]) -> Opti
     latest.map(|latest| Exits { count: count.max(1), ..latest })
 }
 
+/// Describes how a container exited: its exit code, the reason and its last log line.
 fn describe_exit(exit: &ContainerStateTerminated) -> String {
     let log = exit.message.as_deref().unwrap_or_default();
     let line = last_line(log, log.len() >= LOG_TAIL_BYTES).unwrap_or("none");
     format!("code {} ({}); its last log line: {line}", exit.exit_code, exit.reason.as_deref().unwrap_or("Error"))
 }
 
+/// Why a pod does not serve, in words that follow its name. `None` if all its containers are ready.
 fn pod_problem(pod: &Pod) -> Option<String> {
     let status = pod.status.clone().unwrap_or_default();
     if has_ended(pod) {
@@ -164,6 +166,7 @@ fn pod_problem(pod: &Pod) -> Option<String> {
     (!is_ready).then(|| unready.into_iter().find_map(container_problem).unwrap_or_else(|| "is starting".to_owned()))
 }
 
+/// How a container last exited, or else why it cannot start. `None` if neither is known.
 fn container_problem(container: &ContainerStatus) -> Option<String> {
     let states = || container.state.iter().chain(&container.last_state);
     if let Some(exit) = states().find_map(|state| state.terminated.as_ref()) {

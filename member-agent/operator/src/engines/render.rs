@@ -55,6 +55,7 @@ impl Source {
         Some(template)
     }
 
+    /// The profile or class as JSON, or null for a built-in engine.
     fn object(&self) -> &Value {
         match self {
             Self::Images(_) => &Value::Null,
@@ -71,6 +72,7 @@ fn items_mut<'a>(object: &'a mut Value, list: &str) -> impl Iterator<Item = &'a 
     object.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten()
 }
 
+/// Inserts items at the start of a JSON list. A value that is not a list counts as empty.
 fn prepend(list: &mut Value, first: impl IntoIterator<Item = Value>) {
     *list = first.into_iter().chain(items(list).cloned()).collect();
 }
@@ -107,12 +109,15 @@ impl Renderer<'_> {
         &self.source.object()["topology"][role.as_str()]
     }
 
+    /// The name of the headless Service for a role, if the engine's class asks for one.
     fn service_name(&self, role: Role) -> Option<String> {
         let is_headless = self.class_component(role)["service"]["headless"].is_object();
         is_headless.then(|| format!("svc-{}", self.work.component_name(role.as_str())))
     }
 
+    /// The metadata of one of the engine's objects: its name, and the labels that identify its dataset.
     fn metadata(&self, name: &str) -> Value {
+        // A label value has at most 63 characters, and must not end with `-` or `.`.
         let dataset: String = self.work.runtime.chars().take(63).collect();
         json!({ "name": name, "labels": {
             MANAGED_BY: MANAGER, "app.kubernetes.io/name": "fluvial-engine", DATASET_UID: self.work.dataset.uid,
@@ -121,6 +126,7 @@ impl Renderer<'_> {
         } })
     }
 
+    /// The headless Services that the engine's class asks for, one for each such role.
     pub(super) fn services(&self) -> Vec<Value> {
         let service = |role: Role| {
             let selector = json!({ DATASET_UID: self.work.dataset.uid, ROLE: role });
@@ -137,6 +143,7 @@ impl Renderer<'_> {
         maps.filter_map(|map| Some((map["name"].as_str()?, &map["data"])))
     }
 
+    /// This dataset's copies of the ConfigMaps that the engine's class defines.
     pub(super) fn config_maps(&self) -> Vec<Value> {
         let copy = |(name, data): (&str, &Value)| {
             let metadata = self.metadata(&self.work.component_name(name));
@@ -203,6 +210,7 @@ impl Renderer<'_> {
             let volume = json!({ "configMap": { "name": map["name"] } });
             add_volume(spec, &format!("fluvial-extra-{index}"), volume, json!({ "mountPath": map["mountPath"] }));
         }
+        // Point the volumes that name one of the class's ConfigMaps to this dataset's copy.
         for name in items_mut(spec, "volumes").filter_map(|volume| volume.pointer_mut("/configMap/name")) {
             if let Some((own, _)) = self.class_config_maps().find(|(own, _)| name == own) {
                 *name = self.work.component_name(own).into();
@@ -237,33 +245,33 @@ impl Renderer<'_> {
     fn resources(&self, role: Role) -> impl Iterator<Item = (&str, &str, &str)> {
         self.work.settings.0.iter().filter_map(move |(field, quantity)| {
             let [part, "resources", bound, resource] = field.split('.').collect::<Vec<_>>()[..] else { return None };
-            let is_its = part == role.as_str() || (part, role) == ("fuse", Role::Client);
-            is_its.then_some((bound, resource, quantity.as_str()))
+            let is_for_role = part == role.as_str() || (part, role) == ("fuse", Role::Client);
+            is_for_role.then_some((bound, resource, quantity.as_str()))
         })
     }
 
     /// Whether the runtime's requests are small enough for a system priority class. If there is no request, the limit
     /// counts.
     fn is_modest(&self, role: Role) -> bool {
-        let asked = |resource: &str| {
-            let of = |bound: &str| self.resources(role).find(|set| (set.0, set.1) == (bound, resource));
-            of("requests").or_else(|| of("limits")).map(|(_, _, quantity)| quantity)
+        let requested = |resource: &str| {
+            let setting = |bound: &str| self.resources(role).find(|&(kind, name, _)| (kind, name) == (bound, resource));
+            setting("requests").or_else(|| setting("limits")).map(|(_, _, quantity)| quantity)
         };
         let cpus = |text: &str| match text.strip_suffix('m') {
             Some(thousandths) => thousandths.parse::<f64>().map(|number| number / 1000.0),
             None => text.parse(),
         };
         let bytes = |text: &str| Quantity::Text(text.to_owned()).bytes();
-        asked("cpu").is_none_or(|text| cpus(text).is_ok_and(|cpus| cpus <= MAX_CRITICAL_CPUS))
-            && asked("memory").is_none_or(|text| bytes(text).is_some_and(|bytes| bytes <= MAX_CRITICAL_MEMORY))
+        requested("cpu").is_none_or(|text| cpus(text).is_ok_and(|cpus| cpus <= MAX_CRITICAL_CPUS))
+            && requested("memory").is_none_or(|text| bytes(text).is_some_and(|bytes| bytes <= MAX_CRITICAL_MEMORY))
     }
 
     /// Adds the defaults that are not part of the pod's revision. A change to them replaces no running pod, so an
     /// upgrade loses no open files or objects.
     fn add_defaults(&self, spec: &mut Value, role: Role, directory: &str) {
         let class = &self.settings.priority_class;
-        let may_have = !class.starts_with("system-") || self.is_modest(role);
-        if spec["priorityClassName"].is_null() && !class.is_empty() && may_have {
+        let is_class_allowed = !class.starts_with("system-") || self.is_modest(role);
+        if spec["priorityClassName"].is_null() && !class.is_empty() && is_class_allowed {
             spec["priorityClassName"] = class.as_str().into();
         }
         let container = &mut spec["containers"][0];

@@ -85,6 +85,7 @@ pub(crate) async fn run(context: Arc<Context>) {
 }
 
 impl Controller {
+    /// Reconciles all waiting Workloads once in every `PASS_INTERVAL`, and forgets those that no longer wait.
     async fn run(mut self) {
         let mut waits = HashMap::<String, Wait>::new();
         loop {
@@ -182,6 +183,8 @@ impl Controller {
         findings
     }
 
+    /// Starts or follows the loads that a Workload needs, and updates the state of its check. Messages that only show
+    /// progress are rate-limited.
     async fn reconcile(&mut self, waiting: &Waiting, wait: &mut Wait) -> Result<(), Error> {
         let mut findings = self.findings(waiting, wait).await;
         // Loading one of the Workload's datasets may have evicted another, which the cache reports show only later. So

@@ -123,6 +123,7 @@ fn need_of(context: &Context, source: NamespacedName, version: Option<&str>, cla
     Need::Files(Box::new(Files { load, are_cached, demand }))
 }
 
+/// Asks the API server what a claim is bound to. An unbound claim counts as not belonging to a dataset.
 async fn look_up(context: &Context, (namespace, name): &NamespacedName) -> Result<Volume, Error> {
     let claims = Api::<PersistentVolumeClaim>::namespaced(context.client.clone(), namespace);
     let Some(claim) = claims.get_opt(name).await.map_err(Error::api("look up the claim"))? else {
@@ -143,6 +144,7 @@ impl Claims {
         self.0.retain(|_, (_, at)| at.elapsed() < LOOKUP_TTL);
     }
 
+    /// What a claim is bound to, from a recent lookup or else from the API server.
     async fn volume(&mut self, context: &Context, name: &NamespacedName) -> Result<Volume, Error> {
         if let Some((volume, _)) = self.0.get(name) {
             return Ok(volume.clone());
@@ -152,6 +154,8 @@ impl Claims {
         Ok(volume)
     }
 
+    /// Decides what a Workload's claim needs before its pods start. The claim may belong to a Dataset, to a reference
+    /// Dataset, or to a static volume of Fluvial's driver.
     pub(super) async fn need(&mut self, context: &Context, name: NamespacedName, claim: &Claim) -> Result<Need, Error> {
         let missing = |message: String| Ok(Need::Known(Finding::Missing(message)));
         let own = local_dataset(context, &name)?;

@@ -65,16 +65,17 @@ impl Context {
     /// the rules.
     pub(crate) fn are_folders_located(&self, dataset: &Dataset) -> bool {
         let rules = self.folder_rules_of(dataset);
-        let known = self.folder_rules.locked();
-        let are_known = rules.iter().all(|(rule, nodes)| known.get(rule) == Some(&nodes.rule()));
-        if !are_known || (rules.is_empty() && !known.is_empty()) {
+        let evaluated = self.folder_rules.locked();
+        let are_known = rules.iter().all(|(rule, nodes)| evaluated.get(rule) == Some(&nodes.rule()));
+        if !are_known || (rules.is_empty() && !evaluated.is_empty()) {
             self.folders_changed.notify_one();
         }
         are_known
     }
 }
 
-/// Tells the agent which rules each node fails, whenever nodes or datasets change. Runs for as long as it is polled.
+/// Reports to the agent which rules each node fails, whenever nodes or datasets change. Runs for as long as it is
+/// polled.
 pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touched: ChangeStream<Node>) {
     let changed = Notify::new();
     let watch = touched.for_each(|_| {
@@ -105,10 +106,10 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
             let others =
                 folders.iter().map(|(rule, nodes)| (rule.clone(), nodes)).chain([(UNTAINTED.to_owned(), &untainted)]);
             let rules: BTreeMap<String, &WorkerNodes> = rules.chain(others).collect();
-            let all = machines.state();
+            let all_nodes = machines.state();
             // Every machine has an entry, so that the agent can tell a deleted node from one that is cut off.
-            let eligible = all.iter().map(|machine| (machine.name_any(), BTreeSet::new()));
-            context.agent.record_unmet(eligible.chain(unmet(&rules, &all)).collect());
+            let eligible = all_nodes.iter().map(|machine| (machine.name_any(), BTreeSet::new()));
+            context.agent.record_unmet(eligible.chain(unmet(&rules, &all_nodes)).collect());
             let located = folders.iter().map(|(rule, nodes)| (rule.clone(), nodes.rule())).collect();
             *context.folder_rules.locked() = located;
             // Debounce: ten thousand nodes each update their status every few minutes.
@@ -135,12 +136,14 @@ fn unmet(rules: &BTreeMap<String, &WorkerNodes>, machines: &[Arc<Node>]) -> Hash
     machines.iter().filter_map(lacks).collect()
 }
 
-fn meets(machine: &str, labels: &Labels, taints: &[Taint], asked: &WorkerNodes) -> bool {
-    let tolerated = |taint: &Taint| asked.tolerations.iter().any(|toleration| tolerates(&toleration.0, taint));
+/// Whether a node is eligible under these rules: it matches their selector, and they tolerate each of its taints that
+/// is neither transient nor a mere preference.
+fn meets(machine: &str, labels: &Labels, taints: &[Taint], rules: &WorkerNodes) -> bool {
+    let tolerated = |taint: &Taint| rules.tolerations.iter().any(|toleration| tolerates(&toleration.0, taint));
     let keeps_off =
         |taint: &&Taint| taint.effect != "PreferNoSchedule" && !taint.key.starts_with(TRANSIENT_TAINT_PREFIX);
     taints.iter().filter(keeps_off).all(tolerated)
-        && selects(asked.required.as_ref().and_then(|selector| selector.0.get(TERMS)), machine, labels)
+        && selects(rules.required.as_ref().and_then(|selector| selector.0.get(TERMS)), machine, labels)
 }
 
 /// Whether a toleration matches a taint.

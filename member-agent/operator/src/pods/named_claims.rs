@@ -17,6 +17,7 @@ pub(crate) enum Pods {
     Staying,
 }
 
+/// The names of the claims that the selected pods of a namespace name in their volumes.
 pub(crate) async fn list(client: &Client, namespace: &str, which: Pods) -> Result<BTreeSet<String>, Error> {
     let pods = Api::<Pod>::namespaced(client.clone(), namespace);
     let mut page = ListParams::default().limit(200);

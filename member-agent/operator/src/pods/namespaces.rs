@@ -26,13 +26,14 @@ pub(crate) struct Security {
     pub may_keep_owners: bool,
 }
 
+/// Reads a namespace's security rules from its labels and annotations.
 pub(crate) async fn security(client: &Client, namespace: &str) -> Result<Security, Error> {
-    let found = Api::<Namespace>::all(client.clone()).get(namespace).await;
-    let found = found.map_err(Error::api("look up the namespace"))?;
+    let object = Api::<Namespace>::all(client.clone()).get(namespace).await;
+    let object = object.map_err(Error::api("look up the namespace"))?;
     Ok(Security {
-        is_restricted: found.labels().get(POD_SECURITY).is_some_and(|level| level == "restricted"),
-        default_user: if found.annotations().contains_key(USER_RANGE) { None } else { Some(NOBODY) },
-        may_keep_owners: found.annotations().get(KEEP_OWNERS).is_some_and(|value| value == "true"),
+        is_restricted: object.labels().get(POD_SECURITY).is_some_and(|level| level == "restricted"),
+        default_user: if object.annotations().contains_key(USER_RANGE) { None } else { Some(NOBODY) },
+        may_keep_owners: object.annotations().get(KEEP_OWNERS).is_some_and(|value| value == "true"),
     })
 }
 

@@ -49,19 +49,19 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
         // Leave alone a pod that sets its own locality constraints.
         return placed;
     }
-    let known: BTreeMap<&str, Labels> =
+    let node_labels: BTreeMap<&str, Labels> =
         data.iter().flat_map(|data| data.held.keys()).filter_map(|node| Some((node.as_str(), labels(node)?))).collect();
     // How many bytes of a dataset are cached under each value of a node label, such as in each zone. Several nodes may
     // hold the same files, so a sum is capped at the dataset's size.
     let by_value = |data: &Data, name: &str| {
-        let mut found: BTreeMap<String, u64> = BTreeMap::new();
+        let mut bytes_by_value: BTreeMap<String, u64> = BTreeMap::new();
         for (node, bytes) in data.held.iter().filter(|(_, bytes)| **bytes > 0) {
-            if let Some(value) = known.get(node.as_str()).and_then(|labels| labels.get(key(name))) {
-                let sum = found.entry(value.clone()).or_default();
+            if let Some(value) = node_labels.get(node.as_str()).and_then(|labels| labels.get(key(name))) {
+                let sum = bytes_by_value.entry(value.clone()).or_default();
                 *sum = (*sum + bytes).min(data.bytes);
             }
         }
-        found
+        bytes_by_value
     };
 
     let total: u64 = data.iter().map(|data| data.bytes).sum();

@@ -18,11 +18,14 @@ pub(super) fn is_requested(pod: &Value) -> bool {
     pod["metadata"]["annotations"][ANNOTATION].as_str().is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-/// Replaces the volumes that [`sidecar::mounted`] has returned.
+/// Replaces each volume that [`sidecar::mounted`] has returned with an `emptyDir`, and adds an init container that
+/// downloads its dataset.
 pub(super) fn add(pod: &mut Value, read: &[ClaimVolume], sidecar: &Sidecar) {
     let user = user_of(pod);
     let mut containers = Vec::new();
     for (index, (volume, claim)) in read.iter().enumerate() {
+        // If every mount of the volume has a `subPath`, only those paths are downloaded. `None` means the whole
+        // dataset.
         let mut paths = Some(BTreeSet::new());
         for mount in sidecar::volume_mounts(pod).filter(|mount| mount["name"] == volume.as_str()) {
             // Mount it read-only, because writes to the download would never reach the dataset's source.

@@ -85,22 +85,22 @@ pub fn choose<'a>(
     machines: impl Iterator<Item = (&'a str, &'a Labels)>,
     chart: &ChartSettings,
 ) -> ServedBy {
-    let asks = pod.pointer("/metadata/labels").and_then(|labels| labels.get(SIDECAR_LABEL.0));
-    if asks.is_some_and(|asks| asks == SIDECAR_LABEL.1) {
+    let label = pod.pointer("/metadata/labels").and_then(|labels| labels.get(SIDECAR_LABEL.0));
+    if label.is_some_and(|label| label == SIDECAR_LABEL.1) {
         return ServedBy::Sidecar("requested by its label");
     }
     let can_mount = |labels: &Labels| {
         labels.get(WITHOUT_MOUNTS.0).is_none_or(|value| value != WITHOUT_MOUNTS.1) && chart.runs_on(labels)
     };
     let node_agent = json!({ "spec": chart.node_agents() });
-    let mut without = false;
+    let mut fits_node_without_agent = false;
     for (name, labels) in machines.filter(|(name, labels)| can_mount(labels) && fits(pod, name, labels)) {
         if fits(&node_agent, name, labels) {
             return ServedBy::Machine;
         }
-        without = true;
+        fits_node_without_agent = true;
     }
-    match without {
+    match fits_node_without_agent {
         true => ServedBy::Sidecar("no machine that fits the pod has an agent"),
         false => ServedBy::Machine,
     }
@@ -128,19 +128,24 @@ pub fn require_agent_node(pod: &mut Value, chart: &ChartSettings) {
 /// Injects a sidecar for each volume returned by [`mounted`]. The PVC volumes stay so that the claims count as in use,
 /// but no container mounts them, so the node does not either.
 pub fn add(pod: &mut Value, why: &str, read: &[ClaimVolume], sidecar: &Sidecar) {
-    let own = |index: usize| format!("fluvial-{index}");
+    let volume_name = |index: usize| format!("fluvial-{index}");
     for mount in volume_mounts(pod) {
         if let Some(index) = read.iter().position(|(volume, _)| mount["name"] == volume.as_str()) {
-            mount["name"] = own(index).into();
+            mount["name"] = volume_name(index).into();
             let field = if mount["subPathExpr"].is_string() { "subPathExpr" } else { "subPath" };
             let below = mount[field].as_str().filter(|path| !path.is_empty());
             mount[field] = below.map_or_else(|| DATA.to_owned(), |path| format!("{DATA}/{path}")).into();
         }
     }
     let fs_group = pod.pointer("/spec/securityContext/fsGroup").and_then(Value::as_i64);
-    let containers =
-        read.iter().enumerate().map(|(index, (_, claim))| container(claim, &own(index), &sidecar.image, fs_group));
-    extend(&mut pod["spec"]["volumes"], (0..read.len()).map(|index| json!({ "name": own(index), "emptyDir": {} })));
+    let containers = read
+        .iter()
+        .enumerate()
+        .map(|(index, (_, claim))| container(claim, &volume_name(index), &sidecar.image, fs_group));
+    extend(
+        &mut pod["spec"]["volumes"],
+        (0..read.len()).map(|index| json!({ "name": volume_name(index), "emptyDir": {} })),
+    );
     inject(pod, containers.collect(), sidecar, &format!("a container of its own: {why}"));
 }
 

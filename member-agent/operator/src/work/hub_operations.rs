@@ -102,8 +102,11 @@ impl Context {
             }
             Some(_) => self.source_of(namespace, name),
         };
-        let known = original.and_then(|(namespace, name)| Some((self.hub_name_of(&namespace, &name)?, namespace)));
-        known.map(|(name, namespace)| (namespace, name)).ok_or_else(|| {
+        let on_hub = original.and_then(|(namespace, name)| {
+            let hub_name = self.hub_name_of(&namespace, &name)?;
+            Some((namespace, hub_name))
+        });
+        on_hub.ok_or_else(|| {
             let condition = local.status.as_ref().and_then(|status| status.conditions.first());
             let why = condition.map_or_else(
                 || "it is not registered yet".to_owned(),

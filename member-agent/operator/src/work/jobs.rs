@@ -61,20 +61,20 @@ pub(crate) fn job(process: &DataProcess, claim: &str) -> Value {
     }
     let volume = json!({ "name": DATASET_VOLUME, "persistentVolumeClaim": { "claimName": claim } });
     add(&mut pod, "volumes", volume);
-    let mut seen = json!({ "name": DATASET_VOLUME, "mountPath": spec.dataset.mount_path });
+    let mut mount = json!({ "name": DATASET_VOLUME, "mountPath": spec.dataset.mount_path });
     if let Some(part) = spec.dataset.sub_path.as_ref().filter(|part| !part.is_empty()) {
-        seen["subPath"] = json!(part);
+        mount["subPath"] = json!(part);
     }
     for kind in ["containers", "initContainers"] {
         for container in pod.get_mut(kind).and_then(Value::as_array_mut).into_iter().flatten() {
-            add(container, "volumeMounts", seen.clone());
+            add(container, "volumeMounts", mount.clone());
             add(container, "env", json!({ "name": "FLUVIAL_RESULT", "value": TERMINATION_LOG }));
         }
     }
-    let given = processor.pod_metadata.clone().unwrap_or_default();
-    let mut labels = given.labels.unwrap_or_default();
+    let pod_metadata = processor.pod_metadata.clone().unwrap_or_default();
+    let mut labels = pod_metadata.labels.unwrap_or_default();
     labels.extend(meta.annotations.get(OPERATION).map(|operation| (OPERATION.to_owned(), operation.clone())));
-    let mut annotations = given.annotations.unwrap_or_default();
+    let mut annotations = pod_metadata.annotations.unwrap_or_default();
     annotations.extend(processor.script.as_ref().map(|script| (SCRIPT.to_owned(), script.source.clone())));
     let mut job = json!({
         "apiVersion": "batch/v1", "kind": "Job",
@@ -96,6 +96,7 @@ pub(crate) fn job(process: &DataProcess, claim: &str) -> Value {
     job
 }
 
+/// Appends an item to the list field `list` of a JSON object, and creates the list if it is missing.
 fn add(object: &mut Value, list: &str, item: Value) {
     match object.get_mut(list).and_then(Value::as_array_mut) {
         Some(items) => items.push(item),

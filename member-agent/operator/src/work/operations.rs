@@ -15,11 +15,11 @@ use crate::informer::{Informer, reference, resource};
 /// When an operation that has ended is to be deleted.
 pub(crate) fn expires(operation: &impl Operation) -> Option<Timestamp> {
     let status = operation.operation_status()?;
-    let lives = Duration::from_secs(u64::try_from(operation.ttl_seconds_after_finished()?).ok()?);
+    let ttl = Duration::from_secs(u64::try_from(operation.ttl_seconds_after_finished()?).ok()?);
     if !status.phase.is_final() {
         return None;
     }
-    status.finished_time?.checked_add(lives).ok()
+    status.finished_time?.checked_add(ttl).ok()
 }
 
 /// The state of an operation's `runAfter` dependency, if any. `find` looks up operations in its namespace.
@@ -67,16 +67,18 @@ impl Context {
     fn known_operation(&self, kind: OperationKind, namespace: &str, name: &str) -> Option<Predecessor> {
         let store = self.operations.of(kind)?;
         match kind {
-            OperationKind::DataLoad => before::<DataLoad>(store, namespace, name),
-            OperationKind::DataMigrate => before::<DataMigrate>(store, namespace, name),
-            OperationKind::DataBackup => before::<DataBackup>(store, namespace, name),
-            OperationKind::DataProcess => before::<DataProcess>(store, namespace, name),
+            OperationKind::DataLoad => predecessor::<DataLoad>(store, namespace, name),
+            OperationKind::DataMigrate => predecessor::<DataMigrate>(store, namespace, name),
+            OperationKind::DataBackup => predecessor::<DataBackup>(store, namespace, name),
+            OperationKind::DataProcess => predecessor::<DataProcess>(store, namespace, name),
         }
     }
 }
 
-fn before<O: Operation>(known: &Informer<DynamicObject>, namespace: &str, name: &str) -> Option<Predecessor> {
-    let object = known.get(&reference(&resource(&O::INFO), namespace, name))?;
+/// Looks up an operation of kind `O` in its informer cache, as the predecessor of another. `None` if it is missing or
+/// cannot be decoded.
+fn predecessor<O: Operation>(informer: &Informer<DynamicObject>, namespace: &str, name: &str) -> Option<Predecessor> {
+    let object = informer.get(&reference(&resource(&O::INFO), namespace, name))?;
     let (operation, _) = fluvial_model::tolerant::object::<O>(&serde_json::to_value(&*object).ok()?).ok()?;
     Some(Predecessor::of(&operation))
 }

@@ -38,12 +38,15 @@ use crate::work::jobs::{DATASETS, JobEnd, ended, job, job_name, result as pod_re
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Context {
+    /// Reconciles one DataProcess: schedules its runs if it recurs, and otherwise advances its Job and writes its
+    /// status.
     async fn process(&self, object: &DynamicObject) -> Result<Action, Error> {
         let process = DataProcess::from_value(&serde_json::to_value(object)?)?;
         let meta = &process.metadata;
         if meta.deletion_timestamp.is_some() {
             return Ok(Action::await_change());
         }
+        // A process that can never run is treated as a single run, so that it fails with the reason.
         let repetition = match process.repetition() {
             Some(_) if refusal(&process).is_some() => None,
             repetition => repetition,
@@ -70,7 +73,7 @@ impl Context {
         Ok(if status.operation.phase.is_final() { Action::await_change() } else { Action::requeue(again) })
     }
 
-    /// Takes the next step and returns the requeue delay.
+    /// Takes the next step of a process: cancels, follows or creates its Job. Returns the requeue delay.
     async fn advance(&self, process: &DataProcess, status: &mut DataProcessStatus) -> Result<Duration, Error> {
         let meta = &process.metadata;
         let jobs = Api::<Job>::namespaced(self.client.clone(), &meta.namespace);
@@ -109,8 +112,8 @@ impl Context {
             status.begin("", format!("by Job {name}"), now());
             status.reason = Reason::Running;
         }
-        let over = job.status.as_ref().is_some_and(|status| status.conditions.is_some());
-        let pods = if over { self.pods_of(&meta.namespace, &name).await? } else { Vec::new() };
+        let may_have_ended = job.status.as_ref().is_some_and(|status| status.conditions.is_some());
+        let pods = if may_have_ended { self.pods_of(&meta.namespace, &name).await? } else { Vec::new() };
         if let Some(JobEnd { phase, reason, message }) = ended(job, &pods) {
             *result = pod_result(&pods);
             match self.first_version_change(&meta.namespace, inputs) {
@@ -192,8 +195,8 @@ impl Context {
         if !meta.labels.contains_key(FROM_HUB) {
             *inputs = self.followed_versions(&meta.namespace, &job);
         }
-        let made = jobs.patch(&name, &apply_params(), &Patch::Apply(job)).await;
-        match made {
+        let applied = jobs.patch(&name, &apply_params(), &Patch::Apply(job)).await;
+        match applied {
             Ok(_) => {
                 status.begin("", format!("by Job {name}"), now());
                 status.reason = Reason::Running;
@@ -268,8 +271,8 @@ impl Context {
 
     async fn pods_of(&self, namespace: &str, job: &str) -> Result<Vec<Pod>, Error> {
         let pods = Api::<Pod>::namespaced(self.client.clone(), namespace);
-        let of_it = ListParams::default().labels(&format!("batch.kubernetes.io/job-name={job}"));
-        Ok(pods.list(&of_it).await.map_err(Error::api("look up the pods of a DataProcess"))?.items)
+        let of_job = ListParams::default().labels(&format!("batch.kubernetes.io/job-name={job}"));
+        Ok(pods.list(&of_job).await.map_err(Error::api("look up the pods of a DataProcess"))?.items)
     }
 }
 

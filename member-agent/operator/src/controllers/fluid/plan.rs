@@ -106,11 +106,13 @@ impl<'a> Step<'a> {
         self
     }
 
+    /// Adds an action to the step, with a note that describes it.
     fn act(mut self, action: Action, note: impl Into<String>) -> Self {
         self.actions.push(action);
         self.note(note)
     }
 
+    /// Marks the object as an obstacle to the takeover, with a note that says why.
     fn block(self, obstacle: Obstacle, note: impl Into<String>) -> Self {
         Self { obstacle: Some(obstacle), ..self.note(note) }
     }
@@ -120,12 +122,14 @@ impl<'a> Step<'a> {
         if has_fluids_status(self.object) { self.act(Action::ClearStatus, "Fluid's status is cleared") } else { self }
     }
 
+    /// Releases Fluid's finalizers, if the object has any.
     fn release(self) -> Self {
         let is_held = self.object.finalizers().iter().any(|name| is_finalizer(name));
         if is_held { self.act(Action::Release, "Fluid's finalizer is released") } else { self }
     }
 }
 
+/// Whether an object has a status that Fluvial has never written, judging by its field managers.
 fn has_fluids_status(object: &DynamicObject) -> bool {
     let mut managers = object.managed_fields().iter().filter(|entry| entry.subresource.as_deref() == Some("status"));
     object.data["status"].is_object() && managers.all(|entry| entry.manager.as_deref() != Some(MANAGER))
@@ -180,6 +184,7 @@ impl<'a> Planner<'a> {
         Self { inventory, named }
     }
 
+    /// An empty step for each object of a kind.
     fn all(&self, kind: &'static str) -> impl Iterator<Item = Step<'a>> + use<'a> {
         self.inventory.get(kind).into_iter().flatten().map(move |object| Step::new(kind, object))
     }
@@ -193,16 +198,19 @@ impl<'a> Planner<'a> {
         self.get(kind, &of.namespace().unwrap_or_default(), &of.name_any())
     }
 
+    /// The steps for Fluid's installation: a running controller blocks the takeover, the webhook is deleted, and
+    /// Fluid's CRDs are replaced.
     fn installation(&self) -> Vec<Step<'a>> {
         let controllers = self.all(DEPLOYMENT).filter(|step| step.object.name_any() == CONTROLLER);
         let controllers = controllers.map(|step| step.block(Obstacle::InUse, "Fluid still runs: uninstall it last"));
         let webhooks = self.all(WEBHOOK).filter(|step| step.object.name_any() == "fluid-pod-admission-webhook");
         let webhooks = webhooks.map(|step| step.act(Action::Delete, "deleted: without Fluid it would refuse pods"));
         let definitions = crd::kinds().filter_map(|kind| {
-            let known = self.get(DEFINITION, "", &format!("{}.{}", kind.info.plural, kind.info.group))?;
+            let installed = self.get(DEFINITION, "", &format!("{}.{}", kind.info.plural, kind.info.group))?;
             let replace = || Action::Define(crd::definition(kind));
-            (!has_label(known, PART_OF))
-                .then(|| Step::new(DEFINITION, known).act(replace(), "replaced by Fluvial's, which keeps its objects"))
+            (!has_label(installed, PART_OF)).then(|| {
+                Step::new(DEFINITION, installed).act(replace(), "replaced by Fluvial's, which keeps its objects")
+            })
         });
         controllers.chain(webhooks).chain(definitions).collect()
     }
@@ -211,6 +219,7 @@ impl<'a> Planner<'a> {
         volume.data["spec"]["csi"]["driver"] == DRIVER
     }
 
+    /// Whether a claim is bound to a volume of Fluid's driver or, if it has no volume, was created by Fluid.
     fn is_fluids_claim(&self, claim: &DynamicObject) -> bool {
         match claim.data["spec"]["volumeName"].as_str().and_then(|name| self.get(VOLUME, "", name)) {
             Some(volume) => Self::is_fluids_volume(volume),
@@ -218,6 +227,7 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// A blocking step for each scheduled, unfinished pod that uses one of Fluid's claims or its sidecar.
     fn pods(&self) -> Vec<Step<'a>> {
         let check = |step: Step<'a>| {
             let pod = step.object;
@@ -237,6 +247,7 @@ impl<'a> Planner<'a> {
         self.all(POD).filter_map(check).collect()
     }
 
+    /// Deletes Fluid's claims and volumes, except those for which there is no Dataset to get new ones.
     fn claims(&self) -> Vec<Step<'a>> {
         const STAYS: &str = "it stays, but no pod can mount it: no Dataset has the claim's name";
         let claims = self.all(CLAIM).filter(|step| self.is_fluids_claim(step.object)).map(|step| {
@@ -271,6 +282,8 @@ impl<'a> Planner<'a> {
         WORKLOADS.into_iter().flat_map(|(_, kind)| self.all(kind)).filter_map(delete).collect()
     }
 
+    /// Decides for each operation whether Fluvial runs it again, and releases Fluid's finalizer. A DataProcess that is
+    /// executing once blocks the takeover.
     fn operations(&self) -> Vec<Step<'a>> {
         let decide = |step: Step<'a>| {
             let data = &step.object.data;
@@ -294,6 +307,8 @@ impl<'a> Planner<'a> {
         OPERATIONS.into_iter().flat_map(|kind| self.all(kind)).map(decide).collect()
     }
 
+    /// Keeps each runtime, but clears Fluid's status and finalizer. A ThinRuntime that Fluid created for a reference
+    /// Dataset is deleted.
     fn runtimes(&self) -> Vec<Step<'a>> {
         let decide = |step: Step<'a>| {
             let runtime = Runtime::new(step.kind, &step.object.name_any(), &step.object.data["spec"]);
@@ -323,6 +338,7 @@ impl<'a> Planner<'a> {
         readers
     }
 
+    /// The steps for the Datasets that the hub did not place. Each loses Fluid's status and finalizer.
     fn datasets(&self) -> Vec<Step<'a>> {
         let readers = self.readers();
         let own = self.all(DATASET).filter(|step| !step.object.labels().contains_key(FROM_HUB));
@@ -333,6 +349,8 @@ impl<'a> Planner<'a> {
         steps
     }
 
+    /// Notes how Fluvial will serve a Dataset and what it still needs, or blocks the takeover if nothing can serve it.
+    /// Also shares it with its `readers`.
     fn dataset(&self, step: Step<'a>, readers: &BTreeMap<NamespacedName, BTreeSet<String>>) -> Step<'a> {
         let object = step.object;
         if object.metadata.deletion_timestamp.is_some() {
@@ -368,6 +386,7 @@ impl<'a> Planner<'a> {
         share(step, &dataset, readers.get(&(meta.namespace.clone(), meta.name.clone())))
     }
 
+    /// Removes Fluid's placement labels from the nodes that have any.
     fn nodes(&self) -> Vec<Step<'a>> {
         let unlabel = |step: Step<'a>| {
             let fluids =
@@ -387,8 +406,8 @@ fn share<'a>(step: Step<'a>, dataset: &Dataset, readers: Option<&BTreeSet<String
     if lacking.is_empty() {
         return step;
     }
-    let known = dataset.metadata.annotations.get(SHARED_WITH).filter(|known| !known.is_empty());
-    let all = known.map_or_else(|| lacking.clone(), |known| format!("{known},{lacking}"));
+    let existing = dataset.metadata.annotations.get(SHARED_WITH).filter(|existing| !existing.is_empty());
+    let all = existing.map_or_else(|| lacking.clone(), |existing| format!("{existing},{lacking}"));
     let patch = json!({ "metadata": { "annotations": { SHARED_WITH: all } } });
     step.act(Action::Patch(patch), format!("it is shared with {lacking}, where Datasets refer to it"))
 }

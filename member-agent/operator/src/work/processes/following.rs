@@ -20,6 +20,7 @@ impl Context {
         inputs.iter().find_map(|start| version_change(start, self.followed_version(namespace, &start.dataset)?.version))
     }
 
+    /// The current version of a dataset, if the cluster caches it read-only and Fluid does not serve it.
     fn followed_version(&self, namespace: &str, dataset: &str) -> Option<VersionId> {
         let on_hub = (namespace.to_owned(), self.hub_name_of(namespace, dataset)?);
         let states = self.dataset_states();

@@ -31,6 +31,8 @@ fn annotation<T: DeserializeOwned>(process: &DataProcess, key: &str) -> Result<B
 }
 
 impl Context {
+    /// Rewrites each claim name in a Job that stands for a dataset of the hub or for a version to the claim that shows
+    /// it in this cluster. Versions are mounted read-only.
     pub(super) fn pin_volumes(&self, process: &DataProcess, job: &mut Value) -> Result<(), Blocked> {
         let numbers = annotation::<u64>(process, VERSIONS)?;
         let uids = annotation::<String>(process, DATASETS)?;
@@ -55,6 +57,8 @@ impl Context {
         Ok(())
     }
 
+    /// The claim that shows the hub's dataset with this name and uid, at `version` if one is given. A taken name or a
+    /// refused claim fails the Job; other problems make it wait.
     fn claim_of_hub_dataset(
         &self,
         namespace: &str,
@@ -76,6 +80,7 @@ impl Context {
         })
     }
 
+    /// The claim that shows one version of a Dataset in this cluster, or why the Job must wait or fail.
     fn claim_of_version(&self, process: &DataProcess, dataset: &str, reference: &str) -> Result<String, Blocked> {
         let namespace = &process.metadata.namespace;
         let waits = || Blocked::Waits(format!("waiting for the claim of {dataset}@{reference}"));

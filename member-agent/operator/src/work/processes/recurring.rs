@@ -25,6 +25,8 @@ use crate::informer::{reference, resource};
 const TICK: Duration = Duration::from_secs(1);
 
 impl Context {
+    /// Reconciles a recurring DataProcess: starts the run that is due, cancels and deletes runs as the schedule
+    /// decides, and writes its status.
     pub(super) async fn schedule_runs(
         &self,
         object: &DynamicObject,
@@ -90,6 +92,7 @@ impl Context {
     }
 }
 
+/// Builds one run of a recurring process: a DataProcess called `name` that the recurring one owns.
 fn new_run(process: &DataProcess, name: &str) -> DataProcess {
     let mut run = process.new_run();
     name.clone_into(&mut run.metadata.name);
