@@ -71,8 +71,8 @@ pub trait Reader: Send + Sync + 'static {
     /// [`TransferError::NotFound`]. Returns `Ok` early if the receiver is dropped.
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
 
-    /// Like [`Reader::list`] with [`Detail::Tags`], for the paths that begin with one of `prefixes`, of which none begins
-    /// with another. Returns `false` if only a full listing can show them.
+    /// Like [`Reader::list`] with [`Detail::Tags`], for the paths that begin with one of `prefixes`, of which none
+    /// begins with another. Returns `false` if only a full listing can show them.
     async fn list_prefixes(&self, prefixes: &[&str], found: mpsc::Sender<Found>) -> Result<bool, TransferError>;
 
     /// The files that listings have left out or found unreadable since the last call. A file that exists but cannot be
@@ -230,7 +230,8 @@ pub trait StorageBackend: Reader {
         receipts: &[String],
     ) -> Result<Written, TransferError>;
 
-    /// Aborts a multipart upload. Succeeds if it does not exist. An object store also takes the placeholders of [`uploads`].
+    /// Aborts a multipart upload. Succeeds if it does not exist. An object store also accepts the placeholders of
+    /// [`uploads`].
     async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError>;
 
     /// Creates a directory. `empty` means that it will have no entries.
@@ -245,8 +246,8 @@ pub trait StorageBackend: Reader {
     /// Removes one file, link or empty directory. Succeeds if it does not exist.
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError>;
 
-    /// Like [`Self::remove`], for an entry that is known to be no directory. An object store then deletes no directory
-    /// marker, which would leave a needless delete marker in a versioned bucket.
+    /// Like [`Self::remove`], for an entry that is known not to be a directory. An object store then deletes no
+    /// directory marker, which would leave a needless delete marker in a versioned bucket.
     async fn remove_file(&self, path: &RelativePath) -> Result<(), TransferError> {
         self.remove(path).await
     }

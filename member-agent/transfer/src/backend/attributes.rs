@@ -90,9 +90,10 @@ pub struct Attributes {
 impl Attributes {
     /// The message with which a backend that has directories reports that it drops these attributes.
     pub fn dropped_by_folders(&self) -> Option<String> {
-        let mut telling = self.clone();
-        telling.content_type.take_if(|kind| kind == UNTYPED_IN_S3);
-        (telling != Self::default())
+        let mut significant = self.clone();
+        // S3's default content type says nothing about the object, so dropping it is not worth a message.
+        significant.content_type.take_if(|kind| kind == UNTYPED_IN_S3);
+        (significant != Self::default())
             .then(|| "only object stores keep content headers, user metadata and tags".to_owned())
     }
 
@@ -104,6 +105,7 @@ impl Attributes {
             && !lowercase(&self.cache_control).contains("no-transform")
     }
 
+    /// The content headers, each with its HTTP name.
     fn fields(&mut self) -> [(&'static str, &mut Option<String>); 5] {
         [
             ("content-type", &mut self.content_type),
@@ -119,13 +121,13 @@ impl Attributes {
         header: impl Fn(&str) -> Option<String>,
         metadata: impl Iterator<Item = (String, String)>,
     ) -> Self {
-        let mut found = Self { metadata: metadata.filter(|(name, _)| !is_own(name)).collect(), ..Self::default() };
-        for (name, field) in found.fields() {
+        let mut attributes = Self { metadata: metadata.filter(|(name, _)| !is_own(name)).collect(), ..Self::default() };
+        for (name, field) in attributes.fields() {
             *field = header(name).filter(|value| !value.is_empty());
         }
-        found.content_encoding = found.content_encoding.as_deref().and_then(without_framing);
-        found.content_type.take_if(|kind| kind == UNTYPED);
-        found
+        attributes.content_encoding = attributes.content_encoding.as_deref().and_then(without_framing);
+        attributes.content_type.take_if(|kind| kind == UNTYPED);
+        attributes
     }
 
     /// Reads a response in which the names of user metadata begin with `prefix`.
@@ -154,6 +156,7 @@ impl Attributes {
         content.chain(metadata).chain(tags).collect()
     }
 
+    /// The tags as a URL query string, which is the form that tagging headers take.
     fn encoded_tags(&self) -> String {
         let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
         let pairs = self.tags.iter().map(|(key, value)| format!("{}={}", encoded(key), encoded(value)));
@@ -169,6 +172,7 @@ impl Attributes {
         }
     }
 
+    /// Adds to the message about attributes that could not be read.
     pub(super) fn note_unread(&mut self, what: &str) {
         self.unread = Some(self.unread.take().map_or_else(|| what.to_owned(), |earlier| format!("{earlier}; {what}")));
     }
@@ -228,6 +232,8 @@ pub(super) struct Limits {
 pub(super) const HEADER_PUNCTUATION: &str = "-_.!#$%&'*+^`|~";
 
 impl Limits {
+    /// Spells a metadata name as the store allows: in lowercase, with forbidden characters replaced, and with a prefix
+    /// if it must not begin with its first character.
     fn metadata_name(&self, name: &str) -> String {
         let filler = &self.name_punctuation[..1];
         let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !self.name_punctuation.contains(c), filler);
@@ -235,6 +241,7 @@ impl Limits {
         format!("{}{}", if begins_well { "" } else { filler }, name.to_ascii_lowercase())
     }
 
+    /// Whether the store accepts a tag's length and characters. Keys that begin with `aws:` are reserved.
     fn takes_tag(&self, key: &str, value: &str) -> bool {
         let punctuation = self.tag_punctuation.unwrap_or_default();
         let allowed = |c: char| (c.is_alphanumeric() && (self.unicode || c.is_ascii())) || punctuation.contains(c);
@@ -244,6 +251,7 @@ impl Limits {
             && key.chars().chain(value.chars()).all(allowed)
     }
 
+    /// Returns the user metadata as the store can hold it. Each entry that is renamed, encoded or left out adds a note.
     fn fit_metadata(&self, given: &BTreeMap<String, String>, notes: &mut Vec<String>) -> BTreeMap<String, String> {
         let mut kept = BTreeMap::new();
         let mut room = self.metadata_bytes - OWN_BYTES;
@@ -306,6 +314,7 @@ impl AttributeSupport {
         }
     }
 
+    /// Whether the store has refused all tags, or exactly the tags in `kept`.
     fn has_refused_tags(&self, kept: &Attributes) -> bool {
         let tags = blake3::hash(kept.encoded_tags().as_bytes());
         self.without_tags.load(Ordering::Relaxed) || self.invalid_tags.locked().contains(&tags)
@@ -313,15 +322,18 @@ impl AttributeSupport {
 
     /// The part of `given` that is written to this store.
     pub(super) fn kept(&self, given: &Attributes) -> Attributes {
-        self.fit(given).0
+        let (kept, _) = self.fit(given);
+        kept
     }
 
     /// A message on how the written attributes differ from the source's. It quotes no values, because they may be
     /// confidential.
     pub(super) fn dropped(&self, given: &Attributes) -> Option<String> {
-        Some(self.fit(given).1.join("; ")).filter(|notes| !notes.is_empty())
+        let (_, notes) = self.fit(given);
+        Some(notes.join("; ")).filter(|message| !message.is_empty())
     }
 
+    /// Reduces attributes to what this store accepts. Returns them with a note on each difference from `given`.
     fn fit(&self, given: &Attributes) -> (Attributes, Vec<String>) {
         let limits = self.limits;
         let mut kept = given.clone();

@@ -1,4 +1,4 @@
-//! Tells an object that its store cannot read from a store that cannot be reached.
+//! Distinguishes an object that its store cannot read from a store that cannot be reached.
 //!
 //! A store that finds damage on its own disks answers with a server error, or cuts the response off, as it does during
 //! an outage.
@@ -9,6 +9,8 @@ use fluvial_base::manifest::RelativePath;
 use super::Reader;
 use crate::{Access, TransferError};
 
+/// Whether an error is one that damage at the store would cause: a broken response or a server error, but not
+/// throttling.
 fn may_be_damage(error: &TransferError) -> bool {
     matches!(error, TransferError::Unreachable { .. } | TransferError::Server { status: 500.., .. })
         && error.is_transient()
@@ -58,6 +60,7 @@ where
     Err(TransferError::Unreadable { backend: backend.name().to_owned(), path: path.to_string(), why: chain(&second) })
 }
 
+/// Whether the store is up: it passes a read probe, and serves a byte of one of the `others` if there are any.
 async fn answers(backend: &dyn Reader, others: &[RelativePath]) -> bool {
     if backend.probe(Access::Read).await.is_err() {
         return false;

@@ -44,6 +44,8 @@ impl Download {
         Some(self.buffer.split().freeze())
     }
 
+    /// Receives the next frame of the response. Returns `None` at its end, and also if it fails or stalls, which
+    /// abandons the download.
     async fn receive(&mut self) -> Option<Bytes> {
         let why = match timeout(REQUEST_LIMIT, self.response.as_mut()?.chunk()).await {
             Ok(Ok(frame)) => return frame,

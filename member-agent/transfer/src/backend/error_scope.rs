@@ -1,7 +1,8 @@
 //! Decides whether an error concerns one file or a whole location.
 //!
-//! Stores have too many error codes to list. So any lasting answer to a request about one object may concern only that
-//! object, unless it is known to concern all of them. A copy settles the doubt with other requests to the same store.
+//! Stores have too many error codes to list. So any permanent error for a request about one object may concern only
+//! that object, unless it is known to concern all of them. A copy finds out which by sending other requests to the same
+//! store.
 
 use fluvial_base::file_report::FileReason;
 
@@ -50,7 +51,7 @@ impl TransferError {
         }
     }
 
-    /// The name of the backend that gave this error, if the error is lasting and may concern only one file.
+    /// The name of the backend that returned this error, if the error is permanent and may concern only one file.
     pub(crate) fn backend_refusing_file(&self) -> Option<&str> {
         match self {
             _ if self.is_transient() => None,

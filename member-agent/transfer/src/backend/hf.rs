@@ -44,6 +44,7 @@ pub(crate) struct HuggingFace {
     listed: Mutex<Option<String>>,
 }
 
+/// The entry of a file in the repository. Its time is derived from the blob's id, and its tag is `ID:SIZE`.
 fn describe(path: RelativePath, blob: &Blob) -> Found {
     let [a, b, c, d, ..] = *blake3::hash(blob.id.as_bytes()).as_bytes();
     let second = FIRST_SECOND + i64::from(u32::from_be_bytes([a, b, c, d]) % SECONDS);
@@ -74,6 +75,7 @@ impl HuggingFace {
         TransferError::Changed { backend: self.name().to_owned(), path: path.to_string() }
     }
 
+    /// The blob that a tag of the form `ID:SIZE` names. Any other tag is reported as a changed file.
     fn blob_in(&self, path: &RelativePath, tag: &Tag) -> Result<Blob, TransferError> {
         let blob =
             tag.0.rsplit_once(':').and_then(|(id, size)| Some(Blob { id: id.to_owned(), size: size.parse().ok()? }));
@@ -115,6 +117,8 @@ impl HuggingFace {
         }
     }
 
+    /// Sends the tree's files at a commit to `found`. If the top is a file, it is the only entry. Fails if the
+    /// repository is gated and may not be read.
     async fn walk(&self, commit: &Commit, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         let repository = &self.repository;
         let top = self.top.as_str();
@@ -125,12 +129,12 @@ impl HuggingFace {
             }
             page => page?,
         };
-        let mut may_be_closed = commit.is_gated();
+        let mut must_test_access = commit.is_gated();
         while let Some(files) = page {
             // Anybody can list a gated repository and read its card, so access is tested on its largest file.
-            if may_be_closed && let Some((largest, _)) = files.iter().max_by_key(|(_, blob)| blob.size) {
+            if must_test_access && let Some((largest, _)) = files.iter().max_by_key(|(_, blob)| blob.size) {
                 repository.stat(&commit.sha, largest).await?;
-                may_be_closed = false;
+                must_test_access = false;
             }
             for (path, blob) in files {
                 if found.send(describe(self.below_top(&path)?, &blob)).await.is_err() {

@@ -91,7 +91,8 @@ impl Plan {
         (CONCURRENCY - 1 - self.depths.len()).min((CONCURRENCY + self.full_pages / 2).saturating_sub(self.splits))
     }
 
-    /// Takes the keys and the continuation token that the store has sent for a range.
+    /// Records a page that the store has sent for a range, and queues the rest of that range, split into several ranges
+    /// if there is room.
     fn advance(&mut self, range: KeyRange, keys: &[&str], next: String) {
         let depth = range.prefix.len();
         if let Some(at) = self.depths.iter().position(|other| *other == depth) {
@@ -104,6 +105,7 @@ impl Plan {
         self.full_pages += 1;
         let first = keys.first().copied().unwrap_or_default();
         let last = keys.last().copied().unwrap_or_default();
+        // The range can be split at each character of the prefix that the page's first and last keys share.
         let shared = last.char_indices().zip(first.chars()).take_while(|((_, one), other)| one == other);
         let levels: Vec<_> = shared.map(|(at, _)| at).filter(|(at, _)| *at >= depth).take(self.room(depth)).collect();
         let rest = KeyRange { token: next, ..range };
@@ -129,8 +131,8 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
     loop {
         // A request keeps its slot until its page can be forwarded, and all other requests are still polled meanwhile.
         running.extend(plan.waiting.drain(..).map(|range| {
-            let asked = page(range.clone());
-            async move { (range, asked.await, pages.reserve().await) }
+            let request = page(range.clone());
+            async move { (range, request.await, pages.reserve().await) }
         }));
         let Some((range, result, Ok(permit))) = running.next().await else { return Ok(()) };
         match result {

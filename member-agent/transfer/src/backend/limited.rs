@@ -1,8 +1,8 @@
 //! A rate-limited backend: every content read passes through a token bucket.
 //!
 //! Invariants: in any interval, the reads started under one [`Limit`] total at most rate × time, plus the burst
-//! allowance ([`BURST`]) and one read; readers proceed in FIFO order; a rate change takes effect within [`RECHECK_INTERVAL`].
-//! Listings and server-side copies move no content here and are not limited.
+//! allowance ([`BURST`]) and one read; readers proceed in FIFO order; a rate change takes effect within
+//! [`RECHECK_INTERVAL`]. Listings and server-side copies move no content here and are not limited.
 
 use std::any::Any;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A bucket prefix in S3, GCS, Azure Blob Storage or OSS. Each store's requests are a [`Service`], and one [`Client`] sends them.
+//! A bucket prefix in S3, GCS, Azure Blob Storage or OSS. Each store's requests are a [`Service`], and one [`Client`]
+//! sends them.
 //!
 //! A file is an object whose mode and time are user metadata (`mtime` in decimal seconds, as other tools write it). An
 //! empty directory is an empty object `dir/`, and so, on S3, is a directory whose mode is not 755. A link is a small,
@@ -103,6 +104,7 @@ impl Objects {
         backend.downcast_ref()
     }
 
+    /// The key of the object at a path: the prefix, followed by the path or by the raw key that the path stands for.
     fn key(&self, path: &RelativePath) -> String {
         format!("{}{}", self.client.prefix, self.raw_key(path).as_deref().unwrap_or(path.as_str()))
     }
@@ -131,6 +133,7 @@ impl Objects {
         tag.version_and_size().ok_or_else(|| self.changed(path))
     }
 
+    /// Returns `data` if it has exactly `length` bytes. Any other length is reported as a broken transfer.
     fn whole(&self, data: Bytes, length: u64) -> Result<Bytes, TransferError> {
         if data.len() as u64 == length {
             return Ok(data);
@@ -492,6 +495,7 @@ impl StorageBackend for Objects {
             return Ok(());
         }
         self.service.delete(&key).await?;
+        // The path may be a directory, so delete its marker too, unless it cannot have one.
         let marker = key + "/";
         if self.raw_key(path).is_some()
             || (self.dialect.has_directory_modes && (self.dialect.refuses)(&marker).is_some())

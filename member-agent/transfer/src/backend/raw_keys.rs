@@ -1,5 +1,5 @@
-//! Names for the keys of a bucket that are no files of a tree: directory markers, keys such as `a//b` or `../a`, and an
-//! object `a` beside `a/b`. Pure.
+//! Names for the keys of a bucket that cannot be files of a tree: directory markers, keys such as `a//b` or `../a`, and
+//! an object `a` beside `a/b`. Pure.
 //!
 //! A copy between object stores moves these *raw keys* as it moves files. Listings, plans and journals know a raw key by
 //! an escaped path below [`RAW_KEYS`], and the bucket's backend turns that path back into the key. Manifests never have
@@ -81,7 +81,7 @@ pub(crate) fn mounted(mount: &RelativePath, path: impl AsRef<str>) -> Option<Rel
     path_of(&if mount.is_root() { key } else { format!("{mount}/{key}") })
 }
 
-/// The reverse of [`mounted`].
+/// The path within its bucket of a raw key in a dataset. The reverse of [`mounted`].
 pub(crate) fn unmounted(mount: &RelativePath, path: &RelativePath) -> Option<RelativePath> {
     path_of(key_below(mount, &key_of(path)?)?)
 }

@@ -45,7 +45,7 @@ impl Selector {
         }))))
     }
 
-    /// See [`Matcher::skips`].
+    /// Whether the patterns exclude a path; see [`Matcher::skips`].
     pub(super) fn skips(&self, path: &str, is_directory: bool) -> bool {
         self.0.as_ref().is_some_and(|rules| rules.matcher.skips(path, is_directory))
     }
@@ -66,6 +66,7 @@ impl Selector {
         self.0.as_ref().is_some_and(|rules| rules.has_include)
     }
 
+    /// Starts the filter's state for one listing.
     pub(super) fn pass(&self) -> Pass {
         Pass { rules: self.0.clone(), held: HashMap::new(), needed: HashSet::new() }
     }

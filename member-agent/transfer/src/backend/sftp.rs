@@ -1,7 +1,8 @@
 //! A directory of an SSH server: `sftp://USER@HOST:PORT/DIR`, or `/~/DIR` below the user's home.
 //!
-//! As on a local disk, a new copy is written as `<dir>.partial` and renamed at the end, and every file appears whole. The
-//! temporary name of a large file is the id of its upload. The protocol has no checksums, so callers read files back.
+//! As on a local disk, a new copy is written as `<dir>.partial` and renamed at the end, and every file appears whole.
+//! The temporary name of a large file is the id of its upload. The protocol has no checksums, so callers read files
+//! back.
 
 mod channel;
 mod clock;
@@ -146,6 +147,7 @@ impl Sftp {
         Ok(resolved.await?.trim_end_matches('/').to_owned())
     }
 
+    /// Fails if the root is `/` or the home directory, which a copy must not take over.
     fn require_own_directory(&self) -> Result<(), TransferError> {
         let uri = self.tree.name.clone();
         let why = "a copy needs a directory of its own".to_owned();
@@ -165,6 +167,7 @@ impl Sftp {
         Ok(if is_root { &ROOT } else { path })
     }
 
+    /// Describes the entry at a path of the dataset, also if the root is itself the only file.
     async fn look_up(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let found = self.tree.run("stat", self.locate("stat", path).await?, |at| async move { at.describe().await });
         Ok(Found { path: path.clone(), ..found.await? })
@@ -181,6 +184,7 @@ impl Sftp {
         Ok(self.sequential.get_or_try_init(probe).await?.is_some())
     }
 
+    /// The open uploads, if the server is known to need sequential uploads.
     fn open_uploads(&self) -> Option<OpenUploads> {
         self.sequential.get()?.clone()
     }
@@ -236,8 +240,8 @@ impl Reader for Sftp {
     }
 
     async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
-        let there = self.tree.run("stat", path, |at| async move { if_present(at.stat().await) }).await?;
-        Ok(there.filter(|there| there.is_directory()).map(|there| there.permissions()))
+        let stat = self.tree.run("stat", path, |at| async move { if_present(at.stat().await) }).await?;
+        Ok(stat.filter(|stat| stat.is_directory()).map(|stat| stat.permissions()))
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
@@ -258,6 +262,7 @@ impl Reader for Sftp {
         }
         let may_change_unseen = self.view.settles && is_fresh(&found.entry);
         let data = self.read(path, Some(&found.tag), 0, size).await?;
+        // A file that was written just now can change without a change of its tag, so read it twice and compare.
         if may_change_unseen && self.read(path, Some(&found.tag), 0, size).await? != data {
             return Err(TransferError::Changed { backend: self.tree.name.clone(), path: path.to_string() });
         }

@@ -21,7 +21,7 @@ pub(super) const fn not_utf8(is_directory: bool) -> &'static str {
     if is_directory { DIRECTORY_NOT_UTF8 } else { NOT_UTF8 }
 }
 
-/// Whether a skipped entry of a folder is reported under its real path, and is no directory.
+/// Whether a skipped entry of a folder is reported under its real path and is not a directory.
 pub(crate) fn is_special_file(entry: &ReportedFile) -> bool {
     [FIFO, SOCKET, DEVICE, SPECIAL, LINK_NOT_UTF8].contains(&entry.message.as_str())
 }

@@ -44,8 +44,8 @@ pub type Rate = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
 pub struct Written {
     /// The current version.
     pub tag: Tag,
-    /// Whether the backend has compared the contents, or has confirmed their checksum and is known to reject mismatches. That
-    /// makes a read-back unnecessary.
+    /// Whether the backend has compared the contents, or has confirmed their checksum and is known to reject
+    /// mismatches. That makes a read-back unnecessary.
     pub checked: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Writes one file of any size outside a copy: at once if it fits into a part, and otherwise in parts.
+//! Writes one file of any size outside a copy: in one request if it fits into a part, and otherwise in parts.
 
 use std::sync::Arc;
 
@@ -25,6 +25,7 @@ pub struct Uploader {
 }
 
 impl Uploader {
+    /// Prepares an upload, with parts of at least 8 MiB that are large enough to stay within the store's part count.
     pub fn new(backend: Arc<dyn StorageBackend>, path: RelativePath, file: File, attributes: Attributes) -> Self {
         let limits = backend.part_limits();
         let part_size = file.size.div_ceil(limits.most).max(limits.smallest).max(8 * MIB).next_multiple_of(MIB);
@@ -77,7 +78,8 @@ impl Uploader {
         self.backend.abort(&self.path, id).await
     }
 
-    /// Uploads what `read` returns for an offset and a length, up to `at_once` parts at a time. A failure aborts the upload.
+    /// Uploads what `read` returns for an offset and a length, up to `at_once` parts at a time. A failure aborts the
+    /// upload.
     pub async fn run<F>(mut self, at_once: usize, read: impl Fn(u64, u64) -> F) -> Result<Written, TransferError>
     where
         F: Future<Output = Result<Bytes, TransferError>>,

@@ -88,18 +88,18 @@ impl Web {
         // Decode and re-encode the segments, to normalize names as users write them.
         let path: Vec<_> = url.path().split('/').skip(1).map(decoded).collect();
         url.path_segments_mut().map_err(|()| bad("it must be `https://HOST/…`".to_owned()))?.clear().extend(path);
-        let given = |text: String| {
+        let secret_header = |text: String| {
             let mut value = header::HeaderValue::from_str(&text)
                 .map_err(|_| bad("a secret is not a valid header value".to_owned()))?;
             value.set_sensitive(true);
             Ok(value)
         };
         let authorization = match (location.option("token"), location.option("username")) {
-            (Some(token), _) => Some(given(format!("Bearer {token}"))?),
+            (Some(token), _) => Some(secret_header(format!("Bearer {token}"))?),
             (None, Some(user)) => {
                 use base64::Engine as _;
                 let both = format!("{user}:{}", location.option("password").unwrap_or_default());
-                Some(given(format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(both)))?)
+                Some(secret_header(format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(both)))?)
             }
             (None, None) => None,
         };
@@ -125,7 +125,7 @@ impl Web {
         Ok((!*self.is_directory.get_or_try_init(ask).await?).then_some(name))
     }
 
-    /// The headers of a URL; by a GET whose body is not read where the server does not allow HEAD.
+    /// Fetches the headers of a URL. If the server does not allow HEAD, it sends a GET and leaves the body unread.
     async fn head(&self, path: &str, url: &Url) -> Result<Response, TransferError> {
         match self.send("stat", path, Method::HEAD, url, &HeaderMap::new()).await {
             Err(TransferError::Denied { .. } | TransferError::Server { status: 405 | 501, .. }) => {
@@ -163,6 +163,7 @@ impl Web {
         done.map_err(|_| timed_out(op, &self.name, REQUEST_LIMIT))?.map_err(|error| self.broken(op, error))
     }
 
+    /// The URL of the file at `path`. If the location is a single file, no other path is found.
     async fn url_of(&self, path: &RelativePath) -> Result<Url, TransferError> {
         let single = self.single_file().await?;
         if single == Some(path) {
@@ -241,6 +242,7 @@ impl Web {
         Ok(Version { size, mtime_ns: time.unwrap_or(0), etag })
     }
 
+    /// Describes a file from the headers of its URL.
     async fn stat_entry(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let url = self.url_of(path).await?;
         retried(|| async {
@@ -254,6 +256,7 @@ impl Web {
         .await
     }
 
+    /// Reads the body of a response, and fails if it is longer than `max` bytes.
     async fn body(&self, op: &'static str, path: &str, mut answer: Response, max: u64) -> Result<Bytes, TransferError> {
         let expected = answer.content_length().unwrap_or(0).min(max);
         let mut body = BytesMut::with_capacity(usize::try_from(expected).unwrap_or(0));
@@ -317,8 +320,8 @@ fn entries(page: &Url, html: &str) -> std::collections::BTreeSet<IndexEntry> {
         let Ok(target) = page.join(&link) else { continue };
         let below = target.path().strip_prefix(page.path()).unwrap_or_default();
         let name = decoded(below.trim_end_matches('/'));
-        let own = target.origin() == page.origin() && target.query().is_none() && target.fragment().is_none();
-        if own && !name.is_empty() && !below.trim_end_matches('/').contains('/') {
+        let is_plain_link = target.origin() == page.origin() && target.query().is_none() && target.fragment().is_none();
+        if is_plain_link && !name.is_empty() && !below.trim_end_matches('/').contains('/') {
             found.insert(IndexEntry { name, is_directory: below.ends_with('/') });
         }
     }

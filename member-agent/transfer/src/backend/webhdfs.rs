@@ -108,7 +108,7 @@ impl WebHdfs {
         self.request(op, path, REQUEST_LIMIT, |node| node.stat(key)).await
     }
 
-    /// Sends one directory's entries and returns its subdirectories.
+    /// Sends one directory's entries and returns its subdirectories, or `None` if the receiver is gone.
     async fn list_one(
         &self,
         directory: &str,

@@ -91,7 +91,8 @@ impl Client {
         self.not_before.locked()
     }
 
-    /// Makes one attempt, and follows its redirects.
+    /// Makes one attempt at a request, and follows its redirects. Collects the file's ETag and size from the Hub's
+    /// headers on the way.
     pub(super) async fn ask(
         &self,
         op: &'static str,
@@ -124,6 +125,8 @@ impl Client {
         target.ok_or_else(|| self.connection.malformed(op, path, "a link that is not a URL, or that gives up TLS"))
     }
 
+    /// Sends one request without following redirects, after waiting for the rate limit. The token is included only if
+    /// `is_at_hub`.
     async fn send(
         &self,
         op: &'static str,
@@ -161,6 +164,7 @@ impl Client {
         Err(self.error(op, path, &reply, is_at_hub))
     }
 
+    /// Converts an error response of the Hub or of its content server to a transfer error.
     fn error(&self, op: &'static str, path: &str, reply: &Reply, is_at_hub: bool) -> TransferError {
         let backend = self.name.clone();
         let path = path.to_owned();
@@ -183,7 +187,7 @@ impl Client {
             (401, _) if self.authorization.is_some() => {
                 TransferError::CredentialsRefused { op, backend, code: "401: check the secret option `token`".into() }
             }
-            // The Hub does not tell strangers whether a repository exists.
+            // The Hub does not reveal to anonymous users whether a repository exists.
             (401, _) => refused(advice::NO_REPOSITORY),
             (403, _) => refused(advice::TOKEN_SCOPE),
             (404, _) => TransferError::NotFound { op, backend, path },

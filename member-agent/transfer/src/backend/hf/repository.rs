@@ -110,6 +110,8 @@ impl Repository {
         &self.client.name
     }
 
+    /// Builds the URL `ENDPOINT/BASE/CALL/REVISION/PATH`, with the revision and each segment of the path
+    /// percent-encoded.
     fn url(&self, base: &str, call: &str, revision: &str, path: &str) -> Url {
         let mut url = self.client.endpoint.clone();
         let segments = [revision].into_iter().chain(path.split('/').filter(|segment| !segment.is_empty()));
@@ -120,9 +122,9 @@ impl Repository {
 
     async fn json<T: DeserializeOwned>(&self, url: &Url) -> Result<(T, Answer), TransferError> {
         let answer = retried(|| self.client.ask("list", "", url, Want::Json)).await?;
-        let other =
+        let unexpected =
             |_| self.client.connection.malformed("list", "", "something other than the API of a Hugging Face Hub");
-        Ok((serde_json::from_slice(&answer.reply.body).map_err(other)?, answer))
+        Ok((serde_json::from_slice(&answer.reply.body).map_err(unexpected)?, answer))
     }
 
     /// The commit that a revision names now.
@@ -230,12 +232,15 @@ fn link_key(path: &str, blob: &Blob) -> String {
     format!("{}/{}", blob.id, path.rsplit('/').next().unwrap_or(path))
 }
 
+/// The URL of the next page, from the reply's `Link` header.
 fn next_link(reply: &Reply) -> Option<&str> {
     let links = reply.headers.get_all("link").iter().filter_map(|value| value.to_str().ok());
     let mut links = links.flat_map(|value| value.split('<')).filter_map(|link| link.split_once('>'));
     links.find(|(_, parameters)| parameters.replace(['"', ' '], "").contains("rel=next")).map(|(url, _)| url)
 }
 
+/// The size of the whole file: the `Content-Length` of a full reply, or the total in the `Content-Range` of a partial
+/// one.
 fn size_of_file(reply: &Reply) -> Option<u64> {
     match reply.status {
         StatusCode::OK => reply.header("content-length")?.parse().ok(),
@@ -250,9 +255,10 @@ fn range_of(reply: &Reply, blob: &Blob, offset: u64, length: u64) -> Option<Byte
     match reply.status {
         _ if offset >= end => Some(Bytes::new()),
         StatusCode::OK if received == blob.size => Some(reply.body.slice(offset as usize..end as usize)),
-        StatusCode::PARTIAL_CONTENT if received == end - offset => (reply.header("content-range")?
-            == format!("bytes {offset}-{}/{}", end - 1, blob.size))
-        .then(|| reply.body.clone()),
+        StatusCode::PARTIAL_CONTENT if received == end - offset => {
+            let content_range = reply.header("content-range")?;
+            (content_range == format!("bytes {offset}-{}/{}", end - 1, blob.size)).then(|| reply.body.clone())
+        }
         _ => None,
     }
 }

@@ -75,6 +75,8 @@ struct Properties {
 
 impl From<Blob> for Object {
     fn from(Blob { name, properties, metadata, .. }: Blob) -> Self {
+        // An empty blob with the folder mark is a directory, unless its name ends with a slash, as an ordinary marker's
+        // does.
         let is_marked = metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(IS_FOLDER) && value == "true");
         let is_marked = is_marked && !name.ends_with('/');
         let mut object = Self {
@@ -103,6 +105,8 @@ struct Upload {
     attributes: Attributes,
 }
 
+/// The object that a response's headers describe, including what only Azure reports: real directories, restores and the
+/// tag count.
 fn object(key: &str, reply: &Reply) -> Object {
     let object = Object::from_headers(key, reply, &AZURE);
     let is_marked = reply.header("x-ms-meta-hdi_isfolder") == Some("true") && object.size == 0 && !key.ends_with('/');
@@ -129,10 +133,13 @@ pub(super) struct Azure {
 }
 
 impl Azure {
+    /// A GET request to the container itself.
     fn container(&self, op: &'static str) -> Request<'_> {
         self.request(op, Method::GET, "").at(self.client.route.url.clone()).flag("restype=container")
     }
 
+    /// Lists one page of at most `most` blobs. Also notes if the page shows that the account has a hierarchical
+    /// namespace.
     async fn listing(&self, range: &KeyRange, delimiter: &str, most: usize) -> Result<Listing, TransferError> {
         let request = self
             .container("list")
@@ -174,6 +181,7 @@ impl Azure {
         sent.map(|_| true)
     }
 
+    /// The request that writes an empty blob which is marked as a directory.
     fn directory<'a>(&'a self, key: &'a str) -> Request<'a> {
         let request = self.request("make directory", Method::PUT, key).header("x-ms-blob-type", "BlockBlob");
         request.header(format!("x-ms-meta-{IS_FOLDER}"), "true").document(String::new())
@@ -184,7 +192,8 @@ impl Azure {
         request.payload(payload).send().await.map(drop)
     }
 
-    /// `Latest` also finds committed blocks, so the request can be repeated.
+    /// The request that commits these blocks as the blob. It names them as `Latest`, which also finds committed blocks,
+    /// so the request can be repeated.
     fn block_list<'a>(&'a self, op: &'static str, key: &'a str, parts: &[Receipt]) -> Request<'a> {
         let blocks: String = parts.iter().flat_map(|part| ["<Latest>", &part.name, "</Latest>"]).collect();
         let list = format!("<?xml version=\"1.0\" encoding=\"utf-8\"?><BlockList>{blocks}</BlockList>");
@@ -214,9 +223,9 @@ impl Azure {
                 Some("pending") => {}
                 _ => return Ok(None),
             }
-            let now = reply.header("x-ms-copy-progress").map(str::to_owned);
-            if now != progress {
-                progress = now;
+            let latest = reply.header("x-ms-copy-progress").map(str::to_owned);
+            if latest != progress {
+                progress = latest;
                 since = Instant::now();
             }
             tokio::time::sleep(backoff.next_delay()).await;

@@ -61,6 +61,7 @@ impl Payload {
         .await
     }
 
+    /// A one-byte payload with the checksums of another byte, to test whether a store rejects it.
     pub(super) fn with_wrong_sums(crc: Option<Crc>) -> Self {
         let other = Self::of("2".into(), crc);
         Self { data: "1".into(), md5: other.md5().into(), crc: other.crc, is_probe: true }
@@ -75,8 +76,8 @@ impl Payload {
     }
 }
 
-/// What the journal keeps of a part. Journals and the nodes of a copy have two spellings of it: `ETAG[ CRC LENGTH 0|1]` for S3,
-/// and `CRC LENGTH NAME` for the others.
+/// What the journal keeps of a part. Journals and the nodes of a copy have two spellings of it: `ETAG[ CRC LENGTH 0|1]`
+/// for S3, and `CRC LENGTH NAME` for the others.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Receipt {
     /// The part's ETag or block id.
@@ -88,6 +89,7 @@ pub(super) struct Receipt {
 }
 
 impl Receipt {
+    /// Parses a receipt in S3's spelling if `negotiates_crc` is set, and in that of the other stores otherwise.
     pub(super) fn parse(text: &str, negotiates_crc: bool) -> Option<Self> {
         let words: Vec<_> = text.splitn(if negotiates_crc { 4 } else { 3 }, ' ').collect();
         let (name, sum, is_confirmed) = match words[..] {
@@ -101,6 +103,7 @@ impl Receipt {
         Some(Self { name: name.to_owned(), sum, is_confirmed })
     }
 
+    /// Formats the receipt in S3's spelling if `negotiates_crc` is set, and in that of the other stores otherwise.
     pub(super) fn text(&self, negotiates_crc: bool) -> String {
         match self.sum {
             None => self.name.clone(),

@@ -17,6 +17,7 @@ impl ListedClasses {
         self.0.locked()
     }
 
+    /// Counts one object of a class. New classes are ignored once there are `MAX_CLASSES`.
     pub(super) fn count(&self, class: &str) {
         let mut counts = self.counts();
         if let Some(count) = counts.get_mut(class) {

@@ -141,15 +141,15 @@ impl Client {
     /// Reads the tags of an object for which the store gave no tag count. The object may well have no tags, so a
     /// refusal is not reported as lost metadata.
     async fn uncounted_tags(&self, key: &str) -> Result<BTreeMap<String, String>, TransferError> {
-        let mut found = Attributes::default();
+        let mut attributes = Attributes::default();
         let request = self.request("read tags", Method::GET, key).flag(self.dialect.tagging);
         match request.expecting(MAX_TAGGING).send().await {
-            Ok(reply) => found.read_tags(Ok(&reply.body)),
+            Ok(reply) => attributes.read_tags(Ok(&reply.body)),
             Err(TransferError::Server { status: 501, .. }) => self.may_omit_tag_count.store(false, Ordering::Relaxed),
             Err(error) if error.backend_refusing_file().is_some() => {}
             Err(error) => return Err(error),
         }
-        Ok(found.tags)
+        Ok(attributes.tags)
     }
 
     /// The error for an object whose stored bytes cannot be read.
@@ -169,6 +169,7 @@ impl Client {
         TransferError::NotFound { op, backend: self.name.clone(), path: path.to_owned() }
     }
 
+    /// A key without the location's prefix.
     pub(super) fn below<'a>(&self, key: &'a str) -> &'a str {
         key.strip_prefix(&self.prefix).unwrap_or(key)
     }
@@ -220,6 +221,7 @@ pub(super) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
+    /// Sends the request to another URL than the object's.
     pub(super) fn at(self, url: String) -> Self {
         Self { url, ..self }
     }
@@ -253,6 +255,8 @@ impl<'a> Request<'a> {
         self
     }
 
+    /// Adds a header that is sent only while the store accepts CRCs. Does nothing for a dialect that does not negotiate
+    /// them.
     pub(super) fn crc_header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         if self.client.dialect.negotiates_crc {
             self.crc_headers.push((name.into(), value.into()));
@@ -272,6 +276,7 @@ impl<'a> Request<'a> {
         self.creating_in(None, is_file)
     }
 
+    /// Like `creating`, but uses the object's `own_class` if the location keeps storage classes.
     fn creating_in(mut self, own_class: Option<&str>, is_file: bool) -> Self {
         let Client { options, dialect, prefix, .. } = self.client;
         let is_file = is_file && !self.path.ends_with('/');
@@ -283,6 +288,7 @@ impl<'a> Request<'a> {
         self.headers(&options.creating).encrypted()
     }
 
+    /// Sets the body, and a time limit that depends on its size.
     pub(super) fn body(self, body: impl Into<Bytes>) -> Self {
         let body = body.into();
         Self { limit: body_limit(MAX_BUFFERED.min(body.len() as u64)), body, ..self }
@@ -302,10 +308,12 @@ impl<'a> Request<'a> {
         self.header("content-md5", payload.content_md5()).body(payload.data)
     }
 
+    /// Marks a request whose checksum is wrong on purpose, so that its rejection is not retried.
     pub(super) fn probing(self, expects_damage: bool) -> Self {
         Self { expects_damage, ..self }
     }
 
+    /// Sets how long the request may go without progress.
     pub(super) fn waiting(self, limit: Duration) -> Self {
         Self { limit, ..self }
     }
@@ -316,6 +324,7 @@ impl<'a> Request<'a> {
         Self { limit, needs_result: true, ..self }
     }
 
+    /// Sets the most bytes that the response's body may have.
     pub(super) fn expecting(self, most: u64) -> Self {
         Self { expected: Expected::AtMost(most), ..self }
     }
@@ -325,10 +334,12 @@ impl<'a> Request<'a> {
         Box::pin(self.send_noting(&AtomicBool::new(false))).await
     }
 
-    /// Sets `is_unsure` if an attempt that failed may have taken effect.
+    /// Sends the request with retries, and once more without its CRC if the store may have refused that. Sets
+    /// `is_unsure` if an attempt that failed may have taken effect.
     async fn send_noting(&self, is_unsure: &AtomicBool) -> Result<Reply, TransferError> {
         let attempt = |with_crc: bool| async move {
             match Box::pin(self.send_once(with_crc)).await {
+                // The expected rejection is wrapped in `Ok`, so that it is not retried.
                 Err(error @ TransferError::Damaged { .. }) if self.expects_damage => Ok(Err(error)),
                 done => {
                     is_unsure.fetch_or(done.as_ref().is_err_and(TransferError::is_transient), Ordering::Relaxed);
@@ -457,8 +468,8 @@ impl<'a> Request<'a> {
         self.client.connection.malformed(self.op, self.path, what)
     }
 
-    /// Makes one attempt. The request is repeated at once if the store asks for another route or refuses a renewable
-    /// credential.
+    /// Makes one attempt. The request is repeated immediately if the store asks for another route or refuses a
+    /// renewable credential.
     pub(super) async fn send_once(&self, with_crc: bool) -> Result<Reply, TransferError> {
         let Self { client, op, path, .. } = *self;
         let current = || client.current.locked();
@@ -530,6 +541,8 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
+    /// Builds the unsigned method, URL and headers of one attempt. The payload's checksum is its CRC if `with_crc` is
+    /// set, and otherwise its MD5.
     fn parts(&self, bucket_url: &str, with_crc: bool) -> Result<Parts, TransferError> {
         let url = match &self.client.options.user_project {
             _ if self.url.starts_with('/') => [bucket_url, &self.url].concat(),

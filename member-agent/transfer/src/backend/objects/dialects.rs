@@ -24,7 +24,8 @@ pub(super) struct Dialect {
     /// The name and value of a header with the API's version, if every request needs one.
     pub(super) api_version: Option<(&'static str, &'static str)>,
     pub(super) customer_key: CustomerKey,
-    /// Whether a key with `.` or `..` as a component can be deleted, because the request has the key as one escaped segment.
+    /// Whether a key with `.` or `..` as a component can be deleted, because the request has the key as one escaped
+    /// segment.
     pub(super) deletes_dot_segments: bool,
     /// The prefix of the store's own headers.
     pub(super) vendor: &'static str,

@@ -1,7 +1,8 @@
 //! Classifies the error responses of all object stores by their status and code.
 //!
-//! Sources: S3's "Error responses", Azure's "Common REST API error codes" and "Blob Storage error codes", GCS's "Retry strategy"
-//! and "HTTP status and error codes", and OSS's "HTTP status codes". Messages are never repeated: they can quote the signed request.
+//! Sources: S3's "Error responses", Azure's "Common REST API error codes" and "Blob Storage error codes", GCS's "Retry
+//! strategy" and "HTTP status and error codes", and OSS's "HTTP status codes". Messages are never repeated: they can
+//! quote the signed request.
 
 use serde_json::Value;
 
@@ -50,8 +51,8 @@ pub(super) const INVALID_REGION: &str = "InvalidRegionName";
 const INVALID_CLASS: &str = "InvalidStorageClass";
 /// Error codes for refusals that granting a permission would not fix.
 const BLOCKED: &[&str] = &["AccountIsDisabled", "accountDisabled", "UserDisable", "KeyBasedAuthenticationNotPermitted"];
-/// Parts of the codes and phrases of the messages, in lower case, with which stores refuse to change a locked object. S3,
-/// MinIO and GCS may give a general code, and name the lock only in the message.
+/// Parts of the codes and phrases of the messages, in lower case, with which stores refuse to change a locked object.
+/// S3, MinIO and GCS may give a general code, and name the lock only in the message.
 const LOCK_CODES: [&str; 5] =
     ["immutable", "objectlocked", "retentionpolicynotmet", "underactivehold", "leaseidmissing"];
 const LOCK_PHRASES: [&str; 3] = ["protected by object lock", "worm protected", "is under active"];
@@ -88,6 +89,8 @@ pub(super) struct Failed<'a> {
 }
 
 impl Failed<'_> {
+    /// Converts a store's error response to an error. The code and message are taken from its JSON, its XML or Azure's
+    /// header.
     pub(super) fn with(&self, reply: &Reply) -> TransferError {
         let text = reply.text();
         let json = serde_json::from_slice::<Value>(&reply.body).unwrap_or_default();

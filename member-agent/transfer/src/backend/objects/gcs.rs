@@ -43,6 +43,7 @@ struct Rewrite {
     resource: Resource,
 }
 
+/// Decodes a CRC-32C as GCS writes it: four big-endian bytes in base64.
 fn crc_of(base64: &str) -> Option<u64> {
     Some(u32::from_be_bytes(BASE64_STANDARD.decode(base64).ok()?.try_into().ok()?).into())
 }
@@ -70,13 +71,15 @@ impl Gcs {
         self.client.request(op, method, key).at(json_url(&self.client, &format!("o/{}", encoded(key))))
     }
 
+    /// The request for a page of the bucket's objects (`o`) or `folders`.
     fn listing(&self, collection: &str, prefix: &str, token: &str) -> Request<'_> {
         let request = self.client.request("list", Method::GET, "").at(json_url(&self.client, collection));
         request.query("prefix", prefix).query("pageToken", token)
     }
 
+    /// Converts a resource of the JSON API to an object. Fails if the resource has no valid size.
     fn object(&self, resource: &Resource) -> Result<Object, TransferError> {
-        let own = |key: &str| {
+        let metadata = |key: &str| {
             let found = resource.metadata.iter().flatten().find(|(name, _)| name.eq_ignore_ascii_case(key));
             found.map(|(_, value)| value.clone())
         };
@@ -89,9 +92,9 @@ impl Gcs {
             modified_ns: nanoseconds(&resource.updated),
             crc: resource.crc32c.as_deref().and_then(crc_of),
             is_described: true,
-            mtime: own(MTIME),
-            mode: own(GCS.mode),
-            kind: own(GCS.kind),
+            mtime: metadata(MTIME),
+            mode: metadata(GCS.mode),
+            kind: metadata(GCS.kind),
             attributes: resource.attributes(),
             ..Object::default()
         };
@@ -105,7 +108,7 @@ impl Service for Gcs {
         &self.client
     }
 
-    /// Does nothing, because GCS can read objects of every storage class at once.
+    /// Does nothing, because GCS can read objects of every storage class without a restore.
     async fn restore(&self, _: &str, _: &str, _: RestoreTier, _: u32) -> Result<(), TransferError> {
         Ok(())
     }

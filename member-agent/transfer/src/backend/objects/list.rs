@@ -1,7 +1,8 @@
 //! Lists and removes everything below a prefix.
 //!
 //! Keys may come in any order. A bucket is shared with other writers: a key that is not a valid path is reported or
-//! listed as a [raw key](super::raw), an object that vanishes is left out, and one that is replaced is listed as it is now.
+//! listed as a [raw key](super::raw), an object that vanishes is left out, and one that is replaced is listed as it is
+//! now.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +35,7 @@ impl Objects {
         !self.listed_classes.counts().is_empty()
     }
 
-    /// Those other classes, each with its number of objects.
+    /// The storage classes other than the standard one that listings have shown, each with its number of objects.
     pub(crate) fn listed_classes(&self) -> BTreeMap<String, u64> {
         self.listed_classes.counts().clone()
     }
@@ -52,6 +53,7 @@ impl Objects {
         self.selector.select(found, |found| self.list_tree(Wanted::WhateverIsListed, found)).await
     }
 
+    /// Lists one page of a range. Fails if the store returns a key outside the range's prefix, or repeats the page.
     pub(super) async fn page(&self, range: KeyRange, most: usize) -> Result<Page, TransferError> {
         let page = self.service.list(&range, most).await?;
         if let Some(outside) = page.objects.iter().find(|object| !object.key.starts_with(&range.prefix)) {
@@ -114,11 +116,13 @@ impl Objects {
         Ok(Some(name))
     }
 
+    /// The key from which a path is read. If the location names a single object, that object's key is the location
+    /// itself.
     pub(super) async fn key_to_read(&self, path: &RelativePath) -> Result<String, TransferError> {
-        let own = self.client.prefix.trim_end_matches('/');
-        let name = self.file_name.as_ref().map(RelativePath::as_str).or(own.rsplit('/').next());
+        let location_key = self.client.prefix.trim_end_matches('/');
+        let name = self.file_name.as_ref().map(RelativePath::as_str).or(location_key.rsplit('/').next());
         let is_own_name = name == Some(path.as_str());
-        Ok(if is_own_name && self.single_object().await?.is_some() { own.to_owned() } else { self.key(path) })
+        Ok(if is_own_name && self.single_object().await?.is_some() { location_key.to_owned() } else { self.key(path) })
     }
 
     /// Lists the paths that begin with one of `prefixes`. Returns whether there are any.
@@ -152,6 +156,7 @@ impl Objects {
         Ok(any.into_inner())
     }
 
+    /// Lists the whole tree, or the one object that the location names. Fails with `NotFound` if there is neither.
     pub(super) async fn list_tree(&self, wanted: Wanted, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         if self.list_keys(&[""], wanted, &found).await? {
             return Ok(());
@@ -207,7 +212,7 @@ impl Objects {
         self.listed_file(path, object, wanted).await
     }
 
-    /// The entry for a listed object that is no directory; `None` if it has vanished.
+    /// The entry for a listed object that is not a directory; `None` if it has vanished.
     pub(super) async fn listed_file(
         &self,
         path: RelativePath,
@@ -246,18 +251,18 @@ impl Objects {
         Ok(!has_dot_segment(key) || self.dialect.deletes_dot_segments || self.keeps_dot_segments().await?)
     }
 
-    /// Removes all objects below the prefix. A key that no request can name safely fails the call, but only after the other
-    /// objects are removed.
+    /// Removes all objects below the prefix. A key that no request can name safely fails the call, but only after the
+    /// other objects are removed.
     pub(super) async fn remove_tree(&self) -> Result<(), TransferError> {
         let mut cursor = Some(String::new());
         let mut directories = Vec::new();
-        let mut left = None;
+        let mut undeletable = None;
         let delete = |key: String| async move { self.service.delete(&key).await };
         while let Some(page) = self.next_page(&mut cursor, self.dialect.page).await? {
             let mut files = Vec::new();
             for Object { key, is_directory, .. } in page {
                 if !self.can_delete(&key).await? {
-                    left.get_or_insert(key);
+                    undeletable.get_or_insert(key);
                 } else if is_directory || key.ends_with('/') {
                     directories.push(key)
                 } else {
@@ -268,6 +273,6 @@ impl Objects {
         }
         deepest_first(directories, delete).await?;
         self.service.remove_unlisted_directories().await?;
-        left.map_or(Ok(()), |key| Err(self.client.bad_entry(&key, DOT_SEGMENT)))
+        undeletable.map_or(Ok(()), |key| Err(self.client.bad_entry(&key, DOT_SEGMENT)))
     }
 }

@@ -58,7 +58,8 @@ impl Objects {
         backend.downcast_ref::<Self>().filter(|objects| objects.dialect.has_live_calls)
     }
 
-    /// The first `count` keys and common prefixes, or all if there are fewer. A store may spend whole pages on delete markers.
+    /// The first `count` keys and common prefixes, or all if there are fewer. A store may spend whole pages on delete
+    /// markers.
     async fn first(&self, prefix: &str, delimiter: &str, count: usize) -> Result<Vec<Object>, TransferError> {
         let mut range = KeyRange::all(prefix);
         let mut objects = Vec::new();
@@ -87,7 +88,7 @@ impl Objects {
         }
         for object in objects {
             let name = object.key.strip_prefix(&prefix).unwrap_or(&object.key).trim_end_matches('/');
-            // A key that is no file name is not shown; a scan reports it.
+            // A key that is not a valid file name is not shown; a scan reports it.
             let path = match directory.join(name) {
                 Ok(path) if !name.is_empty() => path,
                 _ => continue,
@@ -118,13 +119,15 @@ impl Objects {
         Ok(found)
     }
 
-    /// All objects below a directory. `None` if there are more than `most`, or if one of their keys is no valid path.
+    /// All objects below a directory. `None` if there are more than `most`, or if one of their keys is not a valid
+    /// path.
     pub async fn descendants(
         &self,
         directory: &RelativePath,
         most: usize,
     ) -> Result<Option<Vec<Descendant>>, TransferError> {
         let prefix = self.marker(directory);
+        // Ask for two more: one for the directory's own marker, and one to notice that there are too many.
         let mut objects = self.first(&prefix, "", most + 2).await?;
         objects.retain(|object| object.key != prefix);
         let descendant = |object: &Object| {
@@ -151,8 +154,8 @@ impl Objects {
         Ok((found, page.next))
     }
 
-    /// Looks up a name that may well be missing. Under a policy with an `s3:prefix` condition, Ceph denies access to missing
-    /// keys, so after a denial the listing decides.
+    /// Looks up a name that may well be missing. Under a policy with an `s3:prefix` condition, Ceph denies access to
+    /// missing keys, so after a denial the listing decides.
     pub async fn find(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let found = self.stat(path).await;
         if matches!(found, Err(TransferError::Denied { .. })) {
@@ -170,8 +173,8 @@ impl Objects {
         let keys = self.first(&prefix, "/", 2).await?;
         let marked = keys.iter().any(|object| object.key == prefix);
         let entries = keys.len() - usize::from(marked);
-        let there = directory.is_root() || marked || entries > 0;
-        Ok(there.then_some(Level { marked, empty: entries == 0 }))
+        let exists = directory.is_root() || marked || entries > 0;
+        Ok(exists.then_some(Level { marked, empty: entries == 0 }))
     }
 
     /// Copies a file of `size` bytes server-side, overwriting `to`. If given, `file` replaces the metadata.
@@ -207,13 +210,13 @@ impl Objects {
     pub(crate) async fn put_if(
         &self,
         path: &RelativePath,
-        seen: Precondition<'_>,
+        precondition: Precondition<'_>,
         data: Bytes,
     ) -> Result<(), TransferError> {
         let key = self.key(path);
         let payload = Payload::of(data, self.dialect.crc);
         let plain = self.client.request("write", Method::PUT, &key).creating(false).payload(&payload);
-        let written = match seen {
+        let written = match precondition {
             Precondition::None => return plain.send().await.map(drop),
             Precondition::Absent => plain.clone().header("if-none-match", "*").send().await.map(drop),
             Precondition::Version(tag) => Box::pin(self.replace(&plain, path, tag)).await,

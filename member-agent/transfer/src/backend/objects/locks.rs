@@ -39,11 +39,11 @@ impl Locks {
     /// A version has only one retention, so two are merged into the stricter mode and the later date.
     pub(crate) fn missing_in(&self, present: &Self, now: Timestamp) -> Self {
         let retention = match (self.retention_at(now), present.retention_at(now)) {
-            (Some(wanted), Some(has)) => {
-                let stricter = if wanted.mode == COMPLIANCE { wanted } else { has };
+            (Some(wanted), Some(current)) => {
+                let stricter = if wanted.mode == COMPLIANCE { wanted } else { current };
                 // Some stores keep only whole seconds.
-                let longer = if wanted.until.as_second() > has.until.as_second() { wanted } else { has };
-                Some(Retention { mode: stricter.mode.clone(), until: longer.until }).filter(|merged| merged != has)
+                let longer = if wanted.until.as_second() > current.until.as_second() { wanted } else { current };
+                Some(Retention { mode: stricter.mode.clone(), until: longer.until }).filter(|merged| merged != current)
             }
             (wanted, _) => wanted.cloned(),
         };

@@ -27,6 +27,8 @@ struct Upload {
     upload_id: String,
 }
 
+/// Starts a multipart upload and returns its id. If a retry may have started a second upload, the key's other uploads
+/// that have no parts are aborted.
 pub(super) async fn begin(
     client: &Client,
     key: &str,
@@ -61,6 +63,7 @@ fn is_unknown(client: &Client, error: &TransferError) -> bool {
         || (client.dialect.uploads.has_unsure_listing && matches!(error, TransferError::Server { status: 400, .. }))
 }
 
+/// Whether the store still has a multipart upload, judging by a listing of its parts.
 pub(super) async fn exists(client: &Client, key: &str, upload: &str) -> Result<bool, TransferError> {
     match list_parts(client, key, upload).await {
         Err(error) if is_unknown(client, &error) => Ok(false),
@@ -92,6 +95,8 @@ pub(super) async fn put_part(
     Ok(Created { version: reply.etag(), crc: reply.header(CRC_HEADER).and_then(parse_crc) })
 }
 
+/// Asks the store to join the parts into the object. On S3, the CRCs of the parts and of the whole object are sent too,
+/// if every part has one.
 pub(super) async fn complete(
     client: &Client,
     key: &str,
@@ -116,6 +121,7 @@ pub(super) async fn complete(
     request.working(COMPLETE_LIMIT).send().await
 }
 
+/// Aborts the upload with this id or, if the id is a placeholder, the unrecorded uploads that it stands for.
 pub(super) async fn abort(client: &Client, key: &str, upload: &str) -> Result<(), TransferError> {
     match upload {
         UNRECORDED_UPLOAD | UNRECORDED_COPY => abort_unrecorded(client, key, upload, None).await,

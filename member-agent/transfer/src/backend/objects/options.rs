@@ -37,6 +37,7 @@ pub(super) struct Options {
 }
 
 impl Options {
+    /// Reads a location's options for billing, storage class, encryption and ACL, and converts them to headers.
     pub(super) fn of(location: &Location, dialect: &Dialect, endpoint: &str) -> Result<Self, TransferError> {
         let word = |option: &str| match location.option(option) {
             Some(value) if value.is_empty() || !value.bytes().all(|byte| byte.is_ascii_graphic()) => {
@@ -66,6 +67,7 @@ impl Options {
         Ok(options)
     }
 
+    /// Checks the base64 key of the option `sse_customer_key`, and adds the headers that carry it in this dialect.
     fn add_key(&mut self, text: &str, dialect: &Dialect, endpoint: &str) -> Result<(), &'static str> {
         let key = BASE64_STANDARD.decode(text).ok().filter(|key| key.len() == 32);
         let key =

@@ -18,10 +18,10 @@
 //! Invariants: a copy names the exact version of its source, and [`Objects::copy_proven`] returns a tag only for a copy
 //! whose checksum matches.
 //!
-//! A copy that the store refuses or does not prove is no error, because the agent can transfer the file instead. It may
-//! have replaced the object at the target, so the caller must write that object. After [`MAX_FAILURES`] such copies in a
-//! row, the backend stops trying, so that a store without proofs does not write every file twice. Outages and throttling
-//! remain errors, since a transfer would meet them too.
+//! A copy that the store refuses or does not prove is not an error, because the agent can transfer the file instead. It
+//! may have replaced the object at the target, so the caller must write that object. After [`MAX_FAILURES`] such copies
+//! in a row, the backend stops trying, so that a store without proofs does not write every file twice. Outages and
+//! throttling remain errors, since a transfer would meet them too.
 
 use std::sync::atomic::Ordering;
 
@@ -80,6 +80,7 @@ impl Provable {
         self.object.file()
     }
 
+    /// Whether a copy's checksum equals the source's. The CRCs decide if both have one, and otherwise the ETags.
     fn is_proven_by(&self, copy: &Created) -> bool {
         match (self.object.crc.zip(copy.crc), self.checksum) {
             (Some((source, copy)), _) => source == copy,
@@ -175,8 +176,8 @@ impl Objects {
                 .map(|Object { version, crc, .. }| Created { version, crc })
                 .filter(|found| source.is_proven_by(found));
         }
-        // This copy was made to be verified by its CRC. If that has worked, later objects use the CRC at once, without
-        // first trying a copy in the source's part size.
+        // This copy was made to be verified by its CRC. If that has worked, later objects use the CRC immediately,
+        // without first trying a copy in the source's part size.
         if is_second_choice {
             self.prefers_crc.store(copy.is_some(), Ordering::Relaxed);
         }

@@ -61,7 +61,7 @@ impl Objects {
         Ok([directory, self.listed_file(path, Object { archive, ..object }, wanted).await?])
     }
 
-    /// The escaped path of an object whose key is no valid path in the tree. An object `a` beside `a/b` is a raw key
+    /// The escaped path of an object whose key is not a valid path in the tree. An object `a` beside `a/b` is a raw key
     /// too, but is not recognized here, because that takes the whole listing.
     fn raw_path(&self, object: &Object) -> Option<RelativePath> {
         let below = self.client.below(&object.key);
@@ -124,6 +124,8 @@ impl Objects {
         Ok(self.support_of_shape(Shape::Dots, true).await? == Support::Kept)
     }
 
+    /// What the store does with keys of this shape, from a recent probe or else a new one. Without `may_probe`, an
+    /// untested shape counts as kept.
     async fn support_of_shape(&self, shape: Shape, may_probe: bool) -> Result<Support, TransferError> {
         // AWS keeps every key. Whether dots reach it also depends on the proxies on the way.
         if shape != Shape::Dots && self.dialect.s3_api.is_some() && shows_restores(&self.client) {
@@ -131,8 +133,8 @@ impl Objects {
         }
         let probed = || self.raw_keys.probed.0.locked();
         let entry = (format!("{}/{}", self.client.route.url, self.client.prefix), shape);
-        let known = probed().get(&entry).filter(|(time, _)| time.elapsed() < VALIDITY).cloned();
-        if let Some((_, support)) = known {
+        let recent = probed().get(&entry).filter(|(time, _)| time.elapsed() < VALIDITY).cloned();
+        if let Some((_, support)) = recent {
             return Ok(support);
         } else if !may_probe {
             return Ok(Support::Kept);
@@ -206,7 +208,8 @@ impl Objects {
     }
 }
 
-/// Turns the refusal of a request into `None`. An outage or a full store says nothing about the key, and remains an error.
+/// Turns the refusal of a request into `None`. An outage or a full store says nothing about the key, and remains an
+/// error.
 fn unless_refused<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
     match result {
         Err(error) if error.is_transient() || matches!(error, TransferError::NoSpace { .. }) => Err(error),

@@ -52,6 +52,7 @@ pub(super) fn describing(attributes: &Attributes, class: Option<&str>) -> serde_
         resource["storageClass"] = class.into();
     }
     for (header, value) in attributes.content_headers() {
+        // The JSON API names the headers in camel case: `content-type` becomes `contentType`.
         if let Some((first, second)) = header.split_once('-') {
             resource[format!("{first}{}{}", second[..1].to_ascii_uppercase(), &second[1..])] = value.into();
         }
@@ -80,6 +81,7 @@ impl ResourceCache {
         transaction.commit()
     }
 
+    /// The cached resource of an object, if it is of this generation.
     pub(super) fn get(&self, name: &str, generation: &str) -> Option<Resource> {
         let slot = self.0.locked();
         let mut select = slot.as_ref()?.prepare_cached("SELECT json FROM objects WHERE name = ?1").ok()?;

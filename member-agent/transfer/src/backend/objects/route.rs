@@ -16,9 +16,12 @@ pub(super) struct Route {
 }
 
 impl Route {
+    /// Builds the route to a bucket, which goes into the host name if `is_virtual` is set and that is possible. `None`
+    /// if the endpoint is not a URL.
     pub(super) fn new(account: Account, addressing: Addressing, bucket: &str, is_virtual: bool) -> Option<Self> {
         let url = Url::parse(&account.endpoint).ok()?;
-        // An IP address has no subdomains. With a custom domain, though, the bucket is in the host name only for signing.
+        // An IP address has no subdomains. With a custom domain, though, the bucket is in the host name only for
+        // signing.
         let is_virtual = is_virtual && (url.domain().is_some() || matches!(addressing, Addressing::ByStyleOption));
         let scheme = url.scheme();
         let server = url[Position::BeforeHost..Position::AfterPath].trim_end_matches('/');

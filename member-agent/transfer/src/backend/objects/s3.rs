@@ -43,10 +43,13 @@ impl S3 {
         Self { client, has_archive_tiers: OnceCell::new() }
     }
 
+    /// Sends a HEAD request, and returns the object that it describes. A refusal is repeated as a GET, to learn its
+    /// reason.
     async fn head(&self, key: &str, request: Request<'_>) -> Result<Object, TransferError> {
         let request = request.encrypted();
         let reply = match request.read().await {
-            // Only the response to a GET has a body with the reason: expired credentials, a skewed clock, another region.
+            // Only the response to a GET has a body with the reason: expired credentials, a skewed clock, another
+            // region.
             Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. })
                 if self.client.dialect.has_s3_errors =>
             {
@@ -64,7 +67,7 @@ impl S3 {
     }
 
     /// Counts how often `text` occurs in one of the bucket's configurations. A store that does not know the query may
-    /// answer with a listing instead, which gives `None`.
+    /// answer with a listing instead, in which case this returns `None`.
     async fn count_in(&self, query: &str, text: &str) -> Option<u64> {
         let reply = if_present(self.client.request("read settings", Method::GET, "").flag(query).send().await).ok()?;
         let Some(reply) = reply else { return Some(0) };
@@ -72,6 +75,8 @@ impl S3 {
         (xml.contains("Configuration") && !xml.contains("<ListBucketResult")).then(|| xml.matches(text).count() as u64)
     }
 
+    /// Whether Intelligent-Tiering may have archived an object: it is large and old enough, and the bucket has archive
+    /// tiers.
     async fn may_be_tiered(&self, listed: &Object) -> bool {
         let age = Timestamp::now().as_nanosecond() - i128::from(listed.modified_ns);
         let ask = || async { self.count_in("intelligent-tiering", "ARCHIVE_ACCESS").await > Some(0) };

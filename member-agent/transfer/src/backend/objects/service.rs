@@ -47,7 +47,7 @@ pub(super) trait Service: Send + Sync {
     /// Starts to restore an object from its `archive`.
     async fn restore(&self, key: &str, archive: &str, tier: RestoreTier, days: u32) -> Result<(), TransferError>;
 
-    /// What the store tells about the bucket, without counting old versions.
+    /// The bucket's settings as the store reports them, without counting old versions.
     async fn settings(&self) -> BucketSettings;
 
     /// The sizes of the old versions on one page of all versions.

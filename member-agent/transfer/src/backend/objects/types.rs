@@ -13,7 +13,8 @@ use crate::backend::types::{DEFAULT_MODE, Detail, Tag};
 pub(super) const SYMLINK: &str = "symlink";
 /// The metadata key that holds a file's modification time, in decimal seconds since the epoch.
 pub(super) const MTIME: &str = "mtime";
-/// Headers that some stores keep with an object. Others accept and drop them, so a copy reports them and does not send them.
+/// Headers that some stores keep with an object. Others accept and drop them, so a copy reports them and does not send
+/// them.
 const UNCOPIED_HEADERS: [&str; 2] = ["expires", "x-amz-website-redirect-location"];
 
 /// One version of an object, as far as a response describes it.
@@ -100,10 +101,12 @@ impl Object {
         !self.is_directory && self.kind.as_deref() != Some(SYMLINK)
     }
 
+    /// The permission bits in the object's metadata, if it has valid ones.
     pub(super) fn permissions(&self) -> Option<u32> {
         u32::from_str_radix(self.mode.as_ref()?, 8).ok().filter(|mode| *mode <= 0o7777)
     }
 
+    /// The object as a file entry. Without Fluvial's metadata, it gets its upload time and the default mode.
     pub(super) fn file(&self) -> File {
         let mtime_ns = self.mtime.as_deref().and_then(parse_seconds).unwrap_or(self.modified_ns);
         // A key that ends with a slash marks a directory, and so defaults to a directory's mode.
@@ -150,7 +153,7 @@ pub(super) fn is_archive(class: &str) -> bool {
     matches!(class, "GLACIER" | "DEEP_ARCHIVE") || class.ends_with("Archive")
 }
 
-/// Whether objects of this class can be read at once, but for a fee by volume: in S3, OSS, GCS and Azure.
+/// Whether objects of this class can be read immediately, but for a fee by volume: in S3, OSS, GCS and Azure.
 pub(super) fn has_retrieval_fee(class: &str) -> bool {
     matches!(
         class,
@@ -171,6 +174,7 @@ pub(super) fn parse_seconds(text: &str) -> Option<i64> {
     i64::try_from(if negative { -total } else { total }).ok()
 }
 
+/// Formats nanoseconds since the epoch as decimal seconds, the form of the metadata `mtime`.
 pub(super) fn show_seconds(mtime_ns: i64) -> String {
     let distance = mtime_ns.unsigned_abs();
     let sign = if mtime_ns < 0 { "-" } else { "" };

@@ -61,7 +61,7 @@ impl Objects {
         }
     }
 
-    /// All valid probes have one name, so that a store which keeps them keeps only one.
+    /// The key for valid probes. They all have one name, so that a store which keeps them keeps only one.
     fn probe_key(&self) -> String {
         format!("{}{PROBE}{:016x}", self.client.prefix, 0)
     }
@@ -72,7 +72,8 @@ impl Objects {
         format!("{}{PROBE}{:016x}", self.client.prefix, u64::MAX)
     }
 
-    /// Whether the store says that it has no such storage class. The probe has a wrong checksum, so that it is not stored.
+    /// Whether the store says that it has no such storage class. The probe has a wrong checksum, so that it is not
+    /// stored.
     pub(crate) async fn lacks_class(&self, class: &str) -> Result<bool, TransferError> {
         let key = self.wrong_sum_key();
         let payload = Payload::with_wrong_sums(self.dialect.crc);
@@ -151,6 +152,7 @@ impl Objects {
         self.written(&key, created, payload.data.len() as u64, payload.crc, true).await
     }
 
+    /// Uploads one part, and returns its receipt as text for the journal.
     pub(super) async fn write_part(
         &self,
         key: &str,
@@ -168,6 +170,8 @@ impl Objects {
         Ok(Receipt { name, sum, is_confirmed }.text(negotiates_crc))
     }
 
+    /// Completes a multipart upload from its receipts, and says whether the store has verified it. Receipts that are
+    /// invalid or do not add up to the file's size count as a lost upload.
     pub(super) async fn join_parts(
         &self,
         key: &str,
@@ -189,12 +193,12 @@ impl Objects {
             // Either the upload is gone, or the answer lacks the ETag, as Ceph's may. An earlier attempt whose response
             // was lost may have completed the upload, so look for the object.
             _ => {
-                let is_ours = |there: &Object| {
-                    there.file() == File { digest: None, ..*file }
-                        && crc.zip(there.crc).is_none_or(|(sent, kept)| sent == kept)
+                let is_ours = |object: &Object| {
+                    object.file() == File { digest: None, ..*file }
+                        && crc.zip(object.crc).is_none_or(|(sent, kept)| sent == kept)
                 };
-                let there = if_present(self.service.stat_with_crc(key).await)?.filter(is_ours).ok_or_else(lost)?;
-                (Created { version: there.version, crc: there.crc }, false)
+                let object = if_present(self.service.stat_with_crc(key).await)?.filter(is_ours).ok_or_else(lost)?;
+                (Created { version: object.version, crc: object.crc }, false)
             }
         };
         let Written { tag, checked } = self.written(key, created, file.size, crc, has_md5).await?;

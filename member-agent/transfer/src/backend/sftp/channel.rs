@@ -78,6 +78,7 @@ impl Channel {
     }
 }
 
+/// Reads one length-prefixed packet from the server.
 async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> Result<Response> {
     let length = stream.read_u32().await?;
     if length > MAX_PACKET {
@@ -89,6 +90,8 @@ async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> Result<Response> {
     Response::new(packet.into())
 }
 
+/// Sends the queued requests and delivers their responses, until the queue closes, the stream fails or the server stays
+/// silent for too long.
 async fn carry(
     stream: impl AsyncRead + AsyncWrite,
     queued: &mut mpsc::Receiver<Queued>,

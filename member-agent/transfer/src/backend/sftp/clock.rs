@@ -21,6 +21,7 @@ const MAX_SKEW: Duration = Duration::from_secs(24 * 3600);
 pub(super) struct Settling(Option<Instant>);
 
 impl Settling {
+    /// Notes a listed entry. If it is a recently written file, reads must wait until its modification time has settled.
     pub(super) fn saw(&mut self, entry: &Entry) {
         if was_written_within(entry, MAX_SKEW) {
             self.0 = Some(Instant::now() + SETTLING_TIME);
@@ -39,6 +40,7 @@ pub(super) fn is_fresh(entry: &Entry) -> bool {
     was_written_within(entry, SETTLING_TIME * 2)
 }
 
+/// Whether `entry` is a file whose modification time is within `distance` of now, in either direction.
 fn was_written_within(entry: &Entry, distance: Duration) -> bool {
     matches!(entry, Entry::File(file) if Timestamp::now().as_nanosecond().abs_diff(file.mtime_ns.into()) < distance.as_nanos())
 }

@@ -34,6 +34,7 @@ pub(super) enum Error {
 }
 
 impl Error {
+    /// Converts an SFTP status code and its message to an error.
     pub(super) fn of_status(code: u32, message: &[u8]) -> Self {
         let text = || format!("SFTP status {code}, \"{}\"", message[..message.len().min(200)].escape_ascii());
         // The codes above 8 are from later drafts, and some servers send them regardless.
@@ -48,6 +49,7 @@ impl Error {
         }
     }
 
+    /// Converts to the transfer error of operation `op` on the path `below` in the backend `name`.
     pub(super) fn at(self, op: &'static str, name: &str, below: &str) -> TransferError {
         let backend = name.to_owned();
         let path = below.to_owned();

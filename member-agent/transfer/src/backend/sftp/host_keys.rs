@@ -68,6 +68,7 @@ impl HostKeys {
     }
 }
 
+/// Whether `key` can sign with `algorithm`. An RSA key can do so with any of the RSA hashes.
 pub(super) fn signs_with(key: &PublicKey, algorithm: &Algorithm) -> bool {
     key.algorithm() == *algorithm
         || matches!((key.algorithm(), algorithm), (Algorithm::Rsa { .. }, Algorithm::Rsa { .. }))

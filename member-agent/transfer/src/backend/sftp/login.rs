@@ -102,6 +102,7 @@ impl Login {
         })
     }
 
+    /// Connects, logs in and starts SFTP, all within one time limit.
     pub(super) async fn connect(&self) -> Result<Session> {
         let connect = async {
             let key = self.key().await?;
@@ -113,6 +114,7 @@ impl Login {
         tokio::time::timeout(REQUEST_LIMIT, Box::pin(connect)).await.map_err(late)?
     }
 
+    /// The decoded private key, if one is configured. It is decoded only once, on a blocking thread.
     async fn key(&self) -> Result<Option<Arc<PrivateKey>>> {
         let Some(text) = self.private_key.clone() else { return Ok(None) };
         let passphrase = self.passphrase.clone();
@@ -208,6 +210,7 @@ fn remaining_methods(result: AuthResult) -> Result<Option<Vec<MethodKind>>> {
     }
 }
 
+/// Decodes a private key, but refuses one whose encryption needs too many bcrypt rounds.
 fn decode_key(text: &str, passphrase: Option<&str>) -> Result<Arc<PrivateKey>> {
     use russh::keys::ssh_key::Kdf;
     let unusable = |why: &str| Error::Unusable(format!("option `private_key` {why}"));
@@ -225,6 +228,7 @@ fn decode_key(text: &str, passphrase: Option<&str>) -> Result<Arc<PrivateKey>> {
     })
 }
 
+/// Opens a channel on the connection and starts the `sftp` subsystem in it.
 async fn start_sftp(connection: Connection) -> Result<Session> {
     let mut channel = connection.channel_open_session().await?;
     channel.request_subsystem(true, "sftp").await?;

@@ -36,6 +36,7 @@ impl Parents {
         self.known().remove(directory);
     }
 
+    /// Whether `path` is a symbolic link. A path that was recently seen to be a directory is not looked up again.
     pub(super) async fn is_link(&self, session: &Session, path: &str) -> Result<bool> {
         if self.known().get(path).is_some_and(|seen| seen.elapsed() < LIFETIME) {
             return Ok(false);

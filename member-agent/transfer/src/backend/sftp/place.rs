@@ -34,7 +34,7 @@ pub(super) fn join(directory: &str, below: &str) -> String {
     if below.is_empty() { directory.to_owned() } else { format!("{}/{below}", directory.trim_end_matches('/')) }
 }
 
-/// `None` for `/` and for the home directory, `.`.
+/// The parent of a path on the server. Returns `None` for `/` and for the home directory, `.`.
 pub(super) fn parent(path: &str) -> Option<&str> {
     if path == "/" {
         return None;
@@ -85,6 +85,7 @@ impl Place {
         if self.path.is_root() { self.session.stat(&self.full).await } else { self.session.lstat(&self.full).await }
     }
 
+    /// Describes the entry at this path, including its target if it is a link.
     pub(super) async fn describe(&self) -> Result<Found> {
         let stat = self.stat().await?;
         let path = self.path.clone();
@@ -103,6 +104,7 @@ impl Place {
         Some(self.stat().await?).filter(|stat| stat.is_file() && tag_of(*stat) == *tag).ok_or(Error::Changed)
     }
 
+    /// Reads a range of the file. With a `tag`, it checks before and after reading that the file is still that version.
     pub(super) async fn read(&self, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes> {
         // Stat the file first, because opening it would follow a link, and would block the server if it is a FIFO.
         let stat = match tag {
@@ -192,6 +194,7 @@ impl Place {
         out.ok_or(Error::NoSuchUpload)?.write_and_close(offset, data).await
     }
 
+    /// Publishes the temporary file of an upload under its final name.
     pub(super) async fn complete(&self, upload: &str, file: &File) -> Result<Tag> {
         if let Some(tag) = if_present(self.publish(&self.sibling(upload), file).await)? {
             return Ok(tag);
@@ -217,6 +220,7 @@ impl Place {
         self.stat().await.map(tag_of)
     }
 
+    /// Whether this file and the file at `other` have the same first `size` bytes.
     async fn equals(&self, other: &str, size: u64) -> Result<bool> {
         let ours = self.session.open(&self.full, Open::Read).await?;
         let theirs = self.session.open(other, Open::Read).await?;
@@ -262,6 +266,7 @@ impl Place {
         self.stat().await.map(tag_of)
     }
 
+    /// Creates a link under a temporary name, renames it to this path, and checks the target that the server stored.
     pub(super) async fn make_symlink(&self, temporary: &str, target: &str) -> Result<Tag> {
         let at = self.sibling(temporary);
         self.session.remove_file(at.as_bytes()).await?;

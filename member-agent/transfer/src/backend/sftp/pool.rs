@@ -39,6 +39,7 @@ pub(super) struct Pool {
 }
 
 impl Pool {
+    /// Returns the pool shared by the open backends with the same server, user and options, or creates one.
     pub(super) fn of(location: &Location, authority: &str) -> std::result::Result<Arc<Self>, String> {
         let options: Vec<_> = SFTP.options().map(|option| location.option(option.name)).collect();
         let key = blake3::hash(format!("{authority:?} {options:?}").as_bytes());
@@ -87,6 +88,7 @@ impl Pool {
         self.sessions().iter().min_by_key(|session| Arc::strong_count(session)).cloned()
     }
 
+    /// Opens another connection, unless the pool is full, is already connecting, or has recently failed to connect.
     async fn grow(&self) -> Option<Arc<Session>> {
         let mut last_failure = self.last_failure.try_lock().ok()?;
         let is_full = self.sessions().len() >= MAX_CONNECTIONS;

@@ -1,4 +1,5 @@
-//! Uploads to a server that writes a file only once, from its start and through one handle, as gateways to object stores do.
+//! Uploads to a server that writes a file only once, from its start and through one handle, as gateways to object
+//! stores do.
 //!
 //! Such an upload lasts as long as its connection. After any failure it is gone, and the file starts over.
 

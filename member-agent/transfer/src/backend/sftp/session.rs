@@ -46,6 +46,7 @@ pub(super) struct Handle {
 }
 
 impl Session {
+    /// Starts a session: reads the extensions from the server's `greeting` and asks for its size limits.
     pub(super) async fn new(channel: Channel, mut greeting: Response) -> Result<Self> {
         let mut session = Self { channel, extensions: Arc::default(), chunk: MIN_CHUNK };
         while !greeting.is_empty() {
@@ -68,6 +69,7 @@ impl Session {
         self.channel.is_closed()
     }
 
+    /// Begins a request for the extension `name`, or returns `None` if the server lacks it.
     fn extended(&self, name: &str) -> Option<Request> {
         self.extensions.contains(name.as_bytes()).then(|| Request::new(Call::Extended).string(name))
     }
@@ -162,6 +164,7 @@ impl Session {
         self.name(Call::RealPath, path).await
     }
 
+    /// Sends a request about `path` whose answer is a single name.
     async fn name(&self, call: Call, path: &str) -> Result<Vec<u8>> {
         let mut names = self.channel.call(Request::new(call).string(path), Answer::Names).await?.names()?;
         Ok(names.pop().map(|(target, _)| target).unwrap_or_default())
@@ -181,10 +184,11 @@ impl Session {
     pub(super) async fn read_directory(&self, path: &str) -> Result<Vec<(Vec<u8>, Stat)>> {
         let directory = self.open_directory(path).await?;
         let mut names = Vec::new();
-        let mut together = 2;
+        let mut pages_in_flight = 2;
         let mut has_ended = false;
         while !has_ended {
-            let pages = (0..together).map(|_| self.channel.call(directory.request(Call::ReadDirectory), Answer::Names));
+            let pages =
+                (0..pages_in_flight).map(|_| self.channel.call(directory.request(Call::ReadDirectory), Answer::Names));
             let before = names.len();
             for page in join_all(pages).await {
                 match page {
@@ -197,7 +201,7 @@ impl Session {
             if names.len() > MAX_NAMES || (names.len() == before && !has_ended) {
                 return Err(Error::Failed(format!("the directory has no end, or more than {MAX_NAMES} entries")));
             }
-            together = (together * 2).min(MAX_PAGES_IN_FLIGHT);
+            pages_in_flight = (pages_in_flight * 2).min(MAX_PAGES_IN_FLIGHT);
         }
         // If a directory may be read but not searched, OpenSSH lists it as empty, without even `.`.
         if names.is_empty()
@@ -287,6 +291,7 @@ impl Handle {
             Ok(())
         };
         match write.await {
+            // Version 3 of SFTP has no status for a full disk, so check the free space after a general failure.
             Err(Error::Failed(_)) if self.free_bytes().await.is_ok_and(|free| free < IN_FLIGHT) => Err(Error::NoSpace),
             written => written,
         }
@@ -302,6 +307,7 @@ impl Handle {
         session.command(self.request(Call::Close)).await
     }
 
+    /// The bytes that are available on the file system of this file.
     async fn free_bytes(&self) -> Result<u64> {
         let request = self.session.extended("fstatvfs@openssh.com").ok_or(Error::Unsupported)?.string(&self.id);
         let mut disk = self.session.channel.call(request, Answer::Extended).await?;

@@ -102,6 +102,7 @@ impl View {
         Ok(temporaries)
     }
 
+    /// Lists one directory, keeping temporary files apart from the other entries.
     async fn read(&self, tree: &Tree, directory: &RelativePath) -> Result<Contents, TransferError> {
         let names =
             tree.run_listed("list", directory, |at| async move { at.session.read_directory(&at.full).await }).await?;
@@ -157,6 +158,7 @@ impl View {
         is_listed
     }
 
+    /// Records an unsupported entry as skipped, or fails if the listing may not skip any.
     fn unsupported(&self, tree: &Tree, path: &str, why: impl Display) -> Result<(), TransferError> {
         if self.skips_unsupported {
             self.skipped.record(path, why);

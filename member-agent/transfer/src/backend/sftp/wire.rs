@@ -105,6 +105,7 @@ impl Request {
         [mode, mtime, mtime].into_iter().flatten().fold(self.u32(flags), Self::u32)
     }
 
+    /// Fills in the packet's length and request id, and returns its bytes.
     pub(super) fn finish(mut self, id: u32) -> Bytes {
         let length = self.0.len() as u32 - 4;
         self.0[..4].copy_from_slice(&length.to_be_bytes());
@@ -161,6 +162,7 @@ impl Response {
         if length > self.rest.len() { Err(truncated(())) } else { Ok(self.rest.split_to(length)) }
     }
 
+    /// Takes the attributes of a file from the response.
     pub(super) fn stat(&mut self) -> Result<Stat> {
         let flags = self.u32()?;
         let has = |flag: u32| flags & flag != 0;
@@ -176,6 +178,7 @@ impl Response {
         Ok(Stat { size, mode, mtime })
     }
 
+    /// Takes a list of names, each with its attributes, from the response.
     pub(super) fn names(&mut self) -> Result<Vec<(Vec<u8>, Stat)>> {
         let mut names = Vec::new();
         for _ in 0..self.u32()? {

@@ -115,7 +115,7 @@ impl Connection {
     ) -> Result<Reply, TransferError> {
         crate::access::metadata_services::check(request.uri().host().unwrap_or_default())
             .map_err(|why| TransferError::BadLocation { uri: self.backend.clone(), why: why.to_owned() })?;
-        let lasts = changes(request.method(), request.uri().query());
+        let changes_store = changes(request.method(), request.uri().query());
         let watchdog = Watchdog::default();
         if [Method::PUT, Method::POST].contains(request.method()) {
             let length = request.body().len();
@@ -129,7 +129,7 @@ impl Connection {
                 () = watchdog.stalled(limit) => Err(TransportError::Stalled),
             }
         });
-        let done = if lasts { self.calls.finish(exchange).await } else { Some(exchange.await) };
+        let done = if changes_store { self.calls.finish(exchange).await } else { Some(exchange.await) };
         done.ok_or(TransferError::Cancelled { op })?.map_err(|broken| match broken {
             TransportError::TooLong => self.malformed(op, path, TOO_LONG),
             TransportError::Stalled => timed_out(op, &self.backend, limit),
@@ -152,6 +152,7 @@ impl Connection {
     }
 }
 
+/// Sends a request and reads its response within the size limit, reporting progress to the watchdog.
 async fn exchange(
     http: &reqwest::Client,
     request: http::Request<reqwest::Body>,

@@ -113,6 +113,7 @@ impl Copying<'_> {
         Ok(request.create(attributes).await?.reply)
     }
 
+    /// Copies in parts that are small enough to run concurrently, but not more numerous than the store allows.
     async fn in_parts(&self, attributes: &Attributes, with_crc: bool) -> Result<Reply, TransferError> {
         let size = self.source.size;
         let limits = self.client.dialect.parts;
@@ -133,21 +134,25 @@ impl Copying<'_> {
             let sums: Option<Vec<_>> = parts.iter().map(|part| hex::decode(part.name.trim_matches('"')).ok()).collect();
             sums.is_some_and(|sums| etag_of_parts(&sums) == self.source.version)
         };
-        let at_once = (PART_BYTES / size).clamp(CONCURRENT_PARTS as u64, MOST_CONCURRENT_PARTS) as usize;
-        Ok(self.upload(attributes, false, (size, at_once), makes_etag).await?.map(|reply| created(self.client, &reply)))
+        let concurrency = (PART_BYTES / size).clamp(CONCURRENT_PARTS as u64, MOST_CONCURRENT_PARTS) as usize;
+        Ok(self
+            .upload(attributes, false, (size, concurrency), makes_etag)
+            .await?
+            .map(|reply| created(self.client, &reply)))
     }
 
-    /// Copies parts of `step` bytes into an upload, and completes it if `are_right` accepts them.
+    /// Copies parts of `step` bytes into an upload, `concurrency` at a time, and completes it if `are_right` accepts
+    /// them. Otherwise aborts it and returns `None`.
     async fn upload(
         &self,
         attributes: &Attributes,
         with_crc: bool,
-        (step, at_once): (u64, usize),
+        (step, concurrency): (u64, usize),
         are_right: impl Fn(&[Receipt]) -> bool,
     ) -> Result<Option<Reply>, TransferError> {
         let id = multipart::begin(self.client, self.key, attributes, with_crc).await?;
         let mut upload = Upload { client: self.client.clone(), key: self.key.to_owned(), id: Some(id.clone()) };
-        let copied = match self.copy_parts(&id, step, at_once).await {
+        let copied = match self.copy_parts(&id, step, concurrency).await {
             Ok(parts) if are_right(&parts) => multipart::complete(self.client, self.key, &id, &parts).await.map(Some),
             other => other.map(|_| None),
         };
@@ -158,7 +163,8 @@ impl Copying<'_> {
         if_present(copied)?.ok_or_else(|| self.client.lost_upload(self.key))
     }
 
-    async fn copy_parts(&self, upload: &str, step: u64, at_once: usize) -> Result<Vec<Receipt>, TransferError> {
+    /// Has the store copy each range of `step` bytes into the upload, and returns the receipts in order.
+    async fn copy_parts(&self, upload: &str, step: u64, concurrency: usize) -> Result<Vec<Receipt>, TransferError> {
         let client = self.client;
         let size = self.source.size;
         let copies = stream::iter(0..size.div_ceil(step)).map(|number| async move {
@@ -171,6 +177,6 @@ impl Copying<'_> {
             let sum = crc.map(|crc| (crc, end - start));
             Ok::<_, TransferError>(Receipt { name: format!("\"{version}\""), sum, is_confirmed: false })
         });
-        copies.buffered(at_once).try_collect().await
+        copies.buffered(concurrency).try_collect().await
     }
 }

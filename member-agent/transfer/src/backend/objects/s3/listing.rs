@@ -22,7 +22,8 @@ use crate::backend::objects::types::{
 const MARKER: char = '\0';
 const OPTIONAL_ATTRIBUTES: &str = "x-amz-optional-object-attributes";
 
-/// Whether the store is AWS itself, whose listings show restores on request. That spares a HEAD for each archived object.
+/// Whether the store is AWS itself, whose listings show restores on request. That spares a HEAD for each archived
+/// object.
 pub(in crate::backend::objects) fn shows_restores(client: &Client) -> bool {
     let host = client.route.account.endpoint.trim_end_matches('/');
     client.dialect.s3_api().hides_restores && host.trim_end_matches(".cn").ends_with(".amazonaws.com")
@@ -209,6 +210,7 @@ pub(in crate::backend::objects) async fn page(
     }
 }
 
+/// Lists one page of the noncurrent versions below the prefix. The token holds the key marker and the version marker.
 pub(in crate::backend::objects) async fn old_versions(client: &Client, token: &str) -> Result<Page, TransferError> {
     let (key, version) = token.split_once(MARKER).unwrap_or_default();
     let request = client.request("list versions", Method::GET, "").flag("versions&max-keys=1000");

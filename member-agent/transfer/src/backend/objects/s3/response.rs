@@ -23,6 +23,7 @@ pub(in crate::backend::objects) fn class_of(reply: &Reply) -> Option<String> {
     reply.header(S3.class).filter(|class| *class != STANDARD).map(str::to_owned)
 }
 
+/// The object that a response's headers describe, with its CRC, its encryption and the state of its restore.
 pub(super) fn object(client: &Client, key: &str, reply: &Reply) -> Object {
     let header = |name: &str| reply.header(&format!("{}{name}", client.dialect.vendor));
     let object = Object::from_headers(key, reply, client.dialect);
@@ -42,6 +43,7 @@ pub(super) fn object(client: &Client, key: &str, reply: &Reply) -> Object {
     }
 }
 
+/// The version and CRC of a new object, which a response may have in its headers or in its XML body.
 pub(super) fn created(client: &Client, reply: &Reply) -> Created {
     let text = reply.text();
     let crc = crc_of(client, reply).or_else(|| element(&text, "ChecksumCRC64NVME").and_then(parse_crc));
