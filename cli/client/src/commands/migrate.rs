@@ -134,6 +134,7 @@ pub(super) struct CopyArgs {
     dry_run: bool,
 }
 
+/// Parses `--max-delete`, where -1 means no limit.
 fn deletion_limit(text: &str) -> Result<u64, String> {
     if text == "-1" {
         return Ok(fluvial_base::transfer::UNLIMITED);
@@ -146,6 +147,7 @@ impl CopyArgs {
         self.dry_run
     }
 
+    /// Adds these options to `spec`.
     pub(super) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
         let Self { verify, parallelism, max_cost, max_delete, restore_archived, ref storage_class, dry_run } = *self;
         let ttl_seconds_after_finished = dry_run.then_some(operation::DRY_RUN_TTL_SECONDS);
@@ -277,6 +279,7 @@ pub(super) fn new(
     operation
 }
 
+/// Creates a `DataMigrate`. Unless the user has named it, its name is generated from that of the dataset.
 pub(super) async fn create(
     client: &Client,
     spec: DataMigrateSpec,
@@ -303,6 +306,7 @@ pub(super) async fn report(client: &Client, created: &Created, start: &operation
             plan::show(client, plan::Origin::Stored(namespace), name, request, &planned, start.output).await
         };
         let shown = Box::pin(shown).await;
+        // A failure is ignored, because a finished dry run also expires by its TTL.
         let _ = client::write(client, Method::DELETE, path, None).await;
         return shown;
     }
@@ -326,6 +330,7 @@ pub(super) async fn report(client: &Client, created: &Created, start: &operation
     outcome
 }
 
+/// Whether the status of the operation at `path` has this reason. False if it cannot be read.
 async fn has_reason(client: &Client, path: &str, reason: &Reason) -> bool {
     client::get(client, path, client::JSON).await.is_ok_and(|found| found["status"]["reason"] == reason.as_str())
 }

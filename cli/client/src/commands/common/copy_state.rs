@@ -1,11 +1,12 @@
-//! The state of a copy in a few words, as `status`, `describe` and `protect` give it.
+//! The state of a copy in a few words, as `status`, `describe` and `protect` show it.
 
 use fluvial_kinds::display::ago;
 use jiff::Timestamp;
 
 pub(crate) const BEHIND: &str = "behind the source";
 
-/// `state` is the copy's state in the catalog. `is_exact` is false if its last pass ended with differences.
+/// Describes a copy's state for the user. `state` is its state in the catalog, and `is_exact` is false if its last pass
+/// ended with differences.
 pub(crate) fn in_words(state: &str, is_current: bool, is_exact: bool) -> String {
     match (state, is_current, is_exact) {
         ("Ready", true, true) => "up to date".to_owned(),
@@ -16,6 +17,7 @@ pub(crate) fn in_words(state: &str, is_current: bool, is_exact: bool) -> String 
     }
 }
 
+/// How long ago `time` was, in words.
 pub(crate) fn when(time: Timestamp) -> String {
     ago(time, Timestamp::now())
 }

@@ -37,6 +37,7 @@ impl FilterArgs {
         self.0.filter.is_empty()
     }
 
+    /// Copies the filter into `request`, and prints any warning about the flags.
     pub(crate) fn apply(&self, request: &mut LocationRequest) {
         let Translation { filter, warning } = &self.0;
         warning.iter().for_each(|warning| eprintln!("warning: {warning}"));
@@ -57,6 +58,7 @@ impl Args for FilterArgs {
 }
 
 impl FromArgMatches for FilterArgs {
+    /// Collects the patterns of all flags and pattern files in command-line order, and translates them into one filter.
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let invalid = |why: String| clap::Error::raw(ErrorKind::ValueValidation, format!("{why}\n"));
         let given = FilterFlags::from_arg_matches(matches)?;
@@ -90,6 +92,7 @@ impl FromArgMatches for FilterArgs {
     }
 }
 
+/// Reads a file, or standard input if its name is `-`.
 fn read(file: &Path) -> std::io::Result<String> {
     if file != Path::new("-") {
         return std::fs::read_to_string(file);

@@ -64,9 +64,10 @@ struct Exposed {
 }
 
 impl Exposed {
+    /// Finds the object's references to Secrets in the old namespace. `None` if it has none.
     fn of(info: &'static KindInfo, object: Value) -> Option<Self> {
-        let options = 0..object["spec"]["encryptOptions"].as_array().map_or(0, Vec::len);
-        let pointers = options.map(|index| format!("/spec/encryptOptions/{index}/valueFrom/secretKeyRef"));
+        let option_indices = 0..object["spec"]["encryptOptions"].as_array().map_or(0, Vec::len);
+        let pointers = option_indices.map(|index| format!("/spec/encryptOptions/{index}/valueFrom/secretKeyRef"));
         let exposed = |pointer: String| {
             let reference = object.pointer(&pointer)?;
             let text = |field: &str| reference[field].as_str().unwrap_or_default();
@@ -81,6 +82,7 @@ impl Exposed {
         format!("{} {}", self.info.singular, name_of(&self.object))
     }
 
+    /// The names of the referenced Secrets, sorted and without duplicates.
     fn secrets(&self) -> Vec<&str> {
         Vec::from_iter(self.references.iter().map(|(_, name)| name.as_str()).collect::<BTreeSet<_>>())
     }
@@ -112,10 +114,12 @@ fn name_of(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
+/// Lists the objects of the collection at `path`.
 async fn items(client: &Client, path: &str) -> Result<Vec<Value>> {
     Ok(serde_json::from_value(client::get(client, path, JSON).await?["items"].take())?)
 }
 
+/// The Storages and repositories with keys in the old namespace. `query` is appended to each list request.
 async fn exposed(client: &Client, query: &str) -> Result<Vec<Exposed>> {
     let mut found = Vec::new();
     for info in [&Storage::INFO, &BackupRepository::INFO] {
@@ -141,11 +145,13 @@ pub(crate) async fn findings(client: &Client) -> Result<Vec<Finding>> {
     Ok(exposed(client, "?resourceVersion=0").await?.iter().map(finding).collect())
 }
 
+/// Sets the `MOVED` label of the Secret at `path`, or removes it if `value` is `None`.
 async fn set_moved(client: &Client, path: &str, value: Option<&str>) -> Result<()> {
     let patch = json!({ "metadata": { "labels": { MOVED: value } } });
     Ok(client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &patch))).await.map(drop)?)
 }
 
+/// Copies a Secret from the old namespace to the system namespace, and labels the original as moved.
 async fn copy(client: &Client, name: &str) -> Result<()> {
     let [from, to] =
         [OLD_NAMESPACE, SYSTEM_NAMESPACE].map(|namespace| objects::path(&Secret::INFO, namespace, Some(name)));
@@ -198,6 +204,8 @@ async fn retire(client: &Client, name: &str, deadline: Instant) -> Result<&'stat
     })
 }
 
+/// Runs `fluvial storage move-keys`: points each object at copies of its Secrets in the system namespace, then deletes
+/// the originals. One failure does not stop the rest.
 pub(crate) async fn run(client: &Client, MoveKeys { dry_run, timeout }: MoveKeys) -> Result<()> {
     let mut failures = 0;
     let mut report = |subject: String, outcome: Result<String>| match outcome {
@@ -208,12 +216,12 @@ pub(crate) async fn run(client: &Client, MoveKeys { dry_run, timeout }: MoveKeys
             Ok(())
         }
     };
-    let all = exposed(client, "").await?;
-    for it in &all {
-        let (outcome, verb) = if dry_run { (Ok(()), "would move") } else { (it.relocate(client).await, "moved") };
+    let owners = exposed(client, "").await?;
+    for owner in &owners {
+        let (outcome, verb) = if dry_run { (Ok(()), "would move") } else { (owner.relocate(client).await, "moved") };
         report(
-            it.subject(),
-            outcome.map(|()| format!("{verb} secret {} to {SYSTEM_NAMESPACE}", it.secrets().join(", "))),
+            owner.subject(),
+            outcome.map(|()| format!("{verb} secret {} to {SYSTEM_NAMESPACE}", owner.secrets().join(", "))),
         )?;
     }
     let moved = client::with_query(&objects::path(&Secret::INFO, OLD_NAMESPACE, None), [("labelSelector", MOVED)]);
@@ -224,7 +232,7 @@ pub(crate) async fn run(client: &Client, MoveKeys { dry_run, timeout }: MoveKeys
         report(format!("secret {OLD_NAMESPACE}/{name}"), outcome.map(str::to_owned))?;
     }
     ensure!(failures == 0, "not all keys have left namespace {OLD_NAMESPACE}");
-    output::print(&if all.is_empty() {
+    output::print(&if owners.is_empty() {
         format!("no Storage or repository has its keys in namespace {OLD_NAMESPACE}")
     } else {
         format!("manifests of these need `namespace: {SYSTEM_NAMESPACE}` in the Secrets and in the references to them")

@@ -24,12 +24,14 @@ const CHANGES: usize = 50;
 /// The query parameter with which the hub waits a little for the tables of a version that has just been scanned.
 pub(crate) const WAIT: (&str, &str) = ("wait", "3");
 
+/// Fetches a dataset's `about` subresource.
 pub(crate) async fn get(client: &Client, namespace: &str, name: &str, query: &[(&str, &str)]) -> Result<Box<About>> {
     let url = format!("{}/about", objects::path(&Dataset::INFO, namespace, Some(name)));
     let answer = client::get(client, &client::with_query(&url, query.iter().copied()), JSON).await?;
     serde_json::from_value(answer).context("reading the hub's response")
 }
 
+/// Lists the readers in one line. Administrators can always read, so they end the list.
 pub(crate) fn readers(readers: &[Reader]) -> String {
     let named = readers.iter().map(|reader| format!("{} {}", reader.kind.to_lowercase(), reader.name));
     Vec::from_iter(named.chain(["the fleet's administrators".to_owned()])).join(", ")
@@ -61,6 +63,8 @@ fn faint(text: &str) -> Line {
     Line::new(Tone::Faint, format!("  {text}"))
 }
 
+/// The lines that describe the tables of the dataset `name`, and the files that could not be read. Long lists are cut
+/// short.
 fn tables(contents: &Contents, name: &str) -> Vec<Line> {
     let mut lines = Vec::new();
     for table in contents.tables.iter().take(TABLES) {
@@ -98,6 +102,7 @@ fn shown_path(path: &str) -> &str {
     if path.is_empty() { "/" } else { path }
 }
 
+/// A table's path, followed by its format and its numbers of files, partitions and rows.
 fn table_summary(table: &Table) -> String {
     let facts = [
         Some(table.format.clone()),
@@ -111,6 +116,7 @@ fn table_summary(table: &Table) -> String {
     format!("{} ({}{note})", shown_path(&table.path), Vec::from_iter(facts.into_iter().flatten()).join(", "))
 }
 
+/// A column's name and type, and its range of values if it partitions the table.
 fn column(column: &Column) -> String {
     let partition = match column.partition.as_ref().map(|range| (&range.first, &range.last)) {
         Some((Some(first), Some(last))) => format!(" (partitions {first} to {last})"),

@@ -116,6 +116,7 @@ pub(crate) fn to_create<R: Resource>(request: &R) -> Result<Value> {
     Ok(object)
 }
 
+/// Records the creation of an operation in its trace, if it has one.
 pub(crate) fn trace_creation(created: &Value) {
     if let Some(trace) = created["metadata"]["uid"].as_str().and_then(traces::Trace::of) {
         trace.created();
@@ -126,6 +127,7 @@ pub(crate) fn trace_creation(created: &Value) {
 pub(crate) async fn plan(client: &Client, named: Named<'_>, timeout: Option<Duration>) -> Result<Value> {
     let (info, namespace, name) = named;
     let planned = follow(client, named, timeout.unwrap_or(DRY_RUN_TIMEOUT), &mut Progress::silent()).await;
+    // A failure is ignored, because a finished dry run also expires by its TTL.
     let _ = client::write(client, Method::DELETE, &path(info, namespace, name)?, None).await;
     planned
 }
@@ -238,6 +240,7 @@ async fn show_result(client: &Client, info: &KindInfo, operation: &Value, waited
             parts.push(client::get(client, &path(info, &namespace, part)?, JSON).await.ok());
         }
     }
+    // If any part cannot be read, show the result of the whole operation instead.
     let parts = parts.into_iter().collect::<Option<Vec<Value>>>().unwrap_or_default();
     let results = if parts.is_empty() { std::slice::from_ref(operation) } else { &parts };
     let waited = waited.filter(|_| parts.is_empty());
@@ -348,7 +351,7 @@ async fn follow_object(client: &Client, named: Named<'_>, within: Duration, prog
     let (info, namespace, name) = named;
     let path = path(info, namespace, name)?;
     let mut reason = String::new();
-    let mut first_passes = None;
+    let mut passes_at_start = None;
     let mut warned = Vec::new();
     // The progress line shows why the operation waits, so the checks give no reason.
     let ended = wait::until(within, async |wait| {
@@ -363,31 +366,32 @@ async fn follow_object(client: &Client, named: Named<'_>, within: Duration, prog
         };
         wait.watch(client, &path, &object);
         let status = current_status(&object);
-        let mut now = if status.is_null() { CommonStatus::default() } else { common_status(&status)? };
-        if now.phase == OperationPhase::Pending
-            && !now.message.is_empty()
+        let mut common = if status.is_null() { CommonStatus::default() } else { common_status(&status)? };
+        // A pending operation may be waiting for its dataset's scan, so add the scan's problem to the message.
+        if common.phase == OperationPhase::Pending
+            && !common.message.is_empty()
             && let Some(dataset) = dataset_of(&object)
             && let Some(problem) = scan_problem(client, namespace, dataset).await
-            && !now.message.contains(&problem)
+            && !common.message.contains(&problem)
         {
-            now.message = format!("{}: {problem}", now.message);
+            common.message = format!("{}: {problem}", common.message);
         }
-        reason = if now.message.is_empty() { String::new() } else { format!(" ({})", now.message) };
+        reason = if common.message.is_empty() { String::new() } else { format!(" ({})", common.message) };
         for warning in warnings(&status) {
             if !warned.iter().any(|known| known == warning) {
                 progress.warn(warning);
                 warned.push(warning.to_owned());
             }
         }
-        progress.show(&now);
+        progress.show(&common);
         // A sync with --follow never ends. Stop waiting once it has finished a pass and is waiting for the next.
-        if now.phase.is_final() || (status["follow"].is_object() && status["passes"]["nextTime"].is_string()) {
+        if common.phase.is_final() || (status["follow"].is_object() && status["passes"]["nextTime"].is_string()) {
             return Ok(Check::Done(object));
         }
         // If the source changes all the time, no poll may find the sync idle. So also stop when another pass has
         // succeeded.
         let passes = status["follow"]["passes"].as_u64().unwrap_or_default();
-        if passes > *first_passes.get_or_insert(passes) && status["follow"]["failures"] == 0 {
+        if passes > *passes_at_start.get_or_insert(passes) && status["follow"]["failures"] == 0 {
             object["status"]["reason"] = Reason::Following.as_str().into();
             object["status"]["message"] = "a pass is complete, and the next is due".into();
             return Ok(Check::Done(object));
@@ -415,6 +419,7 @@ pub(crate) fn path(info: &KindInfo, namespace: &str, name: &str) -> Result<Strin
     Ok(objects::path(info, namespace, Some(in_path("operation", name)?)))
 }
 
+/// Decodes the status fields that all kinds of operation share, and maps a phase from a newer release to a known one.
 fn common_status(status: &Value) -> Result<CommonStatus> {
     let OperationStatus { phase, reason, message, progress, finished_time, problem, .. } =
         objects::decode_answer(status)?;

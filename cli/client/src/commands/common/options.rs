@@ -74,7 +74,8 @@ fn pairs(texts: &[String]) -> Option<BTreeMap<String, String>> {
     Some(found)
 }
 
-/// Splits already parsed options; see [`Options::sorted`].
+/// Splits parsed options into plain and secret ones. `plain` comes from `--option`, where known credentials still count
+/// as secret, and `hidden` from `--secret-option`.
 pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, String>) -> Result<SplitOptions> {
     let mut sorted = SplitOptions::default();
     for (key, value) in plain {
@@ -235,9 +236,11 @@ impl OptionsSecret {
         Ok(())
     }
 
+    /// Deletes the existing Secret of this name. Fails if its label names another owner.
     async fn remove_leftover(&self, client: &Client) -> Result<()> {
-        let held = client::get(client, &self.path(), JSON).await?;
-        let owner = held.pointer("/metadata/labels").and_then(|labels| labels.get(OPTIONS_OF)).and_then(Value::as_str);
+        let existing = client::get(client, &self.path(), JSON).await?;
+        let owner =
+            existing.pointer("/metadata/labels").and_then(|labels| labels.get(OPTIONS_OF)).and_then(Value::as_str);
         if owner != Some(self.owner.as_str()) {
             bail!(
                 "secret \"{}\" in namespace \"{}\" conflicts with these options: delete or rename it",

@@ -48,7 +48,8 @@ pub(crate) fn work_of(operation: &Value) -> String {
 }
 
 impl Outcome {
-    /// `waited` is the time that the user has waited since the operation was created, if this command knows that.
+    /// Reads the result from an operation's JSON. `waited` is the time that the user has waited since the operation was
+    /// created, if this command knows that.
     pub(crate) fn of(operation: &Value, usual_namespace: &str, waited: Option<Duration>) -> Result<Self> {
         let status = match &operation["status"] {
             Value::Null => DataMigrateStatus::default(),
@@ -108,12 +109,14 @@ impl Outcome {
         [lines, self.notes()].concat()
     }
 
+    /// Whether this successful result has the same causes as `earlier`, so that they need not be listed again.
     fn has_causes_of(&self, earlier: &Self) -> bool {
         let causes =
             |outcome: &Self| Vec::from_iter(outcome.reports().into_iter().flat_map(|report| report.causes.clone()));
         self.is_success() && !causes(self).is_empty() && causes(self) == causes(earlier) && !self.has_touched_foreign()
     }
 
+    /// Whether the pass replaced or removed files at the target that Fluvial had not written.
     fn has_touched_foreign(&self) -> bool {
         let done = self.status.changes.filter(|_| self.status.account.is_some());
         done.is_some_and(|done| done.replaced_foreign + done.removed_foreign > 0)
@@ -142,10 +145,12 @@ impl Outcome {
         all.filter(explains).filter(|_| self.work != "verify").collect()
     }
 
+    /// A suffix such as ` in 0.8 s`, or nothing if the duration is unknown.
     fn in_time(&self) -> String {
         self.took.map(|took| format!(" in {}", human_duration(took))).unwrap_or_default()
     }
 
+    /// The summary of a sync: what it changed, if anything, and the hub's verdict.
     fn sync_lines(&self) -> Vec<Line> {
         let DataMigrateStatus { operation, changes, account, .. } = &self.status;
         // A pass that was stopped before it wrote anything has no account. Its changes were only planned, so they are
@@ -172,6 +177,7 @@ impl Outcome {
         lines
     }
 
+    /// One sentence on the files that a sync has copied or otherwise changed.
     fn work_done(&self, done: &Changes) -> String {
         let written = done.added + done.changed;
         if written == 0 {
@@ -183,6 +189,7 @@ impl Outcome {
         format!("Copied and verified {files} ({}){}{counts}.", sizes(done), self.in_time())
     }
 
+    /// The summary of any operation but a sync: the amount of work, then the hub's message. Empty after a failure.
     fn other_lines(&self) -> Vec<Line> {
         let OperationStatus { progress, message, reason, .. } = &self.status.operation;
         if !self.is_success() {
@@ -214,13 +221,13 @@ impl Outcome {
 /// the command prints besides these.
 pub(crate) fn of_targets(outcomes: &[Outcome], others: usize) -> Vec<Vec<Line>> {
     let is_repeated = |at: usize| outcomes[..at].iter().any(|earlier| outcomes[at].has_causes_of(earlier));
-    let least = |outcome: &Outcome| outcome.summary().len() + outcome.notes().len();
-    let least_of_all: usize = outcomes.iter().map(least).sum();
+    let min_lines = |outcome: &Outcome| outcome.summary().len() + outcome.notes().len();
+    let min_lines_of_all: usize = outcomes.iter().map(min_lines).sum();
     let lines = |(at, outcome): (usize, &Outcome)| {
         if is_repeated(at) {
             outcome.lines_without_causes()
         } else {
-            outcome.lines(others + least_of_all - least(outcome))
+            outcome.lines(others + min_lines_of_all - min_lines(outcome))
         }
     };
     outcomes.iter().enumerate().map(lines).collect()

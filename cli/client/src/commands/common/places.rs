@@ -1,8 +1,8 @@
-//! Sends a command with folders and URIs to the hub, which decides what they mean. The client only makes paths real
+//! Sends a command with folders and URIs to the hub, which decides what they mean. The client only resolves paths
 //! and reads its environment.
 //!
-//! Invariant: keys from the environment go only to a fleet that `fluvial up` runs on this machine. On a shared fleet, other
-//! people could read them.
+//! Invariant: keys from the environment go only to a fleet that `fluvial up` runs on this machine. On a shared fleet,
+//! other people could read them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -47,6 +47,7 @@ impl AccessArgs {
         self.profile.is_none() && self.endpoint_url.is_none() && !self.no_sign_request && self.options.is_empty()
     }
 
+    /// The backend options, including those that `--profile`, `--endpoint-url` and `--no-sign-request` stand for.
     fn options(&self) -> Result<SplitOptions> {
         let mut options = self.options.sorted()?;
         for (flag, option, value) in [
@@ -121,7 +122,7 @@ pub(crate) async fn request(
     targets: &[String],
     access: &AccessArgs,
 ) -> Result<LocationRequest> {
-    let real = |text: &String, is_source: bool| -> Result<String> {
+    let resolve = |text: &String, is_source: bool| -> Result<String> {
         if !is_location(text) {
             return Ok(text.clone());
         }
@@ -147,8 +148,8 @@ pub(crate) async fn request(
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let directory = std::env::current_dir().unwrap_or_default();
     Ok(LocationRequest {
-        sources: sources.iter().map(|text| real(text, true)).collect::<Result<_>>()?,
-        targets: targets.iter().map(|text| real(text, false)).collect::<Result<_>>()?,
+        sources: sources.iter().map(|text| resolve(text, true)).collect::<Result<_>>()?,
+        targets: targets.iter().map(|text| resolve(text, false)).collect::<Result<_>>()?,
         machine,
         environment: SecretValues(cloud_variables::to_send(variables, &directory.to_string_lossy(), is_own_fleet)),
         options: plain,

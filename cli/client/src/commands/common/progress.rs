@@ -72,7 +72,7 @@ impl Progress {
         Self { bar: Some(bar), ..Self::silent() }
     }
 
-    /// Shows a status.
+    /// Updates the display with a status. Shows nothing once the operation has ended or is only following its source.
     pub(crate) fn show(&mut self, status: &CommonStatus) {
         if status.phase.is_final() || status.reason == Reason::Following {
             return;
@@ -109,6 +109,8 @@ impl Progress {
         }
     }
 
+    /// Prints a progress line if one is due: after `LINE_INTERVAL`, sooner for the first line of an operation that is
+    /// held up, and with `-v` whenever the activity changes.
     fn line(&mut self, line: &str, activity: &str, is_held_up: bool) {
         let is_due = match &self.last {
             _ if output::is_verbose() && self.last.as_ref().is_none_or(|(_, last)| last != activity) => true,
@@ -129,6 +131,7 @@ impl Progress {
     }
 }
 
+/// One word for what the operation is doing, such as `Comparing`.
 fn activity(status: &CommonStatus) -> &str {
     match (&status.reason, status.phase) {
         (Reason::Planning, _) => "Comparing",

@@ -95,7 +95,8 @@ pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Re
         };
         added += u64::from(sign == '+');
         compared += u64::from(sign == '?');
-        if !(sign == '+' && added > limit || sign == '?' && compared > limit) {
+        let is_over_limit = (sign == '+' && added > limit) || (sign == '?' && compared > limit);
+        if !is_over_limit {
             let remark =
                 Some(text(row, "message")).filter(|message| !message.is_empty()).map(|message| format!(" ({message})"));
             output::say(&[Line::new(tone, format!("  {sign} {}{}", text(row, "path"), remark.unwrap_or_default()))])?;
@@ -106,13 +107,13 @@ pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Re
         Err(error) if client::is_forbidden(&error) => return Ok(()),
         printed => printed?,
     }
-    let cut = [('+', Tone::Good, added), ('?', Tone::Faint, compared)]
+    let truncated = [('+', Tone::Good, added), ('?', Tone::Faint, compared)]
         .into_iter()
-        .filter(|(.., all)| *all > limit && limit > 0);
-    let line = |(sign, tone, all): (char, Tone, u64)| {
-        Line::new(tone, format!("  {sign} and {} more, which -v names", output::number(all - limit)))
+        .filter(|(.., total)| *total > limit && limit > 0);
+    let line = |(sign, tone, total): (char, Tone, u64)| {
+        Line::new(tone, format!("  {sign} and {} more, which -v names", output::number(total - limit)))
     };
-    output::say(&Vec::from_iter(cut.map(line)))
+    output::say(&Vec::from_iter(truncated.map(line)))
 }
 
 /// All rows of a report.
@@ -126,6 +127,7 @@ pub(crate) async fn rows(client: &Client, path: &str) -> Result<Vec<Value>> {
     Ok(rows)
 }
 
+/// Streams the report of the object at `path`, and prints the text that `show` returns for each row.
 async fn print_rows(client: &Client, path: &str, show: impl FnMut(&Value) -> Result<String>) -> Result<()> {
     let url = format!("{path}/report");
     let response = client::open(client, Call { method: Method::GET, path: &url, content: None, accept: "*/*" }).await?;
@@ -136,6 +138,7 @@ fn text<'a>(row: &'a Value, column: &str) -> &'a str {
     row[column].as_str().unwrap_or_default()
 }
 
+/// Formats a row of a report as `REASON [COPY/]PATH[: MESSAGE]`.
 fn line(row: &Value) -> String {
     let [path, reason, message, copy] = COLUMNS.map(|column| output::plain(text(row, column)));
     let slash = if copy.is_empty() { "" } else { "/" };

@@ -23,6 +23,8 @@ pub(crate) async fn explain_listed_time(client: &Client, namespace: &str, versio
     explain(client, namespace, version, Some(LISTING)).await;
 }
 
+/// If `reference` is a time, asks the hub which version it selects and prints the answer to stderr. `purpose` is an
+/// extra query parameter. Errors are ignored.
 async fn explain(
     client: &Client,
     namespace: &str,

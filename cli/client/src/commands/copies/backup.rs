@@ -86,6 +86,7 @@ pub struct Restore {
     start: operation::StartArgs,
 }
 
+/// Runs `fluvial backup`. A dry run always waits, since its result is the plan.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let Backup { dataset, repository, check, dry_run, schedule, start } = arguments;
@@ -120,6 +121,7 @@ fn usage_error(message: &str) -> anyhow::Error {
     clap::Error::raw(ErrorKind::MissingRequiredArgument, format!("{message}\n")).into()
 }
 
+/// Restores an earlier version of a file or directory, after refusing the options that apply only to backups.
 async fn restore_path(kubeconfig: Option<PathBuf>, arguments: &Restore) -> Result<()> {
     let Restore { repository, snapshot, from, directory, paths, parallelism, dry_run, schedule, start, .. } = arguments;
     let names_backup = [repository, snapshot, from, &start.name].iter().any(|option| option.is_some());
@@ -141,6 +143,7 @@ async fn restore_path(kubeconfig: Option<PathBuf>, arguments: &Restore) -> Resul
     Box::pin(recover::run(&client, in_path("namespace", start.namespace.of(&client))?, request)).await
 }
 
+/// Runs `fluvial restore`: recovers a path, or creates a `DataRestore` from a backup repository.
 pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> Result<()> {
     if arguments.has_location() {
         return restore_path(kubeconfig, &arguments).await;

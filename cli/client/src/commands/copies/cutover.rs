@@ -68,6 +68,8 @@ pub struct Cutover {
     start: StartArgs,
 }
 
+/// Runs `fluvial cutover` for one dataset, or for all datasets of a lost cluster or cloud. Before going back to an
+/// earlier version, prints what would be lost.
 pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> Result<()> {
     let Cutover {
         dataset,
@@ -126,6 +128,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
     migrate::start(kubeconfig, spec, &ScheduleArgs::default(), &StartArgs { wait: !no_wait, ..start }).await
 }
 
+/// Asks the hub what a dataset would lose by going back to the version `reference`.
 async fn loss(client: &Client, namespace: &str, name: &str, reference: &str) -> Result<Loss> {
     let url = client::with_query(
         &format!("{}/loss", crate::commands::data::dataset::path(namespace, name)?),

@@ -1,4 +1,5 @@
-//! Runs a sync between folders and URIs. Unlike a sync between named objects, it belongs to the command: Ctrl-C stops it.
+//! Runs a sync between folders and URIs. Unlike a sync between named objects, it belongs to the command: Ctrl-C stops
+//! it.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the command waits for a cancelled sync to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Has the hub create a sync between folders or URIs, and reports on it. An interrupt cancels the sync.
+/// Asks the hub to create a sync between folders or URIs, and reports on it. An interrupt cancels the sync.
 pub(crate) async fn run(
     client: &Client,
     mut request: LocationRequest,
@@ -90,10 +91,10 @@ pub(crate) async fn run(
         || format!("interrupted, but the sync may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
     let cancel = json!({ "spec": { "cancel": true } });
     client::write(client, Method::PATCH, &created.path, Some((MERGE_PATCH, &cancel))).await.with_context(advice)?;
-    let end = |found: Option<DataMigrate>| {
+    let final_phase = |found: Option<DataMigrate>| {
         Ok(Some(found.map_or(OperationPhase::Cancelled, |sync| sync.phase())).filter(|phase| phase.is_final()))
     };
-    match objects::until(client, namespace, &name, STOP_TIMEOUT, DataMigrate::INFO.singular, end)
+    match objects::until(client, namespace, &name, STOP_TIMEOUT, DataMigrate::INFO.singular, final_phase)
         .await
         .with_context(advice)?
     {

@@ -84,12 +84,12 @@ pub(crate) async fn run(
     start: &StartArgs,
 ) -> Result<()> {
     let lost = plan(client, start.namespace.namespace.as_deref(), place, to).await?;
-    let named = place.cluster.as_ref().map_or_else(
+    let place_name = place.cluster.as_ref().map_or_else(
         || format!("cloud {}", place.cloud.clone().unwrap_or_default()),
         |cluster| format!("cluster {cluster}"),
     );
     if lost.is_empty() && start.output == output::Form::Table {
-        return output::print(&format!("no dataset has its source in {}", output::plain(&named)));
+        return output::print(&format!("no dataset has its source in {}", output::plain(&place_name)));
     }
     print_plan(&lost, start.output)?;
     if dry_run {
@@ -120,7 +120,7 @@ pub(crate) async fn run(
         };
         eprintln!("{name}: {}", output::plain(&message));
     }
-    let mut summary = format!("{done} of {} datasets of {} have a new source", lost.len(), output::plain(&named));
+    let mut summary = format!("{done} of {} datasets of {} have a new source", lost.len(), output::plain(&place_name));
     if readable > 0 {
         summary += &format!("; the sources of {readable} are not lost");
     }
@@ -153,6 +153,7 @@ fn print_plan(lost: &[LostSource], form: output::Form) -> Result<()> {
     Ok(())
 }
 
+/// Asks the user to confirm `count` cutovers. Fails on any answer but yes, or if stdin is not a terminal.
 async fn confirm(count: usize) -> Result<()> {
     if !std::io::stdin().is_terminal() {
         bail!("nothing is changed: to carry out this plan, run the command again with --yes");

@@ -143,11 +143,14 @@ struct Applied {
     plan: Option<RulePlan>,
 }
 
+/// Runs `fluvial protect`: creates or changes the rule, or shows its plan. With `--wait`, or for folders and URIs, then
+/// waits until the rule is met.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = &client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.namespace.of(client))?;
     places::refuse_bare_folders(client, namespace, &arguments.datasets, &arguments.to).await?;
-    // A rule may name a cluster that joins later. While its copies are current, nothing else would reveal a misspelling.
+    // A rule may name a cluster that joins later. While its copies are current, nothing else would reveal a
+    // misspelling.
     if let Some(cluster) = arguments.through.as_deref().filter(|cluster| !cluster.is_empty())
         && let Err(error) = objects::check_exists::<Cluster>(client, "", cluster).await
     {
@@ -196,6 +199,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
 }
 
+/// Creates or changes a rule for folders and URIs, which the hub resolves to datasets and Storages.
 async fn apply_locations(client: &Client, namespace: &str, arguments: &Arguments) -> Result<Applied> {
     let mut request = places::request(client, &arguments.datasets, &arguments.to, &arguments.access).await?;
     arguments.filter.apply(&mut request);
@@ -225,8 +229,8 @@ async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) ->
     let path = objects::path(&CopyRule::INFO, namespace, Some(in_path("rule", &name)?));
     let mut planned = None;
     for attempt in 0..ATTEMPTS {
-        let known = objects::get::<CopyRule>(client, namespace, &name).await?;
-        let old = known.as_ref().map(|known| &known.spec);
+        let existing = objects::get::<CopyRule>(client, namespace, &name).await?;
+        let old = existing.as_ref().map(|existing| &existing.spec);
         let mut rule = CopyRule::new(namespace, &name, change.apply_to(old).map_err(anyhow::Error::msg)?);
         let outcome = outcome(old, &rule.spec).to_owned();
         if arguments.dry_run {
@@ -235,10 +239,10 @@ async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) ->
         if attempt == 0 {
             planned = plan(client, &path, &rule).await.ok();
         }
-        let written = match known {
-            Some(known) if known.spec == rule.spec => Ok(known.to_value()?),
-            Some(known) => {
-                rule.metadata = known.metadata;
+        let written = match existing {
+            Some(existing) if existing.spec == rule.spec => Ok(existing.to_value()?),
+            Some(existing) => {
+                rule.metadata = existing.metadata;
                 client::write(client, Method::PUT, &path, Some((JSON, &rule.to_value()?))).await
             }
             None => {
@@ -255,6 +259,7 @@ async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) ->
     bail!("rule \"{name}\" keeps changing")
 }
 
+/// Asks the hub what `rule` would do, without storing it. `path` is the API path of the rule.
 async fn plan(client: &Client, path: &str, rule: &CopyRule) -> Result<RulePlan> {
     objects::decode_answer(
         &client::write(client, Method::POST, &format!("{path}/plan"), Some((JSON, &rule.to_value()?))).await?,
@@ -323,7 +328,7 @@ async fn wait(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyR
         }
     }
     let mut reason = WaitReason::patient();
-    let judge = |rule: Option<CopyRule>| {
+    let if_met = |rule: Option<CopyRule>| {
         let rule = rule.with_context(|| format!("rule \"{name}\" was deleted meanwhile"))?;
         let Some(ready) = readiness(&rule) else { return Ok(None) };
         if ready.status == ConditionStatus::True {
@@ -335,7 +340,7 @@ async fn wait(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyR
         reason.update(&ready.message);
         Ok(None)
     };
-    objects::until(client, namespace, name, limit, &format!("rule \"{name}\""), judge).await
+    objects::until(client, namespace, name, limit, &format!("rule \"{name}\""), if_met).await
 }
 
 /// Scans the sources of a rule that is met, and waits until its copies have the files that were found. The wait matters
@@ -348,33 +353,33 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
         if let Some(why) = scan_problem(client, namespace, name).await {
             bail!("rule \"{}\" stays in force, but its copies are of an earlier listing: {why}", rule.metadata.name);
         }
-        let mut listed = None;
-        let left = || deadline.saturating_duration_since(tokio::time::Instant::now());
+        let mut scanned_version = None;
+        let time_left = || deadline.saturating_duration_since(tokio::time::Instant::now());
         let mut is_first = true;
-        let caught_up = wait::until(left(), async |_| {
+        let caught_up = wait::until(time_left(), async |_| {
             if !std::mem::take(&mut is_first) {
-                rule = wait(client, &rule, left()).await?;
+                rule = wait(client, &rule, time_left()).await?;
             }
             let status = objects::require::<Dataset>(client, namespace, name).await?.status.unwrap_or_default();
-            let listed = *listed.get_or_insert(status.version);
+            let scanned_version = *scanned_version.get_or_insert(status.version);
             let rules = status.protection.iter().flat_map(|protection| &protection.rules);
             let storages: Vec<_> =
                 rules.filter(|state| state.rule == rule.metadata.name).flat_map(|state| &state.storages).collect();
             let copies = status.homes.iter().filter(|copy| storages.contains(&&copy.storage));
             // A sync may find that the scanned files equal an earlier version, which then becomes current again. So the
             // current version counts even if its number is lower.
-            let has_listed = |copy: &&DatasetCopy| {
+            let has_scanned_version = |copy: &&DatasetCopy| {
                 status.has_current(copy)
-                    || status.version_of(&copy.root).is_some_and(|version| version.number >= listed)
+                    || status.version_of(&copy.root).is_some_and(|version| version.number >= scanned_version)
             };
-            let current = copies.filter(has_listed);
+            let current = copies.filter(has_scanned_version);
             Ok(if current.count() >= rule.spec.copies as usize { Check::Done(()) } else { Check::QUIET })
         })
         .await?;
-        let listed = listed.unwrap_or_default();
+        let scanned_version = scanned_version.unwrap_or_default();
         ensure!(
             caught_up.is_ok(),
-            "the copies of {name} lack version {listed} after {limit:?}; the rule stays in force"
+            "the copies of {name} lack version {scanned_version} after {limit:?}; the rule stays in force"
         );
     }
     Ok(rule)

@@ -132,9 +132,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::List { output } => get::one_kind(&client, "backuprepositories", ObjectFilter::default(), output).await,
         Command::Snapshots { name, refresh, namespace, timeout, output, .. } => {
             let mut status = if refresh {
-                let text = request("");
-                let listed = move |status: &BackupRepositoryStatus, text: &str| status.list_handled.ends_with(text);
-                request_and_wait(&client, &name, LIST_REQUESTED, &text, timeout, listed).await?
+                let request_id = request("");
+                let listed =
+                    move |status: &BackupRepositoryStatus, request_id: &str| status.list_handled.ends_with(request_id);
+                request_and_wait(&client, &name, LIST_REQUESTED, &request_id, timeout, listed).await?
             } else {
                 listed_since_last_backup(&client, &name, timeout.min(CATCH_UP)).await?
             };
@@ -146,9 +147,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             }
         }
         Command::Check { name, read_data, timeout } => {
-            let text = request(if read_data { "data-" } else { "" });
-            let handled = |status: &BackupRepositoryStatus, text: &str| status.check_handled == text;
-            let status = request_and_wait(&client, &name, CHECK_REQUESTED, &text, timeout, handled).await?;
+            let request_id = request(if read_data { "data-" } else { "" });
+            let handled = |status: &BackupRepositoryStatus, request_id: &str| status.check_handled == request_id;
+            let status = request_and_wait(&client, &name, CHECK_REQUESTED, &request_id, timeout, handled).await?;
             let check = status.last_check.unwrap_or_default();
             if let Some(first) = check.problems.first() {
                 let again = if check.read_data { "check it again with --read-data" } else { "check it again" };
@@ -161,10 +162,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             ))
         }
         Command::Prune { name, timeout } => {
-            let text = request("");
+            let request_id = request("");
             let before = read(&client, &name).await?.status.unwrap_or_default().snapshot_count;
-            let handled = |status: &BackupRepositoryStatus, text: &str| status.prune_handled == text;
-            let status = request_and_wait(&client, &name, PRUNE_REQUESTED, &text, timeout, handled).await?;
+            let handled = |status: &BackupRepositoryStatus, request_id: &str| status.prune_handled == request_id;
+            let status = request_and_wait(&client, &name, PRUNE_REQUESTED, &request_id, timeout, handled).await?;
             let gone = before.saturating_sub(status.snapshot_count);
             let left = output::count(status.snapshot_count, "snapshot", "snapshots");
             output::print(&format!("{name}: {gone} forgotten, {left} left"))
@@ -257,6 +258,7 @@ fn request(prefix: &str) -> String {
     format!("{prefix}{}", jiff::Timestamp::now())
 }
 
+/// Fetches a repository, limited to what the user may see.
 async fn read(client: &Client, name: &str) -> Result<BackupRepository> {
     let path = objects::path(&BackupRepository::INFO, "", Some(in_path("repository", name)?));
     match client::get(client, &client::with_query(&path, [client::VISIBLE]), client::JSON).await {
@@ -272,28 +274,31 @@ async fn listed_since_last_backup(client: &Client, name: &str, within: Duration)
     let everywhere = format!("/apis/{}/{}/{}?visible=true", info.group, info.version, info.plural);
     let backups = match client::get(client, &everywhere, client::JSON).await {
         Ok(backups) => backups,
+        // If the backups of all namespaces cannot be listed, make do with those of the default one.
         Err(_) => client::get(client, &objects::path(info, client.default_namespace(), None), client::JSON)
             .await
             .unwrap_or_default(),
     };
-    let ours = backups["items"].as_array().into_iter().flatten().filter(|backup| backup["spec"]["repository"] == name);
-    let written = ours.map(|backup| &backup["status"]).filter(|status| status["snapshot"].is_object());
-    let last = written.filter_map(|status| status["finishedTime"].as_str()?.parse::<jiff::Timestamp>().ok()).max();
-    let mut known = None;
+    let into_repository =
+        backups["items"].as_array().into_iter().flatten().filter(|backup| backup["spec"]["repository"] == name);
+    let written = into_repository.map(|backup| &backup["status"]).filter(|status| status["snapshot"].is_object());
+    let last_backup =
+        written.filter_map(|status| status["finishedTime"].as_str()?.parse::<jiff::Timestamp>().ok()).max();
+    let mut latest_status = None;
     let listed = wait::until(within, async |_| {
-        let status = known.insert(read(client, name).await?.status.unwrap_or_default());
+        let status = latest_status.insert(read(client, name).await?.status.unwrap_or_default());
         // The id of the last listing is `list/GENERATION/END OF THE LAST BACKUP/REQUEST`.
         let covered = status.list_handled.split('/').nth(2).and_then(|time| time.parse::<jiff::Timestamp>().ok());
-        Ok(if covered >= last { Check::Done(()) } else { Check::QUIET })
+        Ok(if covered >= last_backup { Check::Done(()) } else { Check::QUIET })
     })
     .await?;
     if let Err(why) = listed {
-        ensure!(known.is_some(), "repository \"{name}\" cannot be read{why}");
+        ensure!(latest_status.is_some(), "repository \"{name}\" cannot be read{why}");
         eprintln!(
             "warning: the repository has not been listed since the last backup: the newest snapshot may be missing"
         );
     }
-    Ok(known.unwrap_or_default())
+    Ok(latest_status.unwrap_or_default())
 }
 
 /// Requests work on a repository by setting an annotation, and waits until `handled` says that it is done.
@@ -301,12 +306,12 @@ async fn request_and_wait(
     client: &Client,
     name: &str,
     annotation: &str,
-    text: &str,
+    request_id: &str,
     within: Duration,
     handled: impl Fn(&BackupRepositoryStatus, &str) -> bool,
 ) -> Result<BackupRepositoryStatus> {
     let path = objects::path(&BackupRepository::INFO, "", Some(in_path("repository", name)?));
-    let patch: Value = json!({ "metadata": { "annotations": { annotation: text } } });
+    let patch: Value = json!({ "metadata": { "annotations": { annotation: request_id } } });
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
     let mut waiting = WaitReason::new();
     let evaluate = |found: Option<BackupRepository>| {
@@ -314,7 +319,7 @@ async fn request_and_wait(
         if let Some(problem) = status.conditions.iter().find(|condition| condition.status != ConditionStatus::True) {
             waiting.update(&problem.message);
         }
-        Ok(handled(&status, text).then_some(status))
+        Ok(handled(&status, request_id).then_some(status))
     };
     let done = Box::pin(objects::until(client, "", name, within, "it", evaluate));
     let status = interruptible(&format!("repository {name}"), done).await?;
@@ -326,6 +331,7 @@ async fn request_and_wait(
     Ok(status)
 }
 
+/// A suffix that counts the problems after the first; empty if there are none.
 fn more(problems: &[String]) -> String {
     match problems.len() {
         0 | 1 => String::new(),
@@ -333,6 +339,7 @@ fn more(problems: &[String]) -> String {
     }
 }
 
+/// Formats a repository's snapshots as a table.
 fn table(status: &BackupRepositoryStatus) -> String {
     let headings = ["ID", "Time", "Dataset", "Files", "Bytes", "Added", "Root"].map(str::to_owned);
     let short = |text: &str| text.chars().take(8).collect::<String>();

@@ -82,6 +82,8 @@ pub struct Create {
     print: output::CreateOutput,
 }
 
+/// Runs a `fluvial storage` command. `create` is handled here: it deletes the new Storage again if the check finds it
+/// unusable.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let arguments = match command {
         Command::Create(arguments) => *arguments,

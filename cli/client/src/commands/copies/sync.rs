@@ -44,6 +44,7 @@ fn arrange(option: Arg) -> Arg {
     }
 }
 
+/// Parses the SOURCE argument: a folder, a URI, or a dataset with an optional version.
 fn source(text: &str) -> Result<String, String> {
     if is_location(text) { Ok(text.to_owned()) } else { migrate::dataset_or_version(text) }
 }
@@ -147,6 +148,7 @@ pub(crate) struct MirrorArgs {
 }
 
 impl MirrorArgs {
+    /// Adds these options to `spec`.
     pub(crate) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
         let Self { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ref through, keep_locks } =
             *self;
@@ -156,6 +158,7 @@ impl MirrorArgs {
     }
 }
 
+/// A duration in whole seconds, rounded up and capped at `u32::MAX`.
 pub(crate) fn seconds(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis().div_ceil(1000)).unwrap_or(u32::MAX)
 }
@@ -176,6 +179,7 @@ impl Sync {
         self.copy.is_dry_run()
     }
 
+    /// Whether the sync repeats, because it follows its source or has a schedule.
     pub(crate) const fn goes_on(&self) -> bool {
         self.follow || self.schedule.is_set()
     }
@@ -191,6 +195,7 @@ impl Sync {
     }
 }
 
+/// Runs `fluvial sync` in one of its three forms: to a volume claim, between named objects, or with folders and URIs.
 pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result<()> {
     let Sync { dataset, to, path, access, filter, schedule, start, .. } = &arguments;
     let client = match client::connect(kubeconfig).await {

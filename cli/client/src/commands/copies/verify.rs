@@ -78,6 +78,7 @@ impl Verify {
         self.target.is_some()
     }
 
+    /// Turns `spec` into a verification with these options.
     fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
         let Self { repair, take_over, old_source, read_source, allow_left_out, .. } = *self;
         DataMigrateSpec {
@@ -92,6 +93,7 @@ impl Verify {
     }
 }
 
+/// Runs `fluvial verify`: compares two locations, or verifies the copies that belong to a dataset, folder or URI.
 pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Result<()> {
     let Verify { dataset, target, storage, no_wait, filter, access, schedule, start, .. } = &arguments;
     if let Some(target) = target {
@@ -123,6 +125,7 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
     Box::pin(migrate::report(&client, &migrate::Created::new(stored)?, start)).await
 }
 
+/// Verifies a named dataset's copies and, unless an option applies only to copies, its caches.
 async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) -> Result<()> {
     let Verify { dataset, storage, repair, take_over, old_source, schedule, .. } = arguments;
     let namespace = in_path("namespace", start.namespace.of(client))?;
@@ -141,19 +144,21 @@ async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) 
     };
     let copies = if has_only_caches { Ok(()) } else { Box::pin(copies).await };
     let Some(caches) = caches else { return copies };
-    let aside = |line: &str| {
+    let to_stderr = |line: &str| {
         eprintln!("{line}");
         Ok(())
     };
     let is_printed = start.output == output::Form::Table && !output::is_quiet();
-    let print: fn(&str) -> Result<()> = if is_printed { output::print } else { aside };
+    let print: fn(&str) -> Result<()> = if is_printed { output::print } else { to_stderr };
     if !start.wait {
-        return copies
-            .and(aside("the caches are being verified: `fluvial get cachelocations -o yaml` will show the results"));
+        return copies.and(to_stderr(
+            "the caches are being verified: `fluvial get cachelocations -o yaml` will show the results",
+        ));
     }
     copies.and(Box::pin(caches.report(client, start.timeout.unwrap_or(COMPARISON_TIMEOUT), *repair, print)).await)
 }
 
+/// Compares two folders or URIs, and prints the differences. Fails unless the target has every file of the source.
 async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()> {
     let Verify { dataset: source, filter, access, start, .. } = arguments;
     let namespace = in_path("namespace", start.namespace.of(client))?;
@@ -162,28 +167,29 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
     request.compare = true;
     request.dry_run = true;
     let answer = places::send_within(client, namespace, &request, start.timeout.unwrap_or(COMPARISON_TIMEOUT)).await?;
-    let found = answer.comparison.context("the hub's response has no comparison")?;
+    let comparison = answer.comparison.context("the hub's response has no comparison")?;
     if start.output == output::Form::Table {
+        // If many entries are unsupported, list their causes instead of each entry.
         let grouped =
-            found.report.unsupported().filter(|report| report.left_out > NAMED_LEFT_OUT && !output::is_verbose());
-        if let Some(path) = &found.report_path {
+            comparison.report.unsupported().filter(|report| report.left_out > NAMED_LEFT_OUT && !output::is_verbose());
+        if let Some(path) = &comparison.report_path {
             let is_grouped =
                 |reason: &str| grouped.is_some() && FileReason::named(reason) == Some(FileReason::Unsupported);
             report::print_lines(client, path, |reason| !is_grouped(reason)).await?;
         }
-        let is_whole = found.account().lacking() == 0;
-        output::say(&[Line::new(if is_whole { Tone::Good } else { Tone::Plain }, counts(&found))])?;
+        let is_whole = comparison.account().lacking() == 0;
+        output::say(&[Line::new(if is_whole { Tone::Good } else { Tone::Plain }, counts(&comparison))])?;
         if let Some(grouped) = &grouped {
             output::say(&outcome::causes(&[grouped], usize::MAX).0)?;
             output::say(&[Line::new(Tone::Faint, "To list them, add -v.")])?;
         }
     } else {
         output::value(
-            &json!({ "equal": found.equal, "account": found.account(), "report": found.report }),
+            &json!({ "equal": comparison.equal, "account": comparison.account(), "report": comparison.report }),
             start.output,
         )?;
     }
-    let Account { failed, left_out, .. } = found.account();
+    let Account { failed, left_out, .. } = comparison.account();
     let files = output::count(failed, "file of the source is", "files of the source are");
     ensure!(
         failed == 0,
@@ -194,12 +200,13 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
         "{left_out} of the source's entries could not be compared, so the target may lack them; exclude them, or accept that \
          with --allow-left-out"
     );
-    if found.equal == 0 {
+    if comparison.equal == 0 {
         eprintln!("warning: no file was compared: the source has no files, or the filter selects none");
     }
     Ok(())
 }
 
+/// Summarises a comparison, as in `3 equal, 1 different, 0 missing`.
 fn counts(Comparison { equal, report, .. }: &Comparison) -> String {
     let missing = report.count(FileReason::Missing);
     let different = report.count(FileReason::Different);

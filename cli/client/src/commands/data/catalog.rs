@@ -35,6 +35,7 @@ pub enum Command {
     },
 }
 
+/// Asks the hub to export the catalog, waits for the end of its streamed response, and prints the totals.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let Command::Export { to, name, all_versions, output: form } = command;
     let client = client::connect(kubeconfig).await?;

@@ -253,6 +253,7 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     if digests { Box::pin(wait_for_digests(client, namespace, &name, timeout, &request)).await } else { Ok(()) }
 }
 
+/// Requests that the dataset's external engines restart with empty caches. Fails if it has none.
 async fn free(client: &Client, namespace: &Namespace, name: &str) -> Result<()> {
     let namespace = namespace.of(client);
     let patch =
@@ -291,9 +292,9 @@ pub(crate) struct CreateParams {
 pub(crate) async fn create(client: &Client, namespace: &str, request: CreateParams) -> Result<Dataset> {
     let CreateParams { name, mut mounts, annotations, labels, rescan_every, clusters, access_modes, options } = request;
     let secret = options_secret(namespace, &name, options.secret);
-    let local = |mount: &Mount| mount.mount_point.starts_with("file://");
-    let all = mounts.iter().all(local);
-    for mount in mounts.iter_mut().filter(|mount| all || !local(mount)) {
+    let is_local = |mount: &Mount| mount.mount_point.starts_with("file://");
+    let all_local = mounts.iter().all(is_local);
+    for mount in mounts.iter_mut().filter(|mount| all_local || !is_local(mount)) {
         mount.options.clone_from(&options.plain);
         mount.encrypt_options = secret.references(false);
     }

@@ -40,6 +40,7 @@ pub struct Create {
     print: output::CreateOutput,
 }
 
+/// Creates a `SourceHook` with a random token, and prints the hook's URLs and the token.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let Command::Create(Create { name, namespace, ca_file, print }) = command;
     let path = client::kubeconfig(kubeconfig.clone())?;
@@ -59,8 +60,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     if let Some(file) = ca_file {
         std::fs::write(&file, ca).with_context(|| format!("writing {}", file.display()))?;
     }
-    let own = objects::path(&SourceHook::INFO, namespace, Some(&name));
-    let [url, events] = ["notifications", "events"].map(|what| format!("{server}{own}/{what}"));
+    let hook_path = objects::path(&SourceHook::INFO, namespace, Some(&name));
+    let [url, events] = ["notifications", "events"].map(|what| format!("{server}{hook_path}/{what}"));
     let answer = json!({ "url": url, "events": events, "token": token.expose_secret() });
     let line = answer.to_string();
     print.print_value(&line, &format!("sourcehook.fluvial.io/{name}"), || Ok(answer))

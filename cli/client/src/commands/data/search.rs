@@ -37,6 +37,7 @@ pub struct Arguments {
     output: output::Form,
 }
 
+/// Sends the search to the hub, and prints the matching datasets and files.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let text = arguments.text.join(" ");
@@ -88,6 +89,7 @@ fn matches(hit: &Value) -> String {
     }
 }
 
+/// Prints the given columns of the search results; nothing if there are no rows.
 fn print_table(rows: &[Value], columns: &[&str], right_aligned: &[usize]) -> Result<()> {
     if rows.is_empty() {
         return Ok(());

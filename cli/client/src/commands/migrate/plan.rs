@@ -40,6 +40,7 @@ impl Origin<'_> {
         }
     }
 
+    /// The dry run's operation for one of several targets.
     async fn part(self, client: &Client, name: &str) -> Result<DataMigrate> {
         let Self::Answer(answer) = self else {
             return objects::decode(&client::get(client, &self.path(name)?, client::JSON).await?);
@@ -75,23 +76,23 @@ pub(super) async fn show(
         }
     };
     if form != output::Form::Table {
-        let mut shown = serde_json::to_value(plan).context("writing the plan")?;
-        shown["changes"] = json!(status.changes);
-        shown["report"] = json!(status.operation.report);
-        shown["message"] = json!(status.operation.message);
+        let mut document = serde_json::to_value(plan).context("writing the plan")?;
+        document["changes"] = json!(status.changes);
+        document["report"] = json!(status.operation.report);
+        document["message"] = json!(status.operation.message);
         if request.spec.relocate_tables {
-            shown["tables"] = json!(status.tables);
+            document["tables"] = json!(status.tables);
         }
         if !status.warnings.is_empty() {
-            shown["warnings"] = json!(status.warnings);
+            document["warnings"] = json!(status.warnings);
         }
         if request.fans_out() {
-            shown["targets"] = json!(status.targets);
+            document["targets"] = json!(status.targets);
         }
         if output::is_verbose() && status.operation.report.is_some() {
-            shown["rows"] = report::rows(client, &origin.path(name)?).await?.into();
+            document["rows"] = report::rows(client, &origin.path(name)?).await?.into();
         }
-        return output::value(&shown, form);
+        return output::value(&document, form);
     }
     if !request.fans_out() {
         show_one(client, origin, name, request, status).await?;
@@ -166,6 +167,7 @@ fn intent(plan: &MigratePlan, changes: Option<Changes>, report: Option<&Summary>
         ("remove", changes.all_removed()),
         ("compare", changes.compared),
     ];
+    // Only the first step names the unit, as in "add 2 files and remove 1".
     let step = |(at, (verb, files)): (usize, (&str, u64))| match at {
         0 => format!("{verb} {}", output::count(files, "file", "files")),
         _ => format!("{verb} {}", output::number(files)),
@@ -198,6 +200,7 @@ fn remarks(status: &DataMigrateStatus) -> Vec<Line> {
     output::clauses(message).into_iter().skip(1).chain(notes).map(Line::note).chain(refusal).collect()
 }
 
+/// The last lines of a plan: the hub's remarks, and a reminder that nothing was changed.
 fn conclusion(status: &DataMigrateStatus) -> Vec<Line> {
     [remarks(status), vec![Line::plain("This was a dry run: nothing was changed.")]].concat()
 }
@@ -267,6 +270,7 @@ fn details(plan: &MigratePlan) -> Vec<Line> {
     lines
 }
 
+/// The listings and requests that a sync with `--follow` needs in a month without changes.
 fn idle_month(IdleMonth { listings, requests, queue_requests }: &IdleMonth) -> Vec<Line> {
     let mut texts =
         vec![format!("each end is listed {} times a month while nothing changes", output::number(*listings))];
@@ -280,6 +284,7 @@ fn idle_month(IdleMonth { listings, requests, queue_requests }: &IdleMonth) -> V
     texts.iter().map(|text| Line::fact("Following", text)).collect()
 }
 
+/// The plan's overall figures: its minimum duration, how long writers must stop, and its costs.
 fn totals(plan: &MigratePlan) -> Vec<Line> {
     let shortest = plan.seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     let mut lines = Vec::from_iter(shortest.map(|time| Line::fact("At least", &human_duration(time))));

@@ -39,6 +39,7 @@ pub(super) async fn lines(client: &Client, rule: &CopyRule) -> Vec<Line> {
     lines
 }
 
+/// Formats how long versions are kept, in days if that is a whole number of days.
 pub(super) fn keep_text(seconds: u32) -> String {
     const DAY_SECONDS: u32 = 24 * 3600;
     if seconds.is_multiple_of(DAY_SECONDS) {
@@ -48,6 +49,8 @@ pub(super) fn keep_text(seconds: u32) -> String {
     }
 }
 
+/// The summary of a rule with a single dataset: its size, each copy, and the entries that were left out. `flag` is the
+/// namespace option for suggested commands.
 fn of_one(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
     let unknown = DatasetStatus::default();
     let status = dataset.status.as_ref().unwrap_or(&unknown);
@@ -89,6 +92,7 @@ fn of_one(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
     lines
 }
 
+/// A line with the copy's URI, and a warning if its last comparison with the source found differences.
 fn copy(dataset_copy: &DatasetCopy) -> Line {
     match dataset_copy.account.as_ref().filter(|account| !account.counts.is_equal()) {
         None => Line::plain(format!("  {}", dataset_copy.uri)),

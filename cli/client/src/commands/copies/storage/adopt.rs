@@ -48,6 +48,7 @@ struct Page {
     next: Option<String>,
 }
 
+/// Adopts the Storage's copies, and prints the outcome for each. Fails if any cannot be adopted.
 pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: Adopt) -> Result<()> {
     let path = format!("{}/adopt", objects::path(&Storage::INFO, "", Some(in_path("storage", &name)?)));
     let mut copies = Vec::new();
@@ -57,6 +58,7 @@ pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: 
     } else if !copies.is_empty() {
         print(&copies, dry_run)?;
     }
+    // Report a failure only now, because the copies on earlier pages have been handled already.
     ended?;
     let count = |outcome: &str| copies.iter().filter(|copy| copy.outcome == outcome).count() as u64;
     let adopted = count(ADOPTED);
@@ -101,6 +103,7 @@ async fn ask_for_all(client: &Client, path: &str, dry_run: bool, copies: &mut Ve
     }
 }
 
+/// Prints a table of the copies, followed by their notes.
 fn print(copies: &[Adoption], dry_run: bool) -> Result<()> {
     let row = |copy: &Adoption| {
         let result = if dry_run && copy.outcome == ADOPTED { "Adoptable" } else { copy.outcome.as_str() };

@@ -68,6 +68,8 @@ async fn readers(client: &Client, name: &str) -> Result<BTreeSet<String>> {
     Ok(rows.iter().map(|row| output::cell(&row["cluster"])).collect())
 }
 
+/// Runs the full check on the given clusters, or else on the Storage's own cluster and the others that use it. Fails
+/// unless all of them can write.
 pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: Check) -> Result<()> {
     let mut answers = Vec::new();
     let mut clusters = BTreeSet::from_iter(cluster);
@@ -77,11 +79,11 @@ pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: 
         clusters.remove(&own.cluster);
         answers.push(own);
     }
-    let on = async |cluster: String| {
+    let check_on = async |cluster: String| {
         let answer = ask(client, &name, &[("full", "true"), ("cluster", &cluster)]).await;
         answer.unwrap_or_else(|error| Answer { cluster, message: format!("{error:#}"), ..Answer::default() })
     };
-    answers.extend(futures::stream::iter(clusters).map(on).buffered(CONCURRENCY).collect::<Vec<_>>().await);
+    answers.extend(futures::stream::iter(clusters).map(check_on).buffered(CONCURRENCY).collect::<Vec<_>>().await);
 
     let failed = answers.iter().filter(|answer| answer.writable != Some(true));
     let problems: Vec<_> =
@@ -95,6 +97,7 @@ pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: 
     if form == Form::Table { output::print(&format!("storage \"{name}\" can be written")) } else { Ok(()) }
 }
 
+/// Prints a table with one row for each call that each cluster has tried.
 fn print(answers: &[Answer]) -> Result<()> {
     let mut rows = Vec::new();
     for Answer { cluster, writable, calls, .. } in answers {

@@ -49,9 +49,11 @@ struct Left {
     problem: Option<String>,
 }
 
+/// Starts or undoes a drain, and by default waits for it to finish.
 pub(super) async fn run(client: &Client, Drain { name, undo, no_wait, timeout, .. }: Drain) -> Result<()> {
     let storage = objects::require::<Storage>(client, "", &name).await?;
     let mut patch = json!({ "spec": { "draining": !undo } });
+    // Repeating the command does not change the spec, so ask for a retry explicitly.
     if storage.spec.draining && !undo {
         patch["metadata"] = json!({ "annotations": { RETRY_REQUESTED: jiff::Timestamp::now().to_string() } });
     }
@@ -65,6 +67,7 @@ pub(super) async fn run(client: &Client, Drain { name, undo, no_wait, timeout, .
     output::print(&format!("Storage {name} has no copies, and can go: fluvial storage delete {name}"))
 }
 
+/// Waits until the Storage has no copies. Fails if the drain stalls or is undone, or after `limit`.
 async fn wait(client: &Client, name: &str, limit: Duration) -> Result<()> {
     // Copies that are still moving sort first.
     let sql = format!(

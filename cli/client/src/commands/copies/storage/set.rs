@@ -32,6 +32,7 @@ pub(crate) fn secret_of(namespace: &str, name: &str, values: BTreeMap<String, Se
     OptionsSecret::new(namespace, format!("{name}-storage-options"), format!("storage.{name}"), values)
 }
 
+/// Patches a Storage and stores its new secret options, then checks that it can still be written.
 pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) -> Result<()> {
     let SplitOptions { plain, secret } = options.sorted()?;
     if cluster.is_none() && plain.is_empty() && secret.is_empty() {
@@ -58,12 +59,14 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
     references.retain(|option| !secret.contains_key(&option.name) && !plain.contains_key(&option.name));
     references.extend(secret_of(namespace, &name, secret.clone()).references(true));
     let mut patch = json!({ "spec": { "options": plain, "encryptOptions": references } });
+    // An option that is now secret must leave the plain options; null removes it in a merge patch.
     secret.keys().for_each(|key| patch["spec"]["options"][key] = serde_json::Value::Null);
     if let Some(cluster) = cluster {
         patch["spec"]["cluster"] = cluster.into();
     }
     let path = objects::path(&Storage::INFO, "", Some(&name));
     if !secret.is_empty() {
+        // Try the change first, so that a refusal leaves the Secret as it was.
         let trial = client::with_query(&path, [("dryRun", "All")]);
         let owner = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
         let mut values = secret_of(namespace, &name, BTreeMap::new()).stored(client).await?;

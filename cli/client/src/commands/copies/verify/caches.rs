@@ -93,11 +93,13 @@ impl Requested {
     }
 }
 
+/// Whether `one` is a later timestamp than `other`. False if either cannot be parsed.
 fn is_later(one: &str, other: &str) -> bool {
     let time = |text: &str| text.parse::<jiff::Timestamp>().ok();
     time(one).zip(time(other)).is_some_and(|(one, other)| one > other)
 }
 
+/// Describes the result of one cache's verification for the user.
 fn describe(CacheVerification { files, bytes, damaged, damaged_paths, skipped, .. }: &CacheVerification) -> String {
     if !skipped.is_empty() {
         return format!("not verified, because {skipped}");

@@ -82,6 +82,7 @@ pub struct Annotate {
     namespace: Namespace,
 }
 
+/// Sets the annotations that were given. An empty text removes its annotation.
 pub(super) async fn annotate(client: &Client, arguments: Annotate) -> Result<()> {
     let Annotate { name, owner, description, read_contents, namespace } = arguments;
     let given = [
@@ -173,6 +174,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     Ok(())
 }
 
+/// Renames a dataset: creates a new one with the same spec and secrets, moves everything over, and deletes the old one.
 pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }: Rename) -> Result<()> {
     let namespace = in_path("namespace", namespace.of(client))?;
     let old: Dataset = objects::require(client, namespace, &name).await?;
@@ -293,6 +295,7 @@ async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
         }
     }
     match rename_in_rules(client, old, new).await {
+        // No rule protects the dataset, so it does not matter that the user may not access rules.
         Err(error)
             if client::is_forbidden(&error) && old.status.as_ref().is_none_or(|status| status.protection.is_none()) => {
         }

@@ -179,7 +179,7 @@ pub(crate) async fn scanned(
 ) -> Result<DatasetStatus> {
     let path = path(namespace, name)?;
     let mut unreadable_since = None::<Instant>;
-    let mut last = "its sources are being listed".to_owned();
+    let mut last_message = "its sources are being listed".to_owned();
     let ended = wait::until(within, async |wait| {
         let object = client::get(client, &path, JSON).await?;
         wait.watch(client, &path, &object);
@@ -187,26 +187,26 @@ pub(crate) async fn scanned(
         let status = dataset.status.unwrap_or_default();
         let condition = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION);
         let reason = condition.map_or("", |condition| condition.reason.as_str());
-        let current = status.observed_generation == dataset.metadata.generation;
+        let is_current = status.observed_generation == dataset.metadata.generation;
         // If a later request has replaced ours, the scan for that request answers ours too.
         let is_handled = status.scan.rescan_handled == request
             || dataset.metadata.annotations.get(annotations::REQUESTED) == Some(&status.scan.rescan_handled);
-        if current && status.root.is_some() && (request.is_empty() || is_handled) {
+        if is_current && status.root.is_some() && (request.is_empty() || is_handled) {
             return Ok(Check::Done(status));
         }
         if let Some(condition) = condition.filter(|condition| condition.status == ConditionStatus::False) {
-            last.clone_from(&condition.message);
+            last_message.clone_from(&condition.message);
         }
-        let never = [scanned::UNSUPPORTED, scanned::NO_MOUNTS].contains(&reason);
+        let is_hopeless = [scanned::UNSUPPORTED, scanned::NO_MOUNTS].contains(&reason);
         if reason != scanned::SOURCE_UNREADABLE {
             unreadable_since = None;
         } else if unreadable_since.is_none() {
             unreadable_since = Some(Instant::now());
         }
-        if never || unreadable_since.is_some_and(|since| since.elapsed() > UNREADABLE_FOR) {
-            return Err(Unusable(last.clone())).with_context(|| format!("dataset \"{name}\""));
+        if is_hopeless || unreadable_since.is_some_and(|since| since.elapsed() > UNREADABLE_FOR) {
+            return Err(Unusable(last_message.clone())).with_context(|| format!("dataset \"{name}\""));
         }
-        Ok(Check::Waiting(last.clone()))
+        Ok(Check::Waiting(last_message.clone()))
     });
     ended.await?.map_err(|why| {
         anyhow!(

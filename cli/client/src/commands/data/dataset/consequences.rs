@@ -48,6 +48,7 @@ pub(super) fn of(dataset: &Dataset, mounts: &[Mount], asked: Asked) -> Vec<Strin
     warnings
 }
 
+/// Whether any new source has changed, non-empty patterns, which may drop files that the dataset has now.
 fn may_leave_out_more(old: &[Mount], new: &[Mount]) -> bool {
     new.iter().any(|new| {
         let old = old.iter().find(|old| old.tree_path() == new.tree_path());
@@ -56,6 +57,7 @@ fn may_leave_out_more(old: &[Mount], new: &[Mount]) -> bool {
     })
 }
 
+/// The warnings for a dataset whose cutover stays in force: the changes that have no effect on the copy it reads from.
 fn after_cutover(dataset: &Dataset, cutover: &Cutover, mounts: &[Mount], asked: Asked) -> Vec<String> {
     let name = &dataset.metadata.name;
     let mirror = &cutover.source.mount_point;

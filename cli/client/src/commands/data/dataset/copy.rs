@@ -1,5 +1,5 @@
-//! `fluvial dataset cp`: copies a file or a directory out of a dataset ([`mod@download`]) or into one ([`upload`]), through the
-//! hub.
+//! `fluvial dataset cp`: copies a file or a directory out of a dataset ([`mod@download`]) or into one ([`upload`]),
+//! through the hub.
 //!
 //! Invariants: a file appears only when it is complete; nothing is overwritten without `--force`.
 
@@ -49,6 +49,7 @@ fn in_dataset(text: &str) -> Option<(&str, &str)> {
     (!name.is_empty() && !name.contains(['/', '.'])).then_some((dataset, path))
 }
 
+/// Runs `fluvial dataset cp` until it ends or is interrupted, and prints how much it copied.
 pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     let destination = arguments.destination.clone();
     let Copied { files, bytes, target } = tokio::select! {

@@ -130,6 +130,8 @@ impl FileHistory<'_> {
         }
     }
 
+    /// Erases the path from the dataset's history, waits until the copies have deleted its bytes, and prints the
+    /// affected versions.
     pub(super) async fn erase(&self, arguments: &EraseArgs) -> Result<()> {
         let Self { client, namespace, name, file, .. } = *self;
         Box::pin(scan_now(client, namespace, name)).await?;
@@ -172,6 +174,7 @@ impl FileHistory<'_> {
         Ok(())
     }
 
+    /// Waits until no copy holds the erased file any more.
     async fn wait_for_copies(&self, deadline: Instant) -> Result<()> {
         let deleted = wait::until(deadline.saturating_duration_since(Instant::now()), async |_| {
             let dataset = objects::require::<Dataset>(self.client, self.namespace, self.name).await?;
@@ -196,6 +199,7 @@ fn is_pending(copy: &DatasetCopy) -> bool {
             .is_some_and(|description| description.series > 0 && description.written.is_none())
 }
 
+/// An indented line, after a newline, for a version that an erasure changes.
 fn describe(ErasedVersion { number, tags, merged_into, .. }: &ErasedVersion) -> String {
     let tags = if tags.is_empty() { String::new() } else { format!(" ({})", tags.join(", ")) };
     let merged = merged_into.map(|other| format!(", which is then the same as version {other} and gives way to it"));

@@ -89,6 +89,7 @@ pub(super) fn read(texts: &[String]) -> Result<Vec<Mount>> {
     Ok(mounts)
 }
 
+/// Parses one `--source` argument. Its path and name stay empty if the argument gives no path.
 fn mount(text: &str) -> Result<Mount> {
     let (location, path) = split(text);
     let mount_point = location_uri(location).with_context(|| format!("--source {}", redacted(text)))?;

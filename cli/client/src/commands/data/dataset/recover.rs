@@ -37,12 +37,13 @@ struct Located<'a> {
     local: Option<PathBuf>,
 }
 
+/// Finds the datasets whose source or copy contains `place`. `elsewhere` names the clusters on other machines.
 fn locate<'a>(datasets: &'a [Dataset], place: &str, elsewhere: &[&str]) -> Result<Located<'a>> {
-    let whole = location::parse(place);
+    let parsed_place = location::parse(place);
     // Parsing a location resolves symbolic links and rejects some names. For a link or such a name, look up the nearest
     // folder above it instead, and append the rest of the path.
     let path = Path::new(place);
-    let needs_folder = !place.contains("://") && (path.is_symlink() || whole.is_err());
+    let needs_folder = !place.contains("://") && (path.is_symlink() || parsed_place.is_err());
     let parsed = |folder: &Path| Some((location::parse(folder.to_str()?).ok()?, path.strip_prefix(folder).ok()?));
     if needs_folder && let Some((folder, below)) = path.ancestors().skip(1).find_map(parsed) {
         let mut holders = holders(datasets, &folder, elsewhere);
@@ -53,10 +54,11 @@ fn locate<'a>(datasets: &'a [Dataset], place: &str, elsewhere: &[&str]) -> Resul
             return Ok(Located { holders, local: Some(Path::new(folder.path()).join(below)) });
         }
     }
-    let uri = whole?;
+    let uri = parsed_place?;
     Ok(Located { holders: holders(datasets, &uri, elsewhere), local: uri.is_folder().then(|| uri.path().into()) })
 }
 
+/// Restores the requested path from the first dataset that contains it and has it in some version.
 pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) -> Result<()> {
     let machine = fluvial_mount::machine::id();
     let clusters = objects::list_visible::<Cluster>(client).await?;
@@ -74,18 +76,22 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
     for Holder { dataset, path, is_copy } in &holders {
         let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
         // Never restore into a copy, because the next sync would undo the change.
-        let own = local.as_deref().filter(|_| !is_copy);
+        let source_path = local.as_deref().filter(|_| !is_copy);
         let request = Request { place: &place, ..request };
-        if let Some(version) = choose(&history, &request, own).await? {
-            return restore(&history, &request, own, &version).await;
+        if let Some(version) = choose(&history, &request, source_path).await? {
+            return restore(&history, &request, source_path, &version).await;
         }
     }
     bail!("no version has {place}: it may be excluded, or was never there during a sync")
 }
 
-/// Chooses the version to restore, or returns `None` if no version has the path. `own` is the file's local path, if it
-/// lies in a source on this machine.
-async fn choose(history: &FileHistory<'_>, request: &Request<'_>, own: Option<&Path>) -> Result<Option<Version>> {
+/// Chooses the version to restore, or returns `None` if no version has the path. `source_path` is the file's local
+/// path, if it lies in a source on this machine.
+async fn choose(
+    history: &FileHistory<'_>,
+    request: &Request<'_>,
+    source_path: Option<&Path>,
+) -> Result<Option<Version>> {
     let FileHistory { client, namespace, name, file, .. } = *history;
     let place = request.place;
     let all = versions(client, namespace, name, None).await?;
@@ -99,7 +105,7 @@ async fn choose(history: &FileHistory<'_>, request: &Request<'_>, own: Option<&P
         );
         return if_kept(named, place).map(Some);
     }
-    if let Some(present) = own.and_then(|own| own.symlink_metadata().ok()) {
+    if let Some(present) = source_path.and_then(|source_path| source_path.symlink_metadata().ok()) {
         Box::pin(history.print(all)).await?;
         let folder = Path::new(place).parent().unwrap_or(Path::new(place)).display();
         let refill = format!("; `fluvial dataset cp {name}@1:{file} {folder} --skip-existing` adds only what it lacks");
@@ -111,6 +117,7 @@ async fn choose(history: &FileHistory<'_>, request: &Request<'_>, own: Option<&P
     if_kept(history.newest(&readable).await?.unwrap_or(newest), place).map(Some)
 }
 
+/// Returns the version if its files can still be read, and otherwise an error that says so.
 fn if_kept(VersionInfo { version, readable, .. }: VersionInfo, place: &str) -> Result<Version> {
     ensure!(
         readable,
@@ -121,26 +128,29 @@ fn if_kept(VersionInfo { version, readable, .. }: VersionInfo, place: &str) -> R
     Ok(version)
 }
 
+/// Downloads one version of the path: to `--to`, beside an existing file, in place, or into the current directory.
+///
+/// `source_path` is the local path if it lies in a source on this machine. Only such a path is restored in place.
 async fn restore(
     history: &FileHistory<'_>,
     request: &Request<'_>,
-    own: Option<&Path>,
+    source_path: Option<&Path>,
     version: &Version,
 ) -> Result<()> {
     let Request { place, to, force, dry_run, .. } = *request;
     let Version { number, time, .. } = *version;
-    let real = own.unwrap_or(Path::new(place));
-    let last = real.file_name().and_then(|name| name.to_str()).unwrap_or(history.name);
-    let usual = Path::new(if own.is_some() { place } else { last });
-    let is_beside = to.is_none() && !force && usual.symlink_metadata().is_ok();
+    let real = source_path.unwrap_or(Path::new(place));
+    let file_name = real.file_name().and_then(|name| name.to_str()).unwrap_or(history.name);
+    let default_target = Path::new(if source_path.is_some() { place } else { file_name });
+    let is_beside = to.is_none() && !force && default_target.symlink_metadata().is_ok();
     let target = match to {
         Some(to) => to.to_owned(),
-        None if is_beside => beside(usual, number)?,
+        None if is_beside => beside(default_target, number)?,
         // Download into the parent directory, where the file or directory gets its own name. If the target were the
         // directory that is being restored, the download would go inside it.
-        None => own.and_then(Path::parent).unwrap_or(Path::new("")).join("."),
+        None => source_path.and_then(Path::parent).unwrap_or(Path::new("")).join("."),
     };
-    let is_in_place = own.is_some() && to.is_none() && !is_beside;
+    let is_in_place = source_path.is_some() && to.is_none() && !is_beside;
     if dry_run {
         let result = if is_in_place { "in place".to_owned() } else { format!("to {}", target.display()) };
         return output::say(&[
@@ -149,7 +159,7 @@ async fn restore(
         ]);
     }
     let dataset = path(history.namespace, history.name)?;
-    let download = copy::Version { dataset, number, file: history.file, name: last };
+    let download = copy::Version { dataset, number, file: history.file, name: file_name };
     let copied = Box::pin(copy::download(history.client, download, target, force)).await?;
     let amount = match copied.files {
         0 => String::new(),
@@ -158,7 +168,7 @@ async fn restore(
     let result = if is_in_place { String::new() } else { format!(" to {}", copied.target) };
     let mut lines =
         vec![Line::new(Tone::Good, format!("Restored {place} as of {time:.0} (version {number}{amount}){result}."))];
-    if own.is_none() && to.is_none() {
+    if source_path.is_none() && to.is_none() {
         lines.push(Line::note("only a source folder is restored in place; to keep this, put it into the source"));
     } else if is_beside {
         lines.push(Line::note(&format!("{place} stays as it is; --force replaces it")));
@@ -166,6 +176,7 @@ async fn restore(
     output::say(&lines)
 }
 
+/// Lists a dataset's versions, or only the one that `reference` selects.
 async fn versions(client: &Client, namespace: &str, name: &str, reference: Option<&str>) -> Result<Vec<VersionInfo>> {
     let url = client::with_query(
         &format!("{}/versions", path(namespace, name)?),

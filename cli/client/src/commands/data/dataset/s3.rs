@@ -63,6 +63,7 @@ struct Endpoint {
     secret_access_key: String,
 }
 
+/// Fetches endpoints and keys for each dataset, and prints them in the chosen format.
 pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     let namespace = arguments.namespace.of(client);
     let names = &arguments.names;
@@ -112,6 +113,7 @@ async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arg
     Ok(access)
 }
 
+/// Prints the settings with which a client reads the datasets `names` from one endpoint.
 fn print(format: Format, namespace: &str, names: &[String], access: &Access, endpoint: &Endpoint) -> Result<()> {
     let Access { region, expires_at, .. } = access;
     let name = &names[0];

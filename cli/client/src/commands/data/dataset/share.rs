@@ -31,6 +31,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
+    /// The users and groups on the command line, as RBAC subjects.
     fn subjects(&self) -> Vec<Subject> {
         let named = self.users.iter().map(|name| ("User", name)).chain(self.groups.iter().map(|name| ("Group", name)));
         let subject = |(kind, name): (&str, &String)| Subject {
@@ -73,6 +74,7 @@ async fn read(client: &Client, info: &KindInfo, dataset: &Dataset) -> Result<Val
 }
 
 impl<'a> Shares<'a> {
+    /// Reads the subjects from the dataset's `RoleBinding`.
     pub(super) async fn read(client: &Client, dataset: &'a Dataset) -> Result<Self> {
         let binding = read(client, &RoleBinding::INFO, dataset).await?;
         // The binding of an earlier dataset with this name may not have been garbage-collected yet.
@@ -84,6 +86,7 @@ impl<'a> Shares<'a> {
         Ok(Self { dataset, subjects, binding })
     }
 
+    /// Writes the Role that allows reading and mounting the dataset, and binds the subjects to it.
     pub(super) async fn save(&self, client: &Client) -> Result<()> {
         let name = &self.dataset.metadata.name;
         let role = json!({ "rules": [
@@ -103,6 +106,7 @@ impl<'a> Shares<'a> {
             .await
     }
 
+    /// Creates `object`, or replaces `old` if that is not null, with the dataset as its owner.
     async fn write(&self, client: &Client, info: &KindInfo, mut object: Value, old: &Value) -> Result<()> {
         let owner = &self.dataset.metadata;
         let name = role_name(self.dataset);
@@ -123,6 +127,7 @@ impl<'a> Shares<'a> {
     }
 }
 
+/// Shares a dataset with more users and groups. If none are given, prints who may read it.
 pub(super) async fn share(client: &Client, arguments: Arguments) -> Result<()> {
     let dataset = arguments.dataset(client).await?;
     let mut shares = Shares::read(client, &dataset).await?;

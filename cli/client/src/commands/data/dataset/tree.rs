@@ -119,6 +119,7 @@ impl Total {
     }
 }
 
+/// Lists a folder or URI page by page through the hub, and warns of the entries that a sync could not copy.
 async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
     ensure!(arguments.root.is_none(), "--root is for a dataset: a folder or URI is listed as it is now");
     let namespace = in_path("namespace", arguments.namespace.of(client))?;
@@ -179,9 +180,9 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
     }
     let mut version = reference.map(str::to_owned);
     // Directories that are still to be listed, the next one last.
-    let mut open = vec![String::new()];
+    let mut pending = vec![String::new()];
     let mut all = Vec::new();
-    while let Some(below) = open.pop() {
+    while let Some(below) = pending.pop() {
         let at = joined(directory.trim_matches('/'), &below);
         let mut directories = Vec::new();
         let mut after = None::<String>;
@@ -214,17 +215,19 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
                 break;
             }
         }
-        // `open` is a stack, so this makes the first subdirectory the next one to be listed.
+        // `pending` is a stack, so this makes the first subdirectory the next one to be listed.
         directories.reverse();
-        open.extend(directories);
+        pending.extend(directories);
     }
     if arguments.output == Listing::Json { output::value(&json!(all), output::Form::Json) } else { Ok(()) }
 }
 
+/// Joins two parts of a path with a slash; either may be empty.
 pub(super) fn joined(directory: &str, name: &str) -> String {
     if directory.is_empty() || name.is_empty() { format!("{directory}{name}") } else { format!("{directory}/{name}") }
 }
 
+/// A string field of a JSON object; empty if it is missing.
 pub(super) fn text<'a>(item: &'a Value, field: &str) -> &'a str {
     item.get(field).and_then(Value::as_str).unwrap_or_default()
 }
@@ -252,6 +255,7 @@ fn line(item: &Value, long: bool) -> String {
     format!("{letter} {:<4} {size:>14} {time:<19} {name}{mark}\n", text(item, "mode"))
 }
 
+/// Streams one file of a dataset to stdout.
 pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
     let (name, file) = match &arguments.path {
         Some(path) => (arguments.name.as_str(), path.as_str()),
@@ -280,11 +284,13 @@ pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
     }
 }
 
+/// Sends a GET request, and returns the response body unread.
 pub(super) async fn open(client: &Client, url: &str) -> Result<Body, Failure> {
     let call = Call { method: Method::GET, path: url, content: None, accept: "*/*" };
     Ok(client::open(client, call).await?.into_body())
 }
 
+/// Prints the differences. With `--exit-code`, exits like diff(1): with 1 if there are any, and with 2 on errors.
 pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
     match print_diff(client, &arguments).await {
         Ok(true) if arguments.exit_code => std::process::exit(1),
@@ -299,7 +305,9 @@ pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
 /// Whether an argument of `diff` names a dataset and not a version. If a dataset and a tag have the same name, the
 /// dataset is meant; `@TAG` names the tag.
 async fn is_dataset(client: &Client, namespace: &str, text: &str) -> Result<bool> {
-    let (false, Ok(url)) = (text.contains('@') || text.parse::<Root>().is_ok(), path(namespace, text)) else {
+    let has_version = text.contains('@') || text.parse::<Root>().is_ok();
+    let (false, Ok(url)) = (has_version, path(namespace, text)) else {
+        // Only `NAME@REF` names a dataset here; `@REF`, a root and an invalid name do not.
         return Ok(text.find('@').is_some_and(|at| at > 0));
     };
     match client::get(client, &url, JSON).await {
@@ -313,16 +321,16 @@ async fn is_dataset(client: &Client, namespace: &str, text: &str) -> Result<bool
 async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     let namespace = arguments.namespace.of(client);
     let (name, older) = name_and_version(&arguments.name, None)?;
-    let own = |text: &str| text.strip_prefix('@').unwrap_or(text).to_owned();
+    let without_at = |text: &str| text.strip_prefix('@').unwrap_or(text).to_owned();
     let (from, to) = match (older, arguments.first.as_deref(), arguments.second.as_deref()) {
-        (None, Some(from), Some(to)) => (own(from), Some(own(to))),
+        (None, Some(from), Some(to)) => (without_at(from), Some(without_at(to))),
         (_, Some(other), None) if is_dataset(client, namespace, other).await? => {
             for current in [arguments.name.as_str(), other].into_iter().filter(|text| !text.contains('@')) {
                 Box::pin(scan_now(client, namespace, current)).await?;
             }
             (root(client, namespace, &arguments.name).await?, Some(root(client, namespace, other).await?))
         }
-        (Some(from), to, None) | (None, Some(from), to @ None) => (own(from), to.map(own)),
+        (Some(from), to, None) | (None, Some(from), to @ None) => (without_at(from), to.map(without_at)),
         _ => bail!("name one or two versions, as in `fluvial dataset diff {name}@1 {name}@2`"),
     };
     for reference in [Some(&from), to.as_ref()] {

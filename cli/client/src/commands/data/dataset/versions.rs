@@ -93,6 +93,7 @@ struct History<'a> {
     output: Form,
 }
 
+/// Runs one of the subcommands on a dataset's history.
 pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
     let (Command::Versions { target, .. }
     | Command::Lineage(target)
@@ -152,6 +153,7 @@ pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
 }
 
 impl History<'_> {
+    /// Reads the dataset's subresource `route`, optionally for one version.
     async fn get(&self, route: &str, version: Option<&str>) -> Result<Value> {
         let url = client::with_query(&format!("{}/{route}", self.path), version.map(|version| ("version", version)));
         Ok(client::get(self.client, &url, JSON).await?)
@@ -161,15 +163,19 @@ impl History<'_> {
         objects::decode_answer(&self.get("versions", version).await?["items"])
     }
 
+    /// Writes to the dataset's subresource `route`, and returns the affected version.
     async fn change(&self, method: Method, route: &str, query: &[(&str, &str)]) -> Result<VersionInfo> {
         let url = client::with_query(&format!("{}/{route}", self.path), query.iter().copied());
         objects::decode_answer(&client::write(self.client, method, &url, None).await?)
     }
 
+    /// Prints `text` for a person, or `value` if JSON or YAML was requested.
     fn print(&self, text: &str, value: &Value) -> Result<()> {
         if self.output == Form::Table { output::print(text) } else { output::value(value, self.output) }
     }
 
+    /// Tags a version, waits until the copies have kept its bytes and recorded the tag, and prints the result. A
+    /// timeout only leads to a warning.
     async fn tag(&self, tag: &str, version: Option<&str>, options: &[(&str, &str)], timeout: Duration) -> Result<()> {
         let mut query = vec![("tag", tag)];
         query.extend(version.map(|version| ("version", version)));
@@ -217,6 +223,7 @@ impl History<'_> {
         self.print(&text, &json!(info))
     }
 
+    /// Ends a rollback, so that the dataset follows its sources again.
     async fn release(&self) -> Result<()> {
         let info = self.change(Method::DELETE, "rollback", &[]).await?;
         self.print(&format!("{} follows its sources, and is at {}", self.name, summary(&info)), &json!(info))
@@ -233,6 +240,7 @@ fn or_dash(text: String) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
+/// Formats the hub's list of versions as a table. Also prints the warnings about untagged versions to stderr.
 fn version_table(answer: &Value) -> Result<String> {
     let versions: Vec<VersionInfo> = objects::decode_answer(answer)?;
     let row = |(at, info): (usize, &VersionInfo)| {
@@ -277,6 +285,7 @@ fn kept_space(by_storage: &Value) -> String {
     if all.is_empty() { String::new() } else { format!("\nrestore points and tagged versions take {}", all.join(", ")) }
 }
 
+/// Formats a lineage as two tables: the jobs that made the dataset, and those that read it.
 fn lineage_text(name: &str, lineage: &Lineage) -> String {
     let subject = lineage.version.map_or_else(|| name.to_owned(), |number| format!("{name}@{number}"));
     let shown = |id: &VersionId| format!("{id}{}", if id.deleted { " (deleted)" } else { "" });

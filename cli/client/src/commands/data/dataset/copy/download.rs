@@ -21,13 +21,14 @@ use crate::commands::data::dataset::tree::{PAGE, joined, open, text};
 use crate::lines::chunk;
 use crate::output;
 
-/// Files fetched at once. An agent serves only a few reads from the hub at a time.
+/// How many files are fetched concurrently. An agent serves only a few reads from the hub at a time.
 const PARALLEL_FILES: usize = 4;
 /// How often the download of a file may begin.
 const MAX_ATTEMPTS: u32 = 4;
 /// The maximum number of symbolic links that are followed in one path, as in Linux.
 const MAX_LINKS: usize = 40;
-/// The extended attribute of a directory that was created as the copy of a whole dataset. Its value is the dataset's API path.
+/// The extended attribute of a directory that was created as the copy of a whole dataset. Its value is the dataset's
+/// API path.
 const COPY_OF: &str = "user.fluvial.copy-of";
 
 pub(super) struct Download<'a> {
@@ -79,6 +80,7 @@ struct Found {
     entry: Value,
 }
 
+/// Joins a name from the hub to a local directory. Refuses a name that could lead outside it.
 fn inside(directory: &Path, name: &str) -> Result<PathBuf> {
     ensure!(!matches!(name, "" | "." | "..") && !name.contains('/'), "the hub listed an invalid name: {name:?}");
     Ok(directory.join(name))
@@ -173,6 +175,7 @@ impl<'a> Download<'a> {
         xattr::get_deref(directory, COPY_OF).is_ok_and(|mark| mark.as_deref() == Some(self.dataset.as_bytes()))
     }
 
+    /// Queries the dataset's `tree` route, and retries during an outage.
     async fn tree_entries(&self, query: &[(&str, &str)]) -> Result<Value, Failure> {
         let url = client::with_query(&format!("{}/tree", self.dataset), query.iter().copied());
         patiently(Failure::is_transient, || client::get(self.client, &url, JSON)).await
@@ -188,6 +191,7 @@ impl<'a> Download<'a> {
         Ok(Page { entries: items, next: page["next"].as_str().map(str::to_owned) })
     }
 
+    /// The entry at `path`, or `None` if the version has none.
     async fn stat(&self, path: &str) -> Result<Option<Value>> {
         let query = [("path", path), ("root", self.root.as_str()), ("stat", "true")];
         match self.tree_entries(&query).await {
@@ -199,26 +203,26 @@ impl<'a> Download<'a> {
     /// Resolves `path` relative to `directory`, following symbolic links. `None` if it leads to nothing in the dataset.
     async fn resolve(&self, directory: &str, path: &str) -> Result<Option<Found>> {
         let names = |path: &str| path.rsplit('/').map(str::to_owned).collect::<Vec<_>>();
-        let mut at = directory.to_owned();
+        let mut resolved = directory.to_owned();
         let mut pending = names(path);
         let mut links = 0;
         while let Some(name) = pending.pop() {
             let next = match name.as_str() {
-                "" | "." => at.clone(),
-                ".." if at.is_empty() => break,
-                ".." => parent(&at).to_owned(),
-                name => joined(&at, name),
+                "" | "." => resolved.clone(),
+                ".." if resolved.is_empty() => break,
+                ".." => parent(&resolved).to_owned(),
+                name => joined(&resolved, name),
             };
             // `.` and `..` lead to a directory that is already resolved, so no request is needed.
-            if next.len() <= at.len() && !pending.is_empty() {
-                at = next;
+            if next.len() <= resolved.len() && !pending.is_empty() {
+                resolved = next;
                 continue;
             }
             match self.stat(&next).await? {
                 Some(entry) if entry["type"] != "symlink" && pending.is_empty() => {
                     return Ok(Some(Found { source: next, entry }));
                 }
-                Some(entry) if entry["type"] != "symlink" => at = next,
+                Some(entry) if entry["type"] != "symlink" => resolved = next,
                 Some(link) if links < MAX_LINKS && !text(&link, "target").starts_with('/') => {
                     links += 1;
                     pending.extend(names(text(&link, "target")));
@@ -310,8 +314,8 @@ impl<'a> Download<'a> {
         }
     }
 
-    /// Downloads a file, and returns its length. The hub breaks off a download with the wrong digest. It then serves the
-    /// next attempt from another copy, or refuses it with the cause.
+    /// Downloads a file, and returns its length. The hub breaks off a download with the wrong digest. It then serves
+    /// the next attempt from another copy, or refuses it with the cause.
     async fn fetch(&self, url: &str, file: &fs::File) -> Result<u64> {
         let mut attempts = 1;
         loop {
@@ -335,6 +339,8 @@ impl<'a> Download<'a> {
         }
     }
 
+    /// Creates one directory, link or file at `target`. A file is written under a temporary name, and renamed when it
+    /// is complete.
     async fn entry(&self, source: &str, entry: &Value, target: &Path) -> Result<Outcome> {
         let existing = target.symlink_metadata().ok();
         let is_merged = entry["type"] == "directory" && existing.as_ref().is_some_and(fs::Metadata::is_dir);

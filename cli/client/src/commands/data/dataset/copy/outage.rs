@@ -1,4 +1,4 @@
-//! Waits while a store, an agent or the hub is away, or a cutover holds writes back.
+//! Waits while a store, an agent or the hub is unavailable, or a cutover holds writes back.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::client::Failure;
 use crate::wait::WaitReason;
 
-/// Mounts and the Python SDK wait equally long.
+/// How long to retry during an outage. Mounts and the Python SDK wait equally long.
 const PATIENCE: Duration = Duration::from_secs(300);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 

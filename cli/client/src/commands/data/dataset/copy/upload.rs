@@ -42,6 +42,7 @@ struct Level {
     target: String,
 }
 
+/// The reason in the hub's error status, such as `NotFound`; empty for other errors.
 fn reason(error: &anyhow::Error) -> &str {
     if let Some(Failure::Refused(status)) = error.downcast_ref() { &status.reason } else { "" }
 }
@@ -54,6 +55,7 @@ fn inside(directory: &str, local: &Path) -> Result<String> {
 }
 
 impl Upload<'_> {
+    /// Sends a request to the route `part` of the dataset's sources, and retries during an outage where that is safe.
     async fn call(&self, method: Method, part: &str, query: &[(&str, &str)], data: Vec<u8>) -> Result<Value> {
         let path = client::with_query(&format!("{}/{part}", self.source), query.iter().copied());
         let call = Call { method, path: &path, content: Some(("application/octet-stream", data)), accept: JSON };
@@ -71,7 +73,7 @@ impl Upload<'_> {
         let is_directory = match self.call(Method::GET, "tree", &[("path", &path), ("stat", "true")], Vec::new()).await
         {
             Err(error) if reason(&error) == "NotFound" => names_directory(Path::new(destination)) && !local.is_dir(),
-            found => found?["items"][0]["type"] == "directory",
+            stat => stat?["items"][0]["type"] == "directory",
         };
         let top = if is_directory { inside(&path, local)? } else { path };
         let mut files = 0;
@@ -81,9 +83,9 @@ impl Upload<'_> {
         let mut levels = Vec::<Level>::new();
         while let Some((local, target)) = next.take() {
             let unreadable = || format!("reading {}", local.display());
-            let found = fs::metadata(&local).with_context(unreadable)?;
-            if found.is_dir() {
-                let identity = (found.dev(), found.ino());
+            let stat = fs::metadata(&local).with_context(unreadable)?;
+            if stat.is_dir() {
+                let identity = (stat.dev(), stat.ino());
                 ensure!(
                     levels.iter().all(|level| level.identity != identity),
                     "{local:?} is a link to a directory above it"
@@ -91,11 +93,11 @@ impl Upload<'_> {
                 let entries = fs::read_dir(&local).with_context(unreadable)?;
                 levels.push(Level { identity, entries, target: target.clone() });
             } else {
-                ensure!(found.is_file(), "{local:?} is neither a file nor a directory");
+                ensure!(stat.is_file(), "{local:?} is neither a file nor a directory");
                 files += 1;
-                bytes += found.len();
+                bytes += stat.len();
             }
-            running.push(self.entry(local, found, target));
+            running.push(self.entry(local, stat, target));
             if running.len() == PARALLEL_FILES {
                 running.try_next().await?;
             }
@@ -112,13 +114,14 @@ impl Upload<'_> {
         Ok(Copied { files, bytes, target: top })
     }
 
-    async fn entry(&self, local: PathBuf, found: Metadata, target: String) -> Result<()> {
+    /// Creates one directory or uploads one file, and starts again after an outage, a lost upload or a cutover.
+    async fn entry(&self, local: PathBuf, metadata: Metadata, target: String) -> Result<()> {
         let mut attempt = 1;
         let mut exclusive = !self.force;
         let mut outage = Outage::new();
         let mut may_be_stored = false;
         loop {
-            let done = if found.is_dir() {
+            let done = if metadata.is_dir() {
                 self.call(Method::PUT, "tree", &[("path", &target)], Vec::new()).await.map(drop)
             } else {
                 self.file(&local, &target, exclusive).await
@@ -126,7 +129,7 @@ impl Upload<'_> {
             let Err(error) = done else { return Ok(()) };
             // The outcome is unknown, so the file is sent again from its beginning.
             if let Some(failure) = error.downcast_ref::<Failure>()
-                && found.is_file()
+                && metadata.is_file()
                 && failure.is_transient()
                 && !matches!(failure.code(), Some(429 | 503))
                 && outage.wait(failure).await
@@ -142,13 +145,15 @@ impl Upload<'_> {
                 "UploadLost" if attempt < ATTEMPTS => {}
                 // The cutover may have copied this file to the new source already, so allow overwriting it.
                 "SourceSwitched" if attempt < ATTEMPTS => exclusive = false,
-                "AlreadyExists" if found.is_file() => bail!("{target:?} exists: overwrite it with --force"),
+                "AlreadyExists" if metadata.is_file() => bail!("{target:?} exists: overwrite it with --force"),
                 _ => return Err(error.context(format!("copying {}", local.display()))),
             }
             attempt += 1;
         }
     }
 
+    /// Uploads a file piece by piece. With `exclusive`, `target` must not exist yet. Fails if the file changes
+    /// meanwhile.
     async fn file(&self, local: &Path, target: &str, exclusive: bool) -> Result<()> {
         let file = File::open(local)?;
         let id = format!("{:032x}", rand::random::<u128>());
