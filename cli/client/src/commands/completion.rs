@@ -52,6 +52,7 @@ pub struct Arguments {
     shell: SupportedShell,
 }
 
+/// Prints clap's static completion script, followed by the function that completes the names of objects.
 pub(crate) fn run(arguments: Arguments, mut command: clap::Command) -> Result<()> {
     let (shell, names) = match arguments.shell {
         SupportedShell::Bash => (Shell::Bash, BASH),
@@ -81,10 +82,12 @@ struct Expected<'a> {
     kubeconfig: Option<PathBuf>,
 }
 
+/// Parses the words typed so far, and returns the kind of name that comes next. `None` if no name is expected.
 fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<Expected<'a>> {
     let mut expected = Expected::default();
-    let mut path = Vec::new();
+    let mut subcommands = Vec::new();
     let mut positionals = Vec::new();
+    // The option that is still waiting for its value.
     let mut option: Option<&clap::Arg> = None;
     for word in words {
         let (word, value) = match word.split_once('=') {
@@ -103,7 +106,7 @@ fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<E
             match command.find_subcommand(word) {
                 Some(subcommand) => {
                     command = subcommand;
-                    path.push(command.get_name());
+                    subcommands.push(command.get_name());
                 }
                 None => positionals.push(word),
             }
@@ -119,7 +122,7 @@ fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<E
         }
     }
     let argument = option.or_else(|| command.get_positionals().nth(positionals.len()))?;
-    expected.noun = match (argument.get_id().as_str(), path.as_slice()) {
+    expected.noun = match (argument.get_id().as_str(), subcommands.as_slice()) {
         (id @ ("cluster" | "clusters" | "dataset" | "datasets" | "kind" | "namespace" | "repository" | "users"), _) => {
             id
         }
@@ -127,7 +130,7 @@ fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<E
         ("id", ["hub", "remove"]) => "hub",
         ("what", ["unmount"]) => "mounts",
         ("place", ["dataset", _]) => "dataset",
-        _ if option.is_some() || path.contains(&"create") => return None,
+        _ if option.is_some() || subcommands.contains(&"create") => return None,
         ("name", [_]) => positionals.first().copied()?,
         ("name", [noun, _]) if *noun == "op" || nouns::resource(noun).is_some() => noun,
         _ => return None,

@@ -63,6 +63,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
 }
 
+/// Prints the audit records that the arguments select.
 async fn list(client: &Client, arguments: &Arguments) -> Result<()> {
     let after = arguments.since.map(|since| Timestamp::now().checked_sub(since)).transpose().context("--since")?;
     let sql = selection(after, arguments.user.as_deref(), arguments.limit);
@@ -72,9 +73,9 @@ async fn list(client: &Client, arguments: &Arguments) -> Result<()> {
             output::print(String::from_utf8_lossy(&answer).trim_end())
         }
         Listing::Table => {
-            let short = "sequence, time, user, address, verb, resource, namespace, name, code, count, message";
+            let columns = "sequence, time, user, address, verb, resource, namespace, name, code, count, message";
             let answer =
-                ask(client, &format!("SELECT {short} FROM ({sql})"), query::Form::Table, "linearizable").await?;
+                ask(client, &format!("SELECT {columns} FROM ({sql})"), query::Form::Table, "linearizable").await?;
             output::print(&table(&serde_json::from_slice(&answer).context("reading the hub's response")?))
         }
     }
@@ -92,6 +93,7 @@ fn selection(after: Option<Timestamp>, user: Option<&str>, limit: u32) -> String
     )
 }
 
+/// Reads the whole audit log page by page and checks its hash chain, which must include `head` if that is given.
 async fn verify(client: &Client, head: Option<Head>) -> Result<()> {
     let mut verifier = Verifier::new(head);
     let mut count = 0;
@@ -167,6 +169,7 @@ impl TryFrom<Row> for Record {
     }
 }
 
+/// Runs a query on the view `audit`, and parses the rows as records.
 async fn records(client: &Client, sql: &str, consistency: &str) -> Result<Vec<Record>> {
     let answer = ask(client, sql, query::Form::Json, consistency).await?;
     let rows: Vec<Row> = serde_json::from_slice(&answer).context("reading the records")?;

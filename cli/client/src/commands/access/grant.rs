@@ -47,6 +47,7 @@ pub struct Create {
     print: output::CreateOutput,
 }
 
+/// Runs `fluvial grant create`: checks that the named clusters exist, and creates the `IdentityGrant`.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let Command::Create(Create { name, cluster, uri, namespace, write, option, programs, storage, print }) = command;
     let pair = |text: &String| text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));

@@ -80,6 +80,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
+/// The API path of a user's credentials.
 fn credentials(name: &str) -> Result<String> {
     Ok(format!("{}/credentials", objects::path(&User::INFO, "", Some(in_path("user", name)?))))
 }
@@ -123,6 +124,7 @@ async fn issue_kubeconfig(
     }
 }
 
+/// A required string field of the hub's response.
 fn text<'a>(answer: &'a Value, field: &str) -> Result<&'a str> {
     answer.get(field).and_then(Value::as_str).with_context(|| format!("the hub's response has no {field}"))
 }

@@ -123,6 +123,7 @@ pub(crate) async fn only(client: &Client) -> Result<String> {
     }
 }
 
+/// Approves a cluster, which need not have registered yet.
 async fn approve(client: &Client, name: &str) -> Result<()> {
     let patch = json!({ "spec": { "approval": "Approved" } });
     let cluster = client::write(client, Method::PATCH, &path(name)?, Some((MERGE_PATCH, &patch))).await?;
@@ -156,8 +157,8 @@ async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
     items.map(objects::decode).collect()
 }
 
-/// Removes a cluster and, if `within` is set, waits that long until it is gone. Tells `on_progress` which caches are
-/// removed and which Storages remain.
+/// Removes a cluster and, if `within` is set, waits that long until it is gone. Reports to `on_progress` which caches
+/// are removed and which Storages remain.
 ///
 /// # Errors
 /// If an API call fails, or on timeout, in which case the removal continues.

@@ -41,6 +41,7 @@ pub struct Arguments {
     output: output::Form,
 }
 
+/// Runs all checks and prints the findings, the gravest first. Fails if any finding is an error.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let certificate = identities::own_certificate(kubeconfig.clone());
     let is_expired = certificate.as_ref().is_some_and(|finding| finding.severity == Severity::Error);
@@ -49,6 +50,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     examination.findings.extend(certificate);
     match &client {
         Ok(client) => examine(client, &arguments.cluster, &mut examination).await,
+        // The finding about the certificate already explains why the connection failed.
         Err(_) if is_expired => {}
         Err(error) => examination.unchecked(Severity::Error, "hubs", format!("{error:#}"), "see the hubs' logs"),
     }
@@ -76,6 +78,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     Ok(())
 }
 
+/// Collects the findings about the hubs and clusters. Unless `only` names some clusters, also checks grants, keys,
+/// Secrets and data.
 async fn examine(client: &Client, only: &[String], examination: &mut Examination) {
     let rights = "it needs the role fluvial:fleet-view";
     match hubs::details(client).await {

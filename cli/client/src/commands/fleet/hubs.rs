@@ -51,6 +51,7 @@ pub enum Command {
     },
 }
 
+/// Runs the command. The future is boxed so that it is compiled in this crate and not in the caller's.
 pub fn run(kubeconfig: Option<PathBuf>, command: Command) -> LocalBoxFuture<'static, Result<()>> {
     Box::pin(dispatch(kubeconfig, command))
 }

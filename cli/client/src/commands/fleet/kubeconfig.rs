@@ -56,6 +56,8 @@ pub fn with_server(text: &str, server: &str) -> Result<String> {
     output::yaml(&config)
 }
 
+/// Prints or copies the kubeconfig with the known hubs added. With `--set-server`, checks that hub and points the
+/// kubeconfig at it.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let path = client::kubeconfig(kubeconfig)?;
     let text = std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;

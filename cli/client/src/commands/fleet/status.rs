@@ -1,6 +1,7 @@
 //! `fluvial status`: the data and the fleet on one screen.
 //!
-//! Almost everything comes from SQL, so the output is bounded for any number of datasets and shows only what the user may list.
+//! Almost everything comes from SQL, so the output is bounded for any number of datasets and shows only what the user
+//! may list.
 
 mod overview;
 
@@ -132,6 +133,7 @@ pub struct Arguments {
     output: output::Form,
 }
 
+/// Gathers the sections of the status, and prints them as text, JSON or YAML.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let mut sections = Vec::new();
     let successes = match Box::pin(gather(kubeconfig, &arguments, &mut sections)).await {
@@ -239,6 +241,7 @@ async fn hub_list(client: &Client) -> Result<Value> {
     }
 }
 
+/// A row for each hub in `list` that is low on disk space.
 fn low_disks(list: &Value) -> Vec<Value> {
     let row = |hub: &Value| {
         let room: Room = serde_json::from_value(hub["machine"]["room"].clone()).ok()?;
@@ -274,6 +277,7 @@ async fn probe(kubeconfig: &Option<PathBuf>, address: &Value) -> &'static str {
     if matches!(ready, Ok(Ok(_))) { "Ready" } else { "NotReady" }
 }
 
+/// Waits until all hubs are ready and have a vote, and there are at least `count` of them.
 async fn wait_for_hubs(kubeconfig: &Option<PathBuf>, count: usize, timeout: Duration) -> Result<()> {
     let ended = wait::until(timeout, async |_| {
         let list = hub_list(&client::connect(kubeconfig.clone()).await?).await?;
@@ -289,6 +293,7 @@ async fn wait_for_hubs(kubeconfig: &Option<PathBuf>, count: usize, timeout: Dura
     ended.await?.map_err(|why| anyhow!("after {timeout:?}{why}"))
 }
 
+/// A row for each backup repository that is not ready. Empty if the user may not list them.
 async fn broken_repositories(client: &Client) -> Result<Vec<Value>> {
     let repositories = match objects::list::<BackupRepository>(client, "").await {
         Err(error) if client::is_forbidden(&error) => Vec::new(),

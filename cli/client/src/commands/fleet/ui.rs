@@ -28,6 +28,7 @@ pub struct Arguments {
     port: Option<u16>,
 }
 
+/// Serves the web page on a loopback port until it is interrupted, and prints a new sign-in link whenever one is used.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, Arguments { no_browser, port }: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let port = port.unwrap_or(0);
@@ -62,6 +63,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, Arguments { no_browser, por
     }
 }
 
+/// Opens `link` with `$BROWSER` or `xdg-open`, and waits for that program to exit.
 async fn open(link: &str) -> Result<()> {
     let program = std::env::var("BROWSER").ok().filter(|name| !name.is_empty());
     let program = program.as_deref().unwrap_or("xdg-open");

@@ -119,10 +119,10 @@ pub(crate) async fn apply(
     for (position, document) in found.iter().enumerate() {
         outcomes.push(dry_run_document(client, document, &found[..position], &found).await?);
     }
-    for (document, would) in found.iter().zip(outcomes) {
+    for (document, dry_run_outcome) in found.iter().zip(outcomes) {
         let shown = document.kind.object(&document.name);
         if dry_run {
-            report(&format!("{shown} {} (dry run)", would.as_str()))?;
+            report(&format!("{shown} {} (dry run)", dry_run_outcome.as_str()))?;
         } else {
             let done =
                 create_or_patch(client, document, &[]).await.with_context(|| format!("{}: {shown}", document.at))?;
@@ -132,6 +132,8 @@ pub(crate) async fn apply(
     Ok(())
 }
 
+/// Prepares a manifest for the hub: finds its kind, sets its namespace, drops the fields that the server manages, and
+/// records the last applied configuration.
 pub(crate) fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, loaded: Loaded) -> Result<Document<'a>> {
     let Loaded { at, mut body } = loaded;
     let text = |pointer: &str| body.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -293,13 +295,13 @@ fn plain_into_data(secret: &mut Value) {
 pub(crate) fn differences(before: &Value, live: &Value, desired: &Value, patch: &mut Map<String, Value>) {
     let Some(desired) = desired.as_object() else { return };
     for (key, value) in desired {
-        let held = live.get(key);
-        let was = before.get(key).unwrap_or(&Value::Null);
-        match (held, value) {
+        let live_value = live.get(key);
+        let before_value = before.get(key).unwrap_or(&Value::Null);
+        match (live_value, value) {
             (None, Value::Null) => {}
-            (Some(held @ Value::Object(_)), Value::Object(_)) => {
+            (Some(live_value @ Value::Object(_)), Value::Object(_)) => {
                 let mut inner = Map::new();
-                differences(was, held, value, &mut inner);
+                differences(before_value, live_value, value, &mut inner);
                 if !inner.is_empty() {
                     patch.insert(key.clone(), Value::Object(inner));
                 }
@@ -307,7 +309,7 @@ pub(crate) fn differences(before: &Value, live: &Value, desired: &Value, patch: 
             // The hub omits empty fields.
             (None, Value::Object(map)) if map.is_empty() => {}
             (None, Value::Array(items)) if items.is_empty() => {}
-            (Some(held), value) if held == value => {}
+            (Some(live_value), value) if live_value == value => {}
             _ => {
                 patch.insert(key.clone(), value.clone());
             }

@@ -50,6 +50,7 @@ pub struct Arguments {
     copies: CopyOptions,
 }
 
+/// Deletes the named object, or all objects of the manifests in reverse order. One failure does not stop the rest.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let found = if arguments.files.is_empty() { Vec::new() } else { apply::load(&arguments.files, "delete")? };
     let client = client::connect(kubeconfig).await?;
@@ -80,6 +81,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     Ok(())
 }
 
+/// Deletes one object after dealing with its copies, and prints the outcome.
 async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: &str, name: &str) -> Result<()> {
     let shown = kind.object(name);
     let path = kind.one(namespace, name)?;
@@ -141,6 +143,7 @@ pub(crate) async fn undo_if_unusable<R: Resource, T>(
     }
 }
 
+/// An object's finalizers, separated by commas.
 fn finalizers(object: &Value) -> String {
     let list = object.pointer("/metadata/finalizers").and_then(Value::as_array).into_iter().flatten();
     list.filter_map(Value::as_str).collect::<Vec<_>>().join(", ")

@@ -102,6 +102,7 @@ async fn columns(client: &Client, kind: &Kind, object: &Value) -> Result<Vec<Lin
     let mut lines: Vec<Line> = cells.iter().filter(|(_, cell)| !cell.is_empty()).map(fact).collect();
     for condition in object["status"]["conditions"].as_array().into_iter().flatten() {
         let message = output::cell(&condition["message"]);
+        // `Stalled` signals a problem when it is true, and the other conditions when they are false.
         let is_unmet = condition["status"] == if condition["type"] == "Stalled" { "True" } else { "False" };
         if is_unmet && condition["type"] != "Reconciling" && !lines.iter().any(|line| line.text.contains(&message)) {
             lines.push(Line { tone: Tone::Bad, ..Line::fact("Problem", &message) });
@@ -230,6 +231,7 @@ fn text(object: &Value) -> Result<String> {
     Ok(out)
 }
 
+/// Appends `value` as indented YAML below a heading, unless it is empty.
 fn section(out: &mut String, label: &str, value: &Value) -> Result<()> {
     let empty = match value {
         Value::Null => true,

@@ -40,6 +40,7 @@ pub struct Label {
     labels: Vec<(String, Value)>,
 }
 
+/// Parses `KEY=VALUE`, or `KEY-`, whose null value removes the label in a merge patch.
 fn label_change(text: &str) -> Result<(String, Value), String> {
     match (pair(text), text.strip_suffix('-')) {
         (Ok((key, value)), _) => Ok((key, json!(value))),
@@ -100,6 +101,8 @@ fn editable(mut object: Value) -> Value {
     object
 }
 
+/// Sends the differences between `original` and the edited `file`, and returns `edited` or `unchanged`. Fails if
+/// somebody else has changed an edited section meanwhile.
 async fn save(client: &Client, path: &str, original: &Value, file: &Path) -> Result<&'static str> {
     let mut changes = Map::new();
     match documents::load(file)?.as_slice() {

@@ -126,6 +126,7 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
     }
 }
 
+/// Fetches objects as a table, with the client's own columns if it has some for this kind.
 async fn fetch_table(client: &Client, kind: &Kind, which: ObjectFilter<'_>) -> Result<Value> {
     match columns::of(&kind.kind) {
         Some(convert) => fetch_visible(client, kind, which, JSON, convert).await,
@@ -152,6 +153,7 @@ fn cell(table: &Value, row: &Value, index: usize, wide: bool) -> String {
     }
 }
 
+/// The suffix ` in namespace NAME` for a message; empty if no single namespace applies.
 fn place(kind: &Kind, which: ObjectFilter<'_>) -> String {
     match which.namespace {
         Some(namespace) if kind.namespaced => format!(" in namespace {namespace}"),
@@ -159,6 +161,7 @@ fn place(kind: &Kind, which: ObjectFilter<'_>) -> String {
     }
 }
 
+/// Calls `edit` on each item of a list.
 fn each(list: &mut Value, mut edit: impl FnMut(&mut Value)) {
     for item in list.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
         edit(item);
@@ -169,6 +172,7 @@ fn rows(table: &Value) -> impl Iterator<Item = &Value> {
     table.get("rows").and_then(Value::as_array).into_iter().flatten()
 }
 
+/// A metadata field of the object in a table row; empty if it is missing.
 fn meta<'a>(row: &'a Value, field: &str) -> &'a str {
     row.pointer("/object/metadata").and_then(|meta| meta.get(field)).and_then(Value::as_str).unwrap_or_default()
 }
@@ -242,8 +246,8 @@ async fn fetch_as(
             continue;
         }
         let more = page.get_mut(field).map(Value::take);
-        if let (Some(Value::Array(held)), Some(Value::Array(more))) = (all.get_mut(field), more) {
-            held.extend(more);
+        if let (Some(Value::Array(merged)), Some(Value::Array(more))) = (all.get_mut(field), more) {
+            merged.extend(more);
         }
         // Take over the page's metadata, which has the token of the next page if there is one.
         if let (Some(fields), Some(metadata)) = (all.as_object_mut(), page.get_mut("metadata")) {

@@ -21,12 +21,14 @@ struct Impact {
     command: String,
 }
 
+/// Asks the hub, for each namespace, which work depends on `grant`. `stale` allows an answer without a quorum.
 async fn ask(client: &Client, grant: &str, stale: bool) -> Result<Vec<Impact>> {
     let path = format!("{}/impact?stale={stale}", objects::path(&AccessGrant::INFO, "", Some(grant)));
     serde_json::from_value(client::get(client, &path, JSON).await?["items"].take())
         .context("reading the hub's response")
 }
 
+/// Prints the work that would stop without `grant`, and the commands that would let it go on.
 pub(crate) async fn print(client: &Client, grant: &str) -> Result<()> {
     let impacts = ask(client, grant, false).await?;
     let mut lines = Vec::new();

@@ -54,6 +54,7 @@ pub struct Arguments {
     consistency: Consistency,
 }
 
+/// Reads an SQL statement without its byte order mark. Fails if it exceeds the hub's limit.
 fn read_statement(input: impl Read) -> Result<String> {
     let text = std::io::read_to_string(input.take(MAX_STATEMENT_BYTES as u64 + 1))?;
     if text.len() > MAX_STATEMENT_BYTES {
@@ -83,6 +84,7 @@ impl Arguments {
     }
 }
 
+/// Runs the statement, or lists the schema, and prints the result in the chosen format.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let terminal = stdout().is_terminal();
     let form = arguments.output.unwrap_or(if terminal { Form::Table } else { Form::Json });
@@ -137,14 +139,19 @@ pub(crate) fn table(answer: &Value) -> String {
     let rows: Vec<&[Value]> =
         list("rows").iter().map(|row| row.as_array().map(Vec::as_slice).unwrap_or_default()).collect();
     // Computed columns have no declared type, so infer it from the values.
-    let number = |index: usize| {
+    let is_numeric = |index: usize| {
         let mut cells = rows.iter().filter_map(|row| row.get(index)).filter(|cell| !cell.is_null()).peekable();
         cells.peek().is_some() && cells.all(Value::is_number)
     };
-    let right: Vec<usize> = (0..columns.len()).filter(|index| number(*index)).collect();
-    output::full_table(&headings, rows.iter().map(|row| row.iter().map(output::cell).collect()).collect(), &right)
+    let right_aligned: Vec<usize> = (0..columns.len()).filter(|index| is_numeric(*index)).collect();
+    output::full_table(
+        &headings,
+        rows.iter().map(|row| row.iter().map(output::cell).collect()).collect(),
+        &right_aligned,
+    )
 }
 
+/// Prints the catalog's tables and columns.
 async fn schema(client: &Client, form: Form) -> Result<()> {
     let schema = client::get(client, SCHEMA, JSON).await?;
     let rows = columns(&schema);
@@ -169,13 +176,13 @@ fn columns(schema: &Value) -> Vec<Vec<String>> {
     let list = |value: &Value, field: &str| value.get(field).and_then(Value::as_array).cloned().unwrap_or_default();
     let text = |value: &Value, field: &str| value.get(field).map(output::cell).unwrap_or_default();
     let tables = list(schema, "tables");
-    let of = |table: &Value| -> Vec<Vec<String>> {
+    let rows_of = |table: &Value| -> Vec<Vec<String>> {
         let row = |column: &Value| {
             vec![text(table, "name"), text(column, "name"), text(column, "type"), text(column, "description")]
         };
         list(table, "columns").iter().map(row).collect()
     };
-    tables.iter().flat_map(of).collect()
+    tables.iter().flat_map(rows_of).collect()
 }
 
 #[cfg(test)]

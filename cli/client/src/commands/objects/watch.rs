@@ -97,6 +97,8 @@ fn key(object: &Value) -> (String, String) {
 }
 
 impl Watch<'_> {
+    /// Prints the current objects and then every change, and reconnects after transient failures. Returns only on a
+    /// lasting error.
     async fn follow(&mut self) -> Result<()> {
         self.list().await?;
         let mut backoff = Backoff::new(PAUSES.0, PAUSES.1);
@@ -112,6 +114,7 @@ impl Watch<'_> {
                 // The hub ends each watch after half an hour. The next watch resumes from the last version.
                 Ok(()) => {}
                 Err(error) => match error.downcast_ref::<Failure>() {
+                    // 410 means that the version was compacted, so the next round relists.
                     Some(failure) if failure.code() == Some(410) => self.version.clear(),
                     Some(failure) if failure.is_transient() => {}
                     Some(Failure::Answer { .. }) => {}
@@ -150,6 +153,7 @@ impl Watch<'_> {
         Ok(())
     }
 
+    /// Runs one watch request from the last resource version, and handles its events until the hub ends it.
     async fn stream(&mut self) -> Result<()> {
         let path = self.kind.collection(self.which.namespace)?;
         let mut query =
@@ -160,21 +164,22 @@ impl Watch<'_> {
         let call = Call { method: Method::GET, path: &path, content: None, accept: JSON };
         let mut body = client::open(self.client, call).await?.into_body();
         let broken = |source| Failure::Answer { path: path.clone(), source };
-        let mut held: Vec<u8> = Vec::new();
+        let mut buffer: Vec<u8> = Vec::new();
         loop {
             let frame = tokio::time::timeout(IDLE_TIMEOUT, body.frame()).await.map_err(|_| Failure::Silent)?;
             let Some(frame) = frame else { return Ok(()) };
             let frame = frame.map_err(|error| broken(error.into()))?;
             let Ok(data) = frame.into_data() else { continue };
-            held.extend_from_slice(&data);
-            while let Some(end) = held.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = held.drain(..=end).collect();
+            buffer.extend_from_slice(&data);
+            while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = buffer.drain(..=end).collect();
                 let event = serde_json::from_slice(&line).map_err(|error| broken(error.into()))?;
                 self.event(event)?;
             }
         }
     }
 
+    /// Handles one watch event: records its resource version, and prints it unless it is a bookmark.
     fn event(&mut self, mut event: Value) -> Result<()> {
         let object = event.get_mut("object").map(Value::take).unwrap_or_default();
         let kind = event.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -186,6 +191,7 @@ impl Watch<'_> {
         if kind == "BOOKMARK" { Ok(()) } else { self.show(&kind, object) }
     }
 
+    /// Prints an event of the type `what`, and remembers the object for comparison after a relist.
     fn show(&mut self, what: &str, mut object: Value) -> Result<()> {
         if self.kind.is_secret() {
             output::hide_secrets(&mut object);

@@ -130,6 +130,7 @@ struct FlowFile {
     others: Vec<Loaded>,
 }
 
+/// Reads a manifest file, which must contain exactly one `DataFlow`.
 fn read(file: &std::path::Path) -> Result<FlowFile> {
     let (flows, others): (Vec<_>, Vec<_>) =
         documents::load(file)?.into_iter().partition(|object| object.body["kind"] == DataFlow::INFO.kind);
@@ -156,6 +157,7 @@ async fn find(client: &Client, namespace: &str, name: &str) -> Result<DataFlow> 
     objects::decode(&fetch(client, namespace, name).await?)
 }
 
+/// Prints a table of a flow's steps, followed by its phase and message.
 async fn show(client: &Client, namespace: &str, name: &str, form: output::Form) -> Result<()> {
     let flow = fetch(client, namespace, name).await?;
     if form != output::Form::Table {

@@ -55,6 +55,7 @@ pub struct Arguments {
     start: operation::StartArgs,
 }
 
+/// Creates a `DataLoad`, and shows its plan or waits for it if requested.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
@@ -78,7 +79,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     operation::report_created(&client, named, &created, &arguments.start).await
 }
 
-/// Creates a Placement if nothing caches the wanted version in the wanted cluster, since the load would otherwise wait for one.
+/// Creates a Placement if nothing caches the wanted version in the wanted cluster, since the load would otherwise wait
+/// for one.
 async fn ensure_cache(client: &Client, load: &DataLoad) -> Result<()> {
     let namespace = &load.metadata.namespace;
     let spec = &load.spec;
@@ -155,6 +157,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataLoad> {
     Ok(operation)
 }
 
+/// Prints what a load would fetch in each cluster. Fails if the dry run did not complete.
 fn show_plan(status: &DataLoadStatus, form: output::Form) -> Result<()> {
     if status.operation.phase != OperationPhase::Complete {
         bail!("the dataset cannot be loaded: {}: {}", status.operation.reason, status.operation.message);

@@ -96,6 +96,8 @@ fn owner(text: &str) -> Result<Owner, String> {
     Ok(Owner { uid, gid: gid.ok_or_else(|| format!("this machine has no group {group:?}"))? })
 }
 
+/// Creates a `DatasetMount` and waits until it is mounted. Without `--detach`, then stays in the foreground and
+/// unmounts on a signal.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result<()> {
     // Catch signals from the start, so that an interrupt cannot end the process and leave a DatasetMount behind.
     let mut stop = std::pin::pin!(shutdown_signal()?);
@@ -204,6 +206,8 @@ fn report_mounted(
     Ok(())
 }
 
+/// Deletes the `DatasetMount` with the given name or directory, and waits until it is unmounted and its writes are in a
+/// version.
 pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
@@ -287,7 +291,7 @@ fn name_of(spec: &DatasetMountSpec) -> String {
 }
 
 /// Finds mounts by name or directory, for a user who may not list DatasetMounts. For a directory, the kernel's mount
-/// table gives the dataset, from which the mount's name is derived.
+/// table names the dataset, from which the mount's name is derived.
 async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Path) -> Result<Vec<DatasetMount>> {
     let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
     let line = mounted_at(&resolved).context("reading the mount table")?.filter(is_ours);
@@ -405,11 +409,13 @@ async fn best_cluster(client: &Client, namespace: &str, dataset: &str, mut names
     }
 }
 
+/// Creates the `DatasetMount`. An existing one with the same spec counts as success.
 async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMountSpec) -> Result<()> {
-    if let Some(known) = objects::get::<DatasetMount>(client, namespace, name).await? {
-        let shared = known.metadata.annotations.contains_key("fluvial.io/mounted-by");
+    if let Some(existing) = objects::get::<DatasetMount>(client, namespace, name).await? {
+        // This annotation marks the mount of a guest, who may only mount a shared dataset read-only.
+        let shared = existing.metadata.annotations.contains_key("fluvial.io/mounted-by");
         let spec = DatasetMountSpec { read_only: spec.read_only || shared, ..spec.clone() };
-        if known.spec == spec && known.metadata.deletion_timestamp.is_none() {
+        if existing.spec == spec && existing.metadata.deletion_timestamp.is_none() {
             return Ok(());
         }
         bail!("DatasetMount {name} already exists for another mount: delete it with `fluvial unmount {name}`");
@@ -462,6 +468,7 @@ async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Dura
     if last.is_empty() { waited } else { waited.with_context(|| format!("mounting: {last}")) }
 }
 
+/// Whether an entry of the mount table is a Fluvial mount or its placeholder.
 fn is_ours(line: &MountLine) -> bool {
     line.fs_type == FS_TYPE || is_placeholder(line)
 }

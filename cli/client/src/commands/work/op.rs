@@ -172,6 +172,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<report::Reporter>> {
     let info = operation::find(client, namespace, name).await?;
     let mut object = client::get(client, &operation::path(info, namespace, name)?, JSON).await?;
+    // A schedule stands for its run that ended last.
     if !object["status"]["runs"].is_null() {
         let all = client::get(client, &objects::path(info, namespace, None), JSON).await?;
         let is_run = |run: &&Value| run["metadata"]["ownerReferences"][0]["uid"] == object["metadata"]["uid"];
@@ -182,11 +183,10 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<r
     }
     let name = object["metadata"]["name"].as_str().unwrap_or(name);
     let steps = |part: &str| object[part]["steps"].as_array().into_iter().flatten();
+    // The kind and the name of the operation for each step of a flow that has started.
     let started = steps("status").filter_map(|step| {
-        Some((
-            steps("spec").find(|declared| declared["name"] == step["name"])?["kind"].as_str()?,
-            step["operation"].as_str()?,
-        ))
+        let declared = steps("spec").find(|declared| declared["name"] == step["name"])?;
+        Some((declared["kind"].as_str()?, step["operation"].as_str()?))
     });
     let path = |(kind, name)| {
         let info =
@@ -210,7 +210,7 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<r
     Ok(reporters)
 }
 
-/// Sets a boolean field in an operation's spec, and returns the operation's kind.
+/// Sets a boolean field in an operation's spec, and returns the updated operation.
 async fn change(client: &Client, namespace: &str, name: &str, field: &str, requested: bool) -> Result<Value> {
     let patch = json!({ "spec": { field: requested } });
     let info = operation::find(client, namespace, name).await?;

@@ -100,6 +100,7 @@ pub struct Create {
     print: output::CreateOutput,
 }
 
+/// Parses a date, a timestamp or a duration from now. Refuses a time that has passed.
 fn future_time(text: &str) -> Result<Timestamp, String> {
     let now = Timestamp::now();
     // A duration needs a unit here, because a bare number could be meant as a year.
@@ -113,6 +114,7 @@ fn future_time(text: &str) -> Result<Timestamp, String> {
     }
 }
 
+/// Checks and creates a Placement. With `--wait`, waits until its caches are filled and prints them.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let Command::Create(arguments) = command;
     let client = client::connect(kubeconfig).await?;
@@ -178,9 +180,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 fn print_filled(spec: &PlacementSpec, status: &PlacementStatus, locations: Vec<CacheLocation>) -> Result<()> {
     // If the user named the clusters, only the reasons why one of them was left out are worth showing.
     let is_choice = spec.clusters.names.is_empty() || spec.clusters.count.is_some() || output::is_verbose();
-    let is_news =
+    let is_worth_showing =
         |cluster: &String| is_choice || (spec.clusters.names.contains(cluster) && !status.clusters.contains(cluster));
-    for (cluster, reason) in status.reasons.iter().filter(|(cluster, _)| is_news(cluster)) {
+    for (cluster, reason) in status.reasons.iter().filter(|(cluster, _)| is_worth_showing(cluster)) {
         output::print(&format!("  {cluster}: {reason}"))?;
     }
     for location in locations {

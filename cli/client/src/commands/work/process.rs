@@ -74,6 +74,7 @@ pub struct Arguments {
     start: operation::StartArgs,
 }
 
+/// Creates a `DataProcess`, and shows its plan or waits for it if requested.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
@@ -203,8 +204,8 @@ pub(crate) async fn logs(client: &Client, namespace: &str, name: &str, follow: b
     crate::commands::common::logs::print(client, &operation::path(info, namespace, name)?, follow).await
 }
 
-/// Waits while a process is queued, and prints the reason. Returns at once for a process that will never begin, such as
-/// a schedule; the hub then refuses the log and says why.
+/// Waits while a process is queued, and prints the reason. Returns immediately for a process that will never begin,
+/// such as a schedule; the hub then refuses the log and says why.
 async fn until_begun(client: &Client, namespace: &str, name: &str) -> Result<()> {
     let mut reason = WaitReason::new();
     let has_begun = |process: Option<DataProcess>| {

@@ -55,6 +55,7 @@ struct Wanted {
     storage_paths: Vec<GrantedPath>,
 }
 
+/// Objects of one kind, chosen by name or by label.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Choice {
     names: Vec<String>,
@@ -62,6 +63,7 @@ struct Choice {
 }
 
 impl Choice {
+    /// Adds an argument, which is either a label selector or a comma-separated list of names.
     fn add(&mut self, text: &str) -> Result<()> {
         if text.contains(['=', '(']) {
             self.selectors.push(LabelSelector::parse(text).map_err(|why| anyhow!(why))?);
@@ -79,13 +81,19 @@ impl Choice {
         }
     }
 
+    /// Removes this choice from a grant's `names` and `selector`, and returns the part that the grant did not have.
     fn remove_from(&self, names: &mut Vec<String>, selector: &mut Option<LabelSelector>) -> Self {
-        let mut held = Vec::from_iter(selector.take());
-        let rest = Self { names: remove_all(&self.names, names), selectors: remove_all(&self.selectors, &mut held) };
-        *selector = held.pop();
+        let mut granted_selectors = Vec::from_iter(selector.take());
+        let rest = Self {
+            names: remove_all(&self.names, names),
+            selectors: remove_all(&self.selectors, &mut granted_selectors),
+        };
+        *selector = granted_selectors.pop();
         rest
     }
 
+    /// Moves this choice into a grant's `names` and `selector`. A grant has only one selector, so any different ones
+    /// stay in `self`.
     fn move_to(&mut self, names: &mut Vec<String>, selector: &mut Option<LabelSelector>) {
         move_new(&mut self.names, names);
         self.selectors.retain(|wanted| *selector.get_or_insert_with(|| wanted.clone()) != *wanted);
@@ -99,6 +107,7 @@ fn remove_all<T: PartialEq + Clone>(unwanted: &[T], from: &mut Vec<T>) -> Vec<T>
     rest
 }
 
+/// Empties `from` into `to`, skipping the items that `to` already has.
 fn move_new<T: PartialEq>(from: &mut Vec<T>, to: &mut Vec<T>) {
     for item in from.drain(..) {
         if !to.contains(&item) {
@@ -108,6 +117,7 @@ fn move_new<T: PartialEq>(from: &mut Vec<T>, to: &mut Vec<T>) {
 }
 
 impl Wanted {
+    /// The places that the arguments name, including the cluster of each folder and the Storage of each path.
     fn parse(arguments: &Arguments) -> Result<Self> {
         let mut wanted = Self::default();
         arguments.cluster.iter().try_for_each(|text| wanted.clusters.add(text))?;
@@ -166,6 +176,8 @@ impl Wanted {
     }
 }
 
+/// Adds the places to the namespace's own grants, creating further grants for selectors that do not fit. With `--undo`,
+/// removes the places instead.
 pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let mut wanted = Wanted::parse(&arguments)?;
     let namespace = &arguments.namespace;
@@ -188,11 +200,12 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let mut conflicts = 0;
     while wanted != Wanted::default() {
         let name = if number == 1 { namespace.clone() } else { format!("{namespace}.{number}") };
-        let held = objects::get::<AccessGrant>(&client, "", &name).await?;
-        let mut grant = held.clone().unwrap_or_else(|| AccessGrant::new("", &name, own.clone()));
+        let stored = objects::get::<AccessGrant>(&client, "", &name).await?;
+        let mut grant = stored.clone().unwrap_or_else(|| AccessGrant::new("", &name, own.clone()));
+        // Skip a grant that may apply to other namespaces too.
         if name != OPEN && grant.spec.namespaces == own.namespaces && grant.spec.namespace_selector.is_none() {
             let rest = wanted.clone().add_to(&mut grant.spec);
-            match store(&client, &grant, held.as_ref()).await {
+            match store(&client, &grant, stored.as_ref()).await {
                 Err(error)
                     if conflicts < MAX_CONFLICTS && error.downcast_ref().and_then(Failure::code) == Some(409) =>
                 {
@@ -215,21 +228,21 @@ async fn take_back(client: &Client, own: &AccessGrantSpec, unwanted: &Wanted) ->
     let is_own =
         |grant: &&AccessGrant| grant.spec.namespaces == own.namespaces && grant.spec.namespace_selector.is_none();
     let mut changed = Vec::new();
-    let mut rest = unwanted.clone();
-    for held in grants.iter().filter(is_own) {
-        let mut grant = held.clone();
-        rest = rest.remove_from(&mut held.spec.clone());
+    let mut not_granted = unwanted.clone();
+    for stored in grants.iter().filter(is_own) {
+        let mut grant = stored.clone();
+        not_granted = not_granted.remove_from(&mut stored.spec.clone());
         unwanted.remove_from(&mut grant.spec);
-        if grant.spec != held.spec {
-            changed.push((grant, held));
+        if grant.spec != stored.spec {
+            changed.push((grant, stored));
         }
     }
     ensure!(
-        rest == Wanted::default(),
+        not_granted == Wanted::default(),
         "the namespace's own grants do not have all of these places, so none is taken back: see `fluvial get accessgrants`"
     );
-    for (grant, held) in changed {
-        let outcome = store(client, &grant, Some(held)).await?;
+    for (grant, stored) in changed {
+        let outcome = store(client, &grant, Some(stored)).await?;
         output::print(&format!("accessgrant.fluvial.io/{} {outcome}", grant.metadata.name))?;
     }
     let is_shared = |grant: &&AccessGrant| {
@@ -242,9 +255,9 @@ async fn take_back(client: &Client, own: &AccessGrantSpec, unwanted: &Wanted) ->
 }
 
 /// Creates or updates a grant, and returns `created`, `configured` or `unchanged`.
-async fn store(client: &Client, grant: &AccessGrant, held: Option<&AccessGrant>) -> Result<&'static str> {
-    let (method, name, outcome) = match held {
-        Some(held) if held.spec == grant.spec => return Ok("unchanged"),
+async fn store(client: &Client, grant: &AccessGrant, stored: Option<&AccessGrant>) -> Result<&'static str> {
+    let (method, name, outcome) = match stored {
+        Some(stored) if stored.spec == grant.spec => return Ok("unchanged"),
         Some(_) => (Method::PUT, Some(grant.metadata.name.as_str()), "configured"),
         None => (Method::POST, None, "created"),
     };

@@ -21,6 +21,7 @@ const NAMED: usize = 10;
 /// The clusters of each Placement, by `NAMESPACE/NAME`.
 type Choices = BTreeMap<String, Vec<String>>;
 
+/// Drains the cluster at the API path `path`, and warns of the Placements that find no replacement for it.
 pub(super) async fn run(client: &Client, name: &str, path: &str) -> Result<()> {
     let before = choices(client).await;
     client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &json!({ "spec": { "drain": true } })))).await?;
@@ -35,6 +36,7 @@ pub(super) async fn run(client: &Client, name: &str, path: &str) -> Result<()> {
     Ok(())
 }
 
+/// The clusters that each Placement with datasets has currently chosen.
 async fn choices(client: &Client) -> Result<Choices> {
     let sql = "select namespace || '/' || name as placement, clusters from placements where datasets > 0";
     let rows: Vec<Value> = serde_json::from_slice(&query::ask(client, sql, query::Form::Json, "linearizable").await?)?;
@@ -42,6 +44,7 @@ async fn choices(client: &Client) -> Result<Choices> {
     Ok(rows.iter().map(|row| (output::cell(&row["placement"]), clusters(row))).collect())
 }
 
+/// Waits briefly until no Placement chooses the drained cluster `name`, and returns the warnings about the change.
 async fn outcome(client: &Client, name: &str, before: Result<Choices>) -> Result<Vec<String>> {
     let before = before?;
     let mut after = None;

@@ -32,6 +32,8 @@ const TABLES: [(&str, &str); 11] = [
 /// The columns that are left out, because users write free text into them.
 const LEFT_OUT: [&str; 2] = ["annotations", "description"];
 
+/// Writes the support archive: the findings and, if a hub answers, its metrics and tables. What cannot be fetched is
+/// named in `left-out.txt`.
 pub(super) async fn write(client: Option<&Client>, examination: &Examination, file: &Path) -> Result<()> {
     let pretty = |value: &Value| format!("{value:#}\n").into_bytes();
     let version = env!("CARGO_PKG_VERSION");
@@ -75,6 +77,7 @@ pub(super) async fn write(client: Option<&Client>, examination: &Examination, fi
     pack().with_context(|| format!("writing {}", file.display()))
 }
 
+/// The first rows of an SQL table, without the columns that hold free text.
 async fn rows(client: &Client, table: &str, order: &str) -> Result<Vec<Value>> {
     let sql = format!("select * from {table} order by {order} limit {MAX_ROWS}");
     let answer = query::ask(client, &sql, query::Form::Json, "stale").await?;

@@ -13,6 +13,7 @@ use crate::output::cell;
 /// Stale reads, so that a hub without a majority can answer too.
 const CONSISTENCY: &str = "stale";
 
+/// The findings about risks to the data, and about the age of the last backup, check and hub snapshot.
 pub(super) async fn findings(client: &Client, sees_hubs: bool) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for risk in risks::lists() {
@@ -24,6 +25,7 @@ pub(super) async fn findings(client: &Client, sees_hubs: bool) -> Result<Vec<Fin
     Ok(findings)
 }
 
+/// One warning for each row of a risk's query, and one more if the list was cut short.
 fn of_list(risk: &Risk, rows: &[Value]) -> Vec<Finding> {
     let finding =
         |subject, problem, advice| Finding { severity: Severity::Warning, subject, check: risk.key, problem, advice };

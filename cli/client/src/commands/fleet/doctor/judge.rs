@@ -36,6 +36,7 @@ impl Examination {
         self.findings.push(Finding { severity, subject, check, problem, advice });
     }
 
+    /// Adds a finding that `subject` could not be checked.
     pub(super) fn unchecked(&mut self, severity: Severity, subject: &str, why: String, advice: &str) {
         self.add(severity, subject, "reachability", why, advice);
     }
@@ -91,6 +92,8 @@ impl Examination {
         self.answers.insert("hubs".to_owned(), list);
     }
 
+    /// Adds the findings about a cluster's agent and nodes from its `health`, or the reason why they could not be
+    /// checked.
     pub(super) fn cluster(&mut self, name: &str, state: &str, health: Value) {
         let subject = format!("cluster {name}");
         match (Machine::deserialize(&health["machine"]), state) {

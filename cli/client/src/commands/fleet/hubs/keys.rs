@@ -47,10 +47,12 @@ enum Until {
     Over,
 }
 
+/// Fetches the rotation state of all shared keys.
 async fn state(client: &Client) -> Result<Value> {
     Ok(client::get(client, &format!("{HUBS}/keys"), JSON).await?)
 }
 
+/// Prints the state of each shared key, and what its rotation is waiting for.
 pub(super) async fn list(client: &Client, form: output::Form) -> Result<()> {
     let keys = state(client).await?;
     if form != output::Form::Table {
@@ -60,10 +62,10 @@ pub(super) async fn list(client: &Client, form: output::Form) -> Result<()> {
     let mut rows = Vec::new();
     let mut waiting = Vec::new();
     for key in SharedKey::ALL {
-        let of = |field: &str| keys.get(key.as_str()).and_then(|state| state.get(field));
-        let cell = |field: &&str| of(field).map(|value| short(&output::cell(value))).unwrap_or_default();
+        let state_field = |field: &str| keys.get(key.as_str()).and_then(|state| state.get(field));
+        let cell = |field: &&str| state_field(field).map(|value| short(&output::cell(value))).unwrap_or_default();
         rows.push(std::iter::once(key.as_str().to_owned()).chain(fields.iter().map(cell)).collect());
-        let reasons = of("waitingFor").and_then(Value::as_array).into_iter().flatten();
+        let reasons = state_field("waitingFor").and_then(Value::as_array).into_iter().flatten();
         waiting.extend(reasons.map(|reason| format!("{}: {}", key.as_str(), output::cell(reason))));
     }
     let head = ["key", "phase", "in use", "former", "next", "settles at"].map(str::to_uppercase);
@@ -78,6 +80,7 @@ fn short(text: &str) -> String {
     if is_id { text.chars().take(DIGITS).collect() } else { text.to_owned() }
 }
 
+/// Starts, finishes or undoes the rotation of a key, and waits until that has taken effect.
 pub(super) async fn rotate(client: &Client, arguments: &Rotate) -> Result<()> {
     let Rotate { key, finish, now, undo, timeout } = *arguments;
     let name = key.as_str();
@@ -101,10 +104,12 @@ pub(super) async fn rotate(client: &Client, arguments: &Rotate) -> Result<()> {
     })
 }
 
+/// The shortened id of the key that is in use.
 fn in_use(state: &Value) -> String {
     state.get("inUse").map(|id| short(&output::cell(id))).unwrap_or_default()
 }
 
+/// Whether no rotation of the key is under way.
 fn is_over(state: &Value) -> bool {
     state.get("phase").and_then(Value::as_str) == Some("Steady")
 }

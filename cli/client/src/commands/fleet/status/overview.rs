@@ -26,6 +26,8 @@ pub(super) struct Section {
     pub advice: String,
 }
 
+/// Formats the status: the tables that are worth showing, then a few closing sentences. Without `-v`, healthy parts of
+/// the fleet get no table.
 pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
     let rows = |key: &str| sections.iter().find(|section| section.key == key).map_or(&[][..], |section| &section.rows);
     let is_shown = |section: &&Section| match section.key {
@@ -42,6 +44,7 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
         "storages" => false,
         _ => true,
     };
+    // The order is: 0 data, 1 work, 2 problems (every section that is in no list), 3 the fleet.
     let rank = |section: &&Section| {
         [&DATA[..], &WORK, &[], &FLEET].iter().position(|keys| keys.contains(&section.key)).unwrap_or(2)
     };
@@ -49,6 +52,7 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
         sections.iter().filter(|section| !section.rows.is_empty()).filter(is_shown).collect();
     shown.sort_by_key(rank);
     let is_running = !rows("running").is_empty();
+    // Without `-v`, a section about the fleet is shown only if something in it is wrong.
     let has_problems = shown.iter().any(|section| rank(section) == 2 || (rank(section) == 3 && !output::is_verbose()));
     let mut closing = Vec::new();
     if DATA.iter().all(|key| rows(key).is_empty()) && rows("unlisted").is_empty() {
@@ -68,6 +72,7 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
     shown.into_iter().map(table).collect::<String>() + &closing.join("\n")
 }
 
+/// A sentence such as `Last backup: …`. If there never was one, it is shown only with `-v`.
 fn last_success(LastSuccess { what, time, .. }: &LastSuccess) -> Option<String> {
     let when = time.map(when).or_else(|| output::is_verbose().then(|| "none".to_owned()))?;
     Some(format!("Last {what}: {when}."))

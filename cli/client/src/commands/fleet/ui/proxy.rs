@@ -40,6 +40,8 @@ pub(super) fn router(client: Client, code: watch::Sender<String>) -> Router {
     Router::new().fallback(answer).with_state(Arc::new(Proxy { client, code, token: random_secret() }))
 }
 
+/// Handles every request: signing in and the page's own files need no session token, and all else is forwarded only
+/// with one.
 async fn answer(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
     let (request, body) = request.into_parts();
     if !is_from_the_page(&request.headers) {
@@ -65,6 +67,7 @@ async fn answer(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
 }
 
 impl Proxy {
+    /// Exchanges the current sign-in code for the session token, and replaces the code so that it works only once.
     fn sign_in(&self, offered: &[u8]) -> Response {
         let is_valid = self.code.send_if_modified(|code| {
             let is_valid = bool::from(code.as_bytes().ct_eq(offered));
@@ -85,6 +88,7 @@ impl Proxy {
         offered.is_some_and(|offered| offered.ct_eq(self.token.as_bytes()).into())
     }
 
+    /// Sends a browser's request to the hub with the user's credentials, and streams the response back.
     async fn forward(&self, parts: &Parts, body: Vec<u8>) -> Response {
         let mut request = http::Request::new(kube::client::Body::from(body));
         *request.method_mut() = parts.method.clone();
@@ -126,6 +130,7 @@ fn is_page_file(path: &str) -> bool {
     path.strip_prefix("/ui/").is_some_and(is_plain)
 }
 
+/// An error response in the form of a Kubernetes `Status`.
 fn failure(code: StatusCode, message: &str) -> Response {
     let status = json!({ "kind": "Status", "status": "Failure", "code": code.as_u16(), "message": message });
     (code, Json(status)).into_response()

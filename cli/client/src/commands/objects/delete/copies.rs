@@ -233,6 +233,7 @@ impl Removal<'_> {
         Ok(())
     }
 
+    /// Requests one stage of the removal for a dataset, and records which copies the hub agrees to remove.
     async fn request(&mut self, (namespace, name): (&str, &str), stage: Stage) -> Result<()> {
         let option = match stage {
             Stage::DryRun => Some(("dryRun", "All")),

@@ -62,6 +62,7 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> V
     lines
 }
 
+/// The dataset's size and version, and when its sources were last listed.
 fn contents(status: &DatasetStatus) -> String {
     if status.root.is_none() {
         return "not listed yet".to_owned();
@@ -72,6 +73,7 @@ fn contents(status: &DatasetStatus) -> String {
     format!("{files}, {}, version {}{held}{listed}", output::bytes(status.total_bytes), status.version)
 }
 
+/// The line for one copy: its URI, its state, and when it was synced.
 fn copy(dataset: &Dataset, status: &DatasetStatus, dataset_copy: &DatasetCopy) -> Line {
     if dataset.has_source_in(dataset_copy) {
         return Line::fact("Copy", &format!("{} has become the source", dataset_copy.uri));
@@ -86,10 +88,12 @@ fn copy(dataset: &Dataset, status: &DatasetStatus, dataset_copy: &DatasetCopy) -
     Line { tone: if is_current { Tone::Good } else { Tone::Warning }, ..line }
 }
 
+/// Whether the copy has the current version, and its last comparison has not found it out of date.
 fn is_current(status: &DatasetStatus, copy: &DatasetCopy) -> bool {
     status.has_current(copy) && copy.account.as_ref().is_none_or(|account| !account.is_outdated)
 }
 
+/// Whether the last comparison of the copy with its source, if there was one, found no differences.
 fn is_exact(copy: &DatasetCopy) -> bool {
     copy.account.as_ref().is_none_or(|account| account.counts.is_equal())
 }

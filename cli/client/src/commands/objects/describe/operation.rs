@@ -11,6 +11,7 @@ use crate::commands::common::outcome::{Outcome, route, work_of};
 use crate::objects;
 use crate::output::{self, Line, Tone};
 
+/// Summarises an operation of any kind. Suggested commands name its namespace unless that is `usual_namespace`.
 pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Line>> {
     let stored = &operation["status"];
     let status: OperationStatus =
@@ -52,6 +53,8 @@ pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Li
     Ok(lines)
 }
 
+/// The operation's phase, with its progress or the time at which it ended. `stored` is the raw status, whose phase may
+/// be unknown to this release.
 fn state(stored: &Value, status: &OperationStatus, is_success: bool) -> String {
     let progress = &status.progress;
     let phase = stored["phase"].as_str().unwrap_or(status.phase.as_str());

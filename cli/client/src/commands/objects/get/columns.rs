@@ -40,6 +40,7 @@ pub(super) fn of(kind: &str) -> Option<Convert> {
     }
 }
 
+/// Converts an object or a list of objects to a table in the hub's format. `row` supplies the cells of each.
 fn table<R: Resource>(found: &Value, row: fn(&R) -> Row) -> Result<Value> {
     let mut columns = Vec::new();
     let mut rows = Vec::new();
@@ -59,6 +60,7 @@ fn table<R: Resource>(found: &Value, row: fn(&R) -> Row) -> Result<Value> {
     Ok(json!({ "metadata": found["metadata"], "columnDefinitions": columns, "rows": rows }))
 }
 
+/// A column definition in the format of the hub's tables.
 fn definition(name: &str, style: Style) -> Value {
     let kind = if matches!(style, Style::Count | Style::Bytes) { "integer" } else { "string" };
     let description = (style == Style::Bytes).then_some("bytes");
@@ -73,6 +75,7 @@ fn unmet(conditions: &[Condition], kind: &str) -> Option<String> {
         .map(|condition| condition.message.clone())
 }
 
+/// A dataset's cells, and its most important problem as the reason.
 fn dataset(dataset: &Dataset) -> Row {
     let unknown = DatasetStatus::default();
     let redundancy = dataset.redundancy();
@@ -85,6 +88,7 @@ fn dataset(dataset: &Dataset) -> Row {
         DatasetPhase::DataMigrating => "Copying",
         DatasetPhase::NotBound | DatasetPhase::Pending => "Pending",
     };
+    // Before the first scan, a zero means that the number is unknown.
     let known = |number: u64| if status.root.is_some() || number > 0 { json!(number) } else { json!("-") };
     let wanted = redundancy.wanted.map(|wanted| format!("/{wanted}")).unwrap_or_default();
     // Count copies as a CopyRule does: without those in Storages that the namespace may no longer use.
@@ -113,6 +117,7 @@ fn dataset(dataset: &Dataset) -> Row {
     (cells, unready.or(redundancy.risk).or_else(|| status.source_problem().map(str::to_owned)).or_else(outside))
 }
 
+/// A Storage's cells, and the reason why it is unreachable or not ready.
 fn storage(storage: &Storage) -> Row {
     let status = storage.status.clone().unwrap_or_default();
     let (state, reason) = match (status.outage, unmet(&status.conditions, "Ready")) {
@@ -133,6 +138,7 @@ fn storage(storage: &Storage) -> Row {
     (cells, reason)
 }
 
+/// A grant's cells: the names and label selectors for each kind of place.
 fn access_grant(AccessGrant { spec, .. }: &AccessGrant) -> Row {
     let cell = |names: &[String], selector: &Option<LabelSelector>| {
         let labels = selector.iter().map(LabelSelector::to_string).filter(|text| !text.is_empty());

@@ -20,8 +20,10 @@ use crate::output::{self, places};
 const HEADINGS: [&str; 7] = ["NAMESPACE", "KIND", "DATASET", "STATE", "SUBMITTED", "NAME", "RESULT"];
 const WIDE_HEADINGS: [&str; 8] = ["NAMESPACE", "NAME", "KIND", "DATASET", "PHASE", "DONE", "AGE", "REASON"];
 
+/// Prints the operations of all `kinds` in one table, newest first.
 pub(super) async fn print(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, wide: bool) -> Result<()> {
-    let first = usize::from(which.namespace.is_some());
+    // Within a single namespace, skip the column NAMESPACE.
+    let first_column = usize::from(which.namespace.is_some());
     let mut rows = Vec::new();
     for kind in kinds {
         let mut list = get::fetch(client, kind, which, JSON).await?;
@@ -30,7 +32,7 @@ pub(super) async fn print(client: &Client, kinds: &[&Kind], which: ObjectFilter<
             // Creation times are whole seconds. Operations from the same second are ordered by their last change.
             let revision = item["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse::<u64>().ok());
             let mut row = if wide { wide_row(item) } else { row(item) };
-            rows.push(((created(item), revision), row.split_off(first)));
+            rows.push(((created(item), revision), row.split_off(first_column)));
         }
     }
     if rows.is_empty() {
@@ -40,9 +42,9 @@ pub(super) async fn print(client: &Client, kinds: &[&Kind], which: ObjectFilter<
     rows.sort_by_key(|(order, _)| Reverse(*order));
     let rows = rows.into_iter().map(|(_, row)| row).collect();
     output::print(&if wide {
-        output::full_table(&WIDE_HEADINGS.map(str::to_owned)[first..], rows, &[])
+        output::full_table(&WIDE_HEADINGS.map(str::to_owned)[first_column..], rows, &[])
     } else {
-        output::narrow_table(&HEADINGS.map(str::to_owned)[first..], rows)
+        output::narrow_table(&HEADINGS.map(str::to_owned)[first_column..], rows)
     })
 }
 
@@ -54,6 +56,7 @@ fn phase(operation: &Value) -> String {
     output::plain(operation["status"]["phase"].as_str().unwrap_or("Pending"))
 }
 
+/// How much of an operation's bytes are done, as a percentage; `-` if the total is unknown.
 fn percent(operation: &Value) -> String {
     let bytes = |field: &str| operation["status"]["progress"][field].as_u64().unwrap_or(0);
     // A job does not report progress.
@@ -67,6 +70,7 @@ fn why(operation: &Value) -> [String; 2] {
     ["reason", "message"].map(|field| output::cell(&why[field]))
 }
 
+/// An operation's cells for the columns in `HEADINGS`.
 fn row(operation: &Value) -> Vec<String> {
     let status = &operation["status"];
     let [reason, message] = why(operation);
@@ -93,6 +97,7 @@ fn row(operation: &Value) -> Vec<String> {
     ]
 }
 
+/// An operation's cells for the columns in `WIDE_HEADINGS`.
 fn wide_row(operation: &Value) -> Vec<String> {
     let mut reason = why(operation).to_vec();
     reason.retain(|part| !part.is_empty());
