@@ -31,6 +31,7 @@ pub struct Namespace {
 }
 
 impl Namespace {
+    /// The namespace that was given, or else the kubeconfig's default.
     pub fn of<'a>(&'a self, client: &'a Client) -> &'a str {
         self.namespace.as_deref().unwrap_or_else(|| client.default_namespace())
     }

@@ -150,11 +150,11 @@ pub(crate) struct Connection {
 /// Like [`connect_to`], but also returns the failover state, which lists the known hubs.
 pub(crate) async fn connect_with_hubs(named: Option<PathBuf>, server: Option<&str>) -> Result<Connection> {
     let path = kubeconfig(named)?;
-    let shown = || format!("reading {}", path.display());
-    let file = fluvial_kube::read_kubeconfig(&path).with_context(shown)?;
+    let reading_context = || format!("reading {}", path.display());
+    let file = fluvial_kube::read_kubeconfig(&path).with_context(reading_context)?;
     let expiry = Expiry::of(&file, &path, jiff::Timestamp::now());
     let hubs = server.map_or_else(|| KnownHubs::of(&file), KnownHubs::only);
-    let config = fluvial_kube::current_context(&file).with_context(shown)?;
+    let config = fluvial_kube::current_context(&file).with_context(reading_context)?;
     let server = hubs.server.clone();
     server.parse::<http::Uri>().with_context(|| format!("\"{server}\" is not a URL"))?;
     let hubs = Failover::new(config, hubs).map_err(|error| anyhow!(error)).context("setting up the connection")?;
@@ -188,6 +188,7 @@ fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     cause.to_string()
 }
 
+/// Classifies an error of the `kube` client: a transport error means that the hub is unreachable.
 fn failed(path: &str, error: kube::Error) -> Failure {
     match error {
         kube::Error::Service(error) => {
@@ -218,6 +219,7 @@ fn read_status(code: StatusCode, text: &[u8]) -> Status {
     }
 }
 
+/// Reads a whole response body, within the response timeout. `path` is only used in errors.
 pub(crate) async fn collect(path: &str, answer: Response<Body>) -> Result<Vec<u8>, Failure> {
     let body = tokio::time::timeout(RESPONSE_TIMEOUT, answer.into_body().collect_bytes()).await;
     let body = body.map_err(|_| Failure::Silent)?;
@@ -234,6 +236,7 @@ pub struct Call<'a> {
 }
 
 impl Call<'_> {
+    /// Builds the HTTP request. Fails with status 413 if a JSON body exceeds the hub's limit.
     fn request(&self) -> Result<Request<Vec<u8>>, Failure> {
         let mut request = Request::builder().method(self.method.clone()).uri(self.path).header(ACCEPT, self.accept);
         let mut body = Vec::new();
@@ -259,10 +262,10 @@ impl Call<'_> {
     /// The delay before a retry, if a retry is safe: always for reads, and for writes that changed nothing.
     fn pause(&self, failure: &Failure, attempt: u32) -> Option<Duration> {
         let Failure::Refused(status) = failure else { return None };
-        let again = matches!(status.code, 429 | 503) || (self.method == Method::GET && status.code == 504);
+        let is_retryable = matches!(status.code, 429 | 503) || (self.method == Method::GET && status.code == 504);
         let retry_after = status.details.retry_after_seconds;
         let pause = BACKOFF.delay_after(attempt).max(Duration::from_secs(retry_after));
-        again.then(|| pause.min(MAX_PAUSE))
+        is_retryable.then(|| pause.min(MAX_PAUSE))
     }
 }
 
@@ -311,6 +314,7 @@ pub async fn write(
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
 }
 
+/// Prints the `Warning` headers of a response to stderr, each text only once.
 pub(crate) fn print_warnings(headers: &HeaderMap) {
     for header in headers.get_all(WARNING) {
         let header = String::from_utf8_lossy(header.as_bytes());
@@ -320,7 +324,8 @@ pub(crate) fn print_warnings(headers: &HeaderMap) {
     }
 }
 
-/// Prints each warning once, even if a command connects or sends an object several times, as in a dry run before the write.
+/// Prints each warning once, even if a command connects or sends an object several times, as in a dry run before the
+/// write.
 fn warn_once(text: &str) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if PRINTED.locked().insert(text.to_owned()) {

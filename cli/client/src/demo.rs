@@ -55,6 +55,8 @@ pub fn steps<'a>(
     Box::pin(perform(show, client, endpoint, source))
 }
 
+/// Runs the steps of the demo: creates a dataset from `source`, caches it, migrates it to S3, compares the copy,
+/// queries the catalog and removes a cluster.
 async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &Path) -> Result<()> {
     make_storages(&client, source, endpoint).await?;
     show.done(&format!("onprem has the store {DISK}, cloud has {STORE} at {}", endpoint.url()))?;
@@ -120,6 +122,7 @@ const QUERIES: [&str; 3] = [
      from operations",
 ];
 
+/// Creates the demo's two Storages: the source folder on premises, and the S3 bucket in the cloud.
 async fn make_storages(client: &Client, source: &Path, endpoint: &Endpoint) -> Result<()> {
     // This Storage assigns the source to one cluster. Both agents run on this machine, so either could read it.
     let disk = StorageSpec { uri: file_uri(source)?, cluster: ONPREM.into(), ..StorageSpec::default() };
@@ -127,10 +130,10 @@ async fn make_storages(client: &Client, source: &Path, endpoint: &Endpoint) -> R
     let cloud = StorageSpec { uri: format!("s3://{BUCKET}/copies"), cluster: CLOUD.into(), ..StorageSpec::default() };
     let (access_key, secret_key) = endpoint.keys();
     let text = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-    let open = BTreeMap::from([("endpoint", &*endpoint.url()), ("region", "us-east-1")].map(text));
-    let hidden = BTreeMap::from([("access_key_id", access_key), ("secret_access_key", secret_key)].map(text));
+    let plain = BTreeMap::from([("endpoint", &*endpoint.url()), ("region", "us-east-1")].map(text));
+    let secret = BTreeMap::from([("access_key_id", access_key), ("secret_access_key", secret_key)].map(text));
     retry::create(async || {
-        storage::create(client, STORE, cloud.clone(), options::sort(open.clone(), hidden.clone())?).await
+        storage::create(client, STORE, cloud.clone(), options::sort(plain.clone(), secret.clone())?).await
     })
     .await
 }
@@ -149,13 +152,13 @@ async fn place_cache(client: &Client) -> Result<String> {
     };
     retry::create(|| placement::create(client, NAMESPACE, PLACEMENT, spec.clone())).await?;
     let locations = placement::filled(client, NAMESPACE, PLACEMENT, DATA_LIMIT).await?.locations;
-    let held = |location: &CacheLocation| {
+    let describe_cache = |location: &CacheLocation| {
         let status = location.status.clone().unwrap_or_default();
         let media = status.nodes.iter().flat_map(|node| &node.media);
         let media: Vec<_> = media.map(|m| format!("{} on {}", output::bytes(m.cached_bytes), m.medium)).collect();
         format!("{}: {} files, {}", location.spec.cluster, status.cached_files, media.join(", "))
     };
-    Ok(locations.iter().map(held).collect::<Vec<_>>().join("; "))
+    Ok(locations.iter().map(describe_cache).collect::<Vec<_>>().join("; "))
 }
 
 /// Migrates the dataset, with a progress bar on a terminal, and returns a summary.
@@ -180,6 +183,7 @@ async fn home(client: &Client) -> Result<DatasetCopy> {
     Ok(home)
 }
 
+/// The first 12 digits of a manifest root; empty if there is none.
 fn short(root: Option<&str>) -> &str {
     root.and_then(|root| root.get(..12)).unwrap_or_default()
 }

@@ -48,6 +48,7 @@ pub fn load(path: &Path) -> Result<Vec<Loaded>> {
     Ok(files.iter().map(|file| load(file)).collect::<Result<Vec<_>>>()?.concat())
 }
 
+/// Reads a manifest file, or stdin for `-`, as text. Fails if it exceeds `MAX_INPUT`.
 fn read(file: &Path) -> Result<String> {
     let shown = || format!("reading {}", file.display());
     let mut bytes = Vec::new();

@@ -66,6 +66,8 @@ pub fn arrange(root: Command) -> Command {
     with_examples(root.help_template(template), "", &EXAMPLES.lines().collect::<Vec<_>>())
 }
 
+/// Adds to `command` and its subcommands the example `lines` that begin with their names. `parent` is the command line
+/// before `command`'s own name.
 fn with_examples(command: Command, parent: &str, lines: &[&str]) -> Command {
     let path = format!("{parent}{} ", command.get_name());
     let own: Vec<&str> =

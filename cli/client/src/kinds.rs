@@ -48,12 +48,12 @@ impl Kinds {
         let lower = word.to_ascii_lowercase();
         let (name, group) = lower.split_once('.').map_or((lower.as_str(), None), |(name, group)| (name, Some(group)));
         let name = crate::nouns::resource(name).unwrap_or(name);
-        let is = |kind: &&Kind| {
+        let is_meant = |kind: &&Kind| {
             let names = [&kind.plural, &kind.singular, &kind.kind.to_ascii_lowercase()];
             (names.iter().any(|n| *n == name) || kind.short_names.iter().any(|n| n == name))
                 && group.is_none_or(|group| group == kind.group)
         };
-        let found: Vec<&Kind> = self.0.iter().filter(is).collect();
+        let found: Vec<&Kind> = self.0.iter().filter(is_meant).collect();
         match found.as_slice() {
             [one] => Ok(one),
             [] => {
@@ -84,6 +84,7 @@ impl Kind {
         if self.group.is_empty() { self.version.clone() } else { format!("{}/{}", self.group, self.version) }
     }
 
+    /// The plural name with its group, such as `datasets.data.fluid.io`.
     fn resource(&self) -> String {
         if self.group.is_empty() { self.plural.clone() } else { format!("{}.{}", self.plural, self.group) }
     }
@@ -149,6 +150,7 @@ fn texts<'a>(value: &'a Value, list: &str, pointer: &'a str) -> impl Iterator<It
     items.filter_map(move |item| item.pointer(pointer).and_then(Value::as_str))
 }
 
+/// Parses the kinds in an `APIResourceList` from discovery.
 fn read(list: &Value) -> Vec<Kind> {
     let group_version = list.get("groupVersion").and_then(Value::as_str).unwrap_or_default();
     let (group, version) = group_version.split_once('/').unwrap_or(("", group_version));

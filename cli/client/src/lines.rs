@@ -49,11 +49,11 @@ pub(crate) async fn print(
     what: &str,
     mut show: impl FnMut(&Value) -> Result<String>,
 ) -> Result<()> {
-    let mut held: Vec<u8> = Vec::new();
+    let mut buffer: Vec<u8> = Vec::new();
     while let Some(data) = chunk(&mut body, url).await? {
-        held.extend_from_slice(&data);
-        let Some(end) = held.iter().rposition(|byte| *byte == b'\n') else { continue };
-        let lines: Vec<u8> = held.drain(..=end).collect();
+        buffer.extend_from_slice(&data);
+        let Some(end) = buffer.iter().rposition(|byte| *byte == b'\n') else { continue };
+        let lines: Vec<u8> = buffer.drain(..=end).collect();
         let mut shown = String::new();
         for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             let row: Value = serde_json::from_slice(line).with_context(|| format!("reading a line of the {what}"))?;

@@ -50,6 +50,7 @@ struct VerbHelp {
     arguments: &'static str,
 }
 
+/// The summary and the example of `fluvial NOUN VERB`.
 fn describe(verb: &str, noun: &str) -> VerbHelp {
     let (about, arguments) = match verb {
         "list" => (format!("List the {noun}s"), ""),

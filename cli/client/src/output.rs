@@ -106,13 +106,15 @@ pub fn value(value: &Value, form: Form) -> Result<()> {
 
 /// Formats a value as YAML.
 pub(crate) fn yaml(value: &Value) -> Result<String> {
-    // The library writes YAML 1.2 and cannot be told to quote a string, while kubectl reads YAML 1.1, where `yes` is a
+    // The library writes YAML 1.2 and cannot be made to quote a string, while kubectl reads YAML 1.1, where `yes` is a
     // boolean. Such strings are written between two markers, which then become quotes.
     let marker = format!("q{:032x}q", rand::random::<u128>());
     let text = serde_yaml_ng::to_string(&mark_ambiguous(value, &marker)).context("writing the response as YAML")?;
     Ok(plain_lines(&text.replace(&format!("\\0{marker}"), "").replace(&marker, "\"")))
 }
 
+/// Copies `value`, and marks the strings and keys that must be quoted in YAML, so that the caller can add the quotes
+/// afterwards.
 fn mark_ambiguous(value: &Value, marker: &str) -> Value {
     let mark = |text: &str| match text {
         _ if is_ambiguous(text) => format!("{marker}{text}{marker}"),

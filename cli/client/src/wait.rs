@@ -1,5 +1,5 @@
-//! How commands wait. Each wait is a small check that [`until`] repeats, so all of them have a deadline, survive an outage
-//! of the hub, and print why they wait.
+//! How commands wait. Each wait is a small check that [`until`] repeats, so all of them have a deadline, survive an
+//! outage of the hub, and print why they wait.
 
 use std::fmt;
 use std::time::Duration;
@@ -111,6 +111,7 @@ impl WaitReason {
         Self { silence: Duration::from_secs(10), interval: Duration::from_secs(30), ..Self::new() }
     }
 
+    /// Records the current reason, and prints it if it is new and the last line is long enough ago.
     pub(crate) fn update(&mut self, reason: &str) {
         if self.current != reason {
             reason.clone_into(&mut self.current);
@@ -151,11 +152,13 @@ impl Wait {
     /// Starts to watch for changes to `object`, which was read from `path`. Later calls do nothing.
     pub(crate) fn watch(&mut self, client: &Client, path: &str, object: &Value) {
         let version = object["metadata"]["resourceVersion"].as_str();
-        let (None, Some((all, name)), Some(version)) = (&self.changes, path.rsplit_once('/'), version) else { return };
-        let only = format!("metadata.name={name}");
-        let query = [("watch", "true"), ("resourceVersion", version), ("fieldSelector", only.as_str())];
+        let (None, Some((collection, name)), Some(version)) = (&self.changes, path.rsplit_once('/'), version) else {
+            return;
+        };
+        let selector = format!("metadata.name={name}");
+        let query = [("watch", "true"), ("resourceVersion", version), ("fieldSelector", selector.as_str())];
         let client = client.clone();
-        let path = client::with_query(all, query);
+        let path = client::with_query(collection, query);
         let events = async move {
             let answer = client::open(&client, Call { method: Method::GET, path: &path, content: None, accept: JSON });
             stream::unfold(answer.await.ok(), |answer| async move {
@@ -167,6 +170,7 @@ impl Wait {
         self.changes = Some(stream::once(events).flatten().chain(stream::pending()).boxed());
     }
 
+    /// Sleeps for `limit`, or until the watched object changes.
     async fn pause(&mut self, limit: Duration) {
         match &mut self.changes {
             Some(changes) => _ = tokio::time::timeout(limit, changes.next()).await,

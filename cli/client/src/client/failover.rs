@@ -75,6 +75,7 @@ impl Failover {
         Ok(failover)
     }
 
+    /// An API client whose requests fail over between the hubs.
     pub(crate) fn client(&self) -> Client {
         let hubs = self.clone();
         let service = tower::service_fn(move |request: Request<Body>| hubs.clone().send(request));
@@ -94,6 +95,7 @@ impl Failover {
         self.state.locked()
     }
 
+    /// The cached client for the hub at `url`, built on first use. `is_patient` selects the longer connect timeout.
     fn client_for(&self, url: &str, is_patient: bool) -> Result<Client, BoxError> {
         let key = ClientKey { url: url.to_owned(), is_patient };
         if let Some(client) = self.state().clients.get(&key) {
@@ -110,6 +112,10 @@ impl Failover {
         Ok(client)
     }
 
+    /// Tries the known hubs in turn, starting with the current one, and returns the first response.
+    ///
+    /// An address that does not answer at all is tried again until `LAST_ATTEMPT`. A write is not repeated once it may
+    /// have reached a hub.
     async fn send(self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
         let (mut head, body) = request.into_parts();
         head.headers.insert(HUBS_HEADER, HeaderValue::from_static("?"));
@@ -120,12 +126,12 @@ impl Failover {
         let start = urls.iter().position(|url| *url == first).unwrap_or(0);
         urls.rotate_left(start);
         let began = Instant::now();
-        let mut at = 0;
+        let mut index = 0;
         // The first address is tried at least twice, since it may be a load balancer.
         let mut remaining: VecDeque<usize> = (1..urls.len()).chain([0]).collect();
         let mut is_patient = self.state().is_slow;
         loop {
-            let url = &urls[at];
+            let url = &urls[index];
             let client = self.client_for(url, is_patient)?;
             let pause = tokio::time::sleep(PAUSE);
             let source: BoxError = match client.send(Request::from_parts(head.clone(), body.clone().into())).await {
@@ -134,32 +140,32 @@ impl Failover {
                         eprintln!("warning: the hub at {} does not answer; using {url}", urls[0]);
                     }
                     self.state().is_slow = is_patient;
-                    self.answered(url, &urls[(at + 1) % urls.len()], &response);
+                    self.answered(url, &urls[(index + 1) % urls.len()], &response);
                     return Ok(response);
                 }
                 Err(kube::Error::Service(error)) => error,
                 Err(error) => error.into(),
             };
-            let failed = source.downcast_ref::<hyper_util::client::legacy::Error>();
-            if !is_read && failed.is_some_and(|error| !error.is_connect()) {
+            let http_error = source.downcast_ref::<hyper_util::client::legacy::Error>();
+            if !is_read && http_error.is_some_and(|error| !error.is_connect()) {
                 return Err(Unreachable::Broken { url: url.clone(), source }.into());
             }
             // Other errors, such as a credential plugin's, would be the same at every hub.
-            let Some(is_silent) = failed.map(|error| error.is_connect() && is_silence(error)) else {
-                urls.truncate(at + 1);
+            let Some(is_silent) = http_error.map(|error| error.is_connect() && is_silence(error)) else {
+                urls.truncate(index + 1);
                 return Err(Unreachable::All { urls, source }.into());
             };
-            if is_silent && !remaining.contains(&at) {
-                remaining.push_back(at);
+            if is_silent && !remaining.contains(&index) {
+                remaining.push_back(index);
                 pause.await;
             }
             match remaining.pop_front() {
-                Some(next) if began.elapsed() < LAST_ATTEMPT => at = next,
+                Some(next) if began.elapsed() < LAST_ATTEMPT => index = next,
                 _ => return Err(Unreachable::All { urls, source }.into()),
             }
             is_patient = began.elapsed() > SLOW_AFTER;
-            if is_patient && self.state().reported.insert(urls[at].clone()) {
-                eprintln!("warning: the hub at {} does not answer; still trying", urls[at]);
+            if is_patient && self.state().reported.insert(urls[index].clone()) {
+                eprintln!("warning: the hub at {} does not answer; still trying", urls[index]);
             }
         }
     }

@@ -29,6 +29,8 @@ impl KnownHubs {
         Self { server: server.trim_end_matches('/').to_owned(), ..Self::default() }
     }
 
+    /// The hubs of the kubeconfig's current cluster: its server, those that its extension lists, and those in the cache
+    /// file.
     pub(crate) fn of(file: &Kubeconfig) -> Self {
         let context = file.contexts.iter().find(|context| Some(&context.name) == file.current_context.as_ref());
         let name = context.and_then(|context| Some(&context.context.as_ref()?.cluster));

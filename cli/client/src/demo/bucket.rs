@@ -83,6 +83,7 @@ impl Bucket {
         self.index.locked()
     }
 
+    /// Fails with `NoSuchBucket` unless `bucket` is this bucket's name.
     fn is_here(&self, bucket: &str) -> S3Result {
         if bucket == self.name { Ok(()) } else { Err(s3_error!(NoSuchBucket)) }
     }
@@ -92,6 +93,7 @@ impl Bucket {
         self.index().objects.get(key).cloned().ok_or_else(|| s3_error!(NoSuchKey))
     }
 
+    /// A number that has not been used before, for a file name, an ETag or an upload id.
     fn number(&self) -> u64 {
         let mut index = self.index();
         index.next += 1;
@@ -148,6 +150,7 @@ fn internal(error: std::io::Error) -> s3s::S3Error {
     s3_error!(error, InternalError)
 }
 
+/// A size in the signed form that S3 responses use.
 fn length(bytes: u64) -> Option<i64> {
     i64::try_from(bytes).ok()
 }

@@ -9,6 +9,8 @@ use crate::client::Failure;
 
 const ATTEMPTS: u32 = 3;
 
+/// Repeats a create request after a timeout (504). A conflict (409) on a retry counts as success, because an earlier
+/// attempt has created the object.
 pub(super) async fn create<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<()> {
     let mut attempts = 1;
     loop {

@@ -19,6 +19,7 @@ pub(super) fn convert(object: &mut Value) {
     }
 }
 
+/// Whether `value` contains any scalar that might have to be converted.
 fn has_candidate(value: &Value) -> bool {
     match value {
         Value::Object(fields) => fields.values().any(has_candidate),
@@ -27,6 +28,7 @@ fn has_candidate(value: &Value) -> bool {
     }
 }
 
+/// Walks `value` along with its `schema`, and converts each scalar to the type that the schema declares.
 fn follow(schema: &Value, value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -51,6 +53,7 @@ fn follow(schema: &Value, value: &mut Value) {
     }
 }
 
+/// Converts a YAML 1.1 boolean such as `yes` or `off`.
 fn boolean(value: &Value) -> Option<Value> {
     match value.as_str()?.to_ascii_lowercase().as_str() {
         "y" | "yes" | "on" => Some(true.into()),

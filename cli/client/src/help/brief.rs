@@ -11,6 +11,7 @@ use super::layout::{GROUPS, HEADING, NAME};
 /// The screen height to assume if the real height is unknown or smaller.
 const USUAL_LINES: usize = 24;
 
+/// How many lines of help fit on the screen.
 fn screen_lines() -> usize {
     let stated = std::env::var("LINES").ok().and_then(|lines| lines.parse().ok());
     let measured = || terminal_size::terminal_size_of(std::io::stdout()).map(|(_, height)| height.0.into());
@@ -28,6 +29,7 @@ pub fn brief(root: Command, words: &[OsString]) -> Option<StyledStr> {
     shorten(command, screen_lines(), std::ptr::eq(command, &root))
 }
 
+/// Shortens the help of `command` to `lines` by hiding its last options or subcommands. `None` if the full help fits.
 fn shorten(command: &Command, lines: usize, is_root: bool) -> Option<StyledStr> {
     let fits = |help: &StyledStr| help.to_string().lines().count() <= lines;
     if fits(&command.clone().render_help()) {
@@ -77,6 +79,7 @@ fn first_example(examples: &str) -> String {
     lines.into_iter().take(last + 1).collect::<Vec<_>>().join("\n")
 }
 
+/// Cuts an option's help down to its first sentence.
 fn first_sentence(option: Arg) -> Arg {
     let help = option.get_help().map(ToString::to_string).unwrap_or_default();
     let first = help.split(". ").next().unwrap_or_default().to_owned();

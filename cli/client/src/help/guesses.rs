@@ -107,6 +107,8 @@ struct Guess<'a> {
 }
 
 impl<'a> Guess<'a> {
+    /// Sorts `arguments` into operands and options of `command`, translating those of other tools. `is_same_command`
+    /// says that the user typed Fluvial's own name for it.
     fn read(command: &Command, arguments: &[&'a str], is_same_command: bool) -> Self {
         let mut guess = Self::default();
         let mut words = arguments.iter().copied().peekable();
@@ -120,7 +122,9 @@ impl<'a> Guess<'a> {
             // Fluvial's -n takes a namespace, and that of rclone and rsync means a dry run.
             let own = option(command, name).filter(|_| name != "-n" || is_same_command && is_name_next);
             let mut value = || attached.or_else(|| words.next_if(|next| !next.starts_with("--"))).unwrap_or("VALUE");
-            let find = |table: &[(&str, Meaning)]| table.iter().find(|row| has(row.0, name)).map(|row| row.1);
+            let find = |table: &[(&str, Meaning)]| {
+                table.iter().find(|(names, _)| has(names, name)).map(|(_, meaning)| *meaning)
+            };
             if name == "--to" && own.is_some() {
                 guess.targets.push(value());
             } else if name == "--kubeconfig" || own.is_some_and(takes_value) {
@@ -141,6 +145,7 @@ impl<'a> Guess<'a> {
         guess
     }
 
+    /// Records what another tool's option `name` becomes: an option of `command`, a remark or an obstacle.
     fn translate(&mut self, command: &Command, name: &str, meaning: Meaning, value: &str) {
         self.is_translated = true;
         match meaning {
@@ -155,11 +160,13 @@ impl<'a> Guess<'a> {
         }
     }
 
+    /// Records that `command` has no counterpart to the option `name`.
     fn refuse(&mut self, command: &Command, name: &str) {
         self.obstacles.push(format!("there is no {name}: see 'fluvial {} --help'", command.get_name()));
     }
 }
 
+/// Whether the space-separated list `names` contains `name`.
 fn has(names: &str, name: &str) -> bool {
     names.split(' ').any(|known| known == name)
 }
@@ -168,6 +175,7 @@ fn is_folder(word: &str) -> bool {
     std::path::Path::new(word).is_dir()
 }
 
+/// Whether a word is a value of the AWS CLI's `--sse`.
 fn is_cipher(word: &str) -> bool {
     word == "AES256" || word.starts_with("aws:kms")
 }
@@ -185,6 +193,7 @@ fn option<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
     })
 }
 
+/// Whether an option takes the next word as its value.
 fn takes_value(option: &Arg) -> bool {
     option.get_action().takes_values() && !option.is_require_equals_set()
 }

@@ -22,7 +22,7 @@ const LONGEST_LINE: usize = 160;
 /// How many notes and warnings this command has printed to standard error.
 static REMARKS: AtomicUsize = AtomicUsize::new(0);
 
-/// What kind of news a line is.
+/// The kind of message in a line, which decides its colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tone {
     Plain,
@@ -35,6 +35,7 @@ pub(crate) enum Tone {
 }
 
 impl Tone {
+    /// Wraps `text` in the ANSI codes for this tone.
     fn paint(self, text: &str) -> String {
         let style = match self {
             Self::Plain | Self::Exact => Style::new(),
@@ -165,7 +166,7 @@ pub fn error(text: &str) {
     to_standard_error(&format!("error: {text}"));
 }
 
-/// Unlike `eprintln!`, this does not panic if the reader has gone.
+/// Writes a text to stderr, laid out for the screen. Unlike `eprintln!`, this does not panic if the reader has gone.
 fn to_standard_error(text: &str) {
     let text = Screen::of(stderr()).render(Tone::Plain, &plain_lines(&places::as_typed(text)));
     let _ = stderr().write_all(text.as_bytes());

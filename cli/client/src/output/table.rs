@@ -1,7 +1,7 @@
 //! Tables that fit the terminal.
 //!
-//! Invariants: names, states and explanations are never cut; a column for which there is no room is named below the table; only
-//! [`narrow_table`] cuts anything in a pipe or a file.
+//! Invariants: names, states and explanations are never cut; a column for which there is no room is named below the
+//! table; only [`narrow_table`] cuts anything in a pipe or a file.
 
 use comfy_table::{CellAlignment, Table, presets};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
@@ -31,6 +31,7 @@ pub(crate) fn full_table(headings: &[String], rows: Vec<Vec<String>>, right: &[u
     lines(headings, rows, right, GAP).concat()
 }
 
+/// Lays out a table without borders, with `gap` spaces between columns, and returns its lines.
 fn lines(headings: &[String], rows: Vec<Vec<String>>, right: &[usize], gap: u16) -> Vec<String> {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(headings).add_rows(rows);
@@ -49,6 +50,8 @@ pub(crate) fn narrow_table(headings: &[String], rows: Vec<Vec<String>>) -> Strin
     fitted(headings.to_vec(), rows, &[], limit)
 }
 
+/// Fits a table into `limit` characters: first moves a last column of explanations below its rows, then cuts the widest
+/// columns, and finally drops columns from the right.
 fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize], limit: usize) -> String {
     let column_width = |index: usize| {
         let cells = rows.iter().chain([&headings]).filter_map(|row| row.get(index));
@@ -60,6 +63,7 @@ fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize]
     if total(&widths, GAP) <= limit {
         return full_table(&headings, rows, right);
     }
+    // One text for each line of the table. The first is empty, because it follows the headings.
     let mut explanations = vec![String::new()];
     if headings.pop_if(|last| EXPLANATIONS.contains(&last.as_str())).is_some() {
         widths.pop();
@@ -101,9 +105,9 @@ fn cut(cell: &str, width: usize) -> String {
         letters.take_while(fits).collect()
     };
     let is_place = cell.split(' ').next().is_some_and(|start| start.contains('/'));
-    let end = if is_place { width * 2 / 3 } else { 0 };
-    let start = take(&mut cell.chars(), width - end - 1);
-    start.into_iter().chain(['…']).chain(take(&mut cell.chars().rev(), end).into_iter().rev()).collect()
+    let tail_width = if is_place { width * 2 / 3 } else { 0 };
+    let start = take(&mut cell.chars(), width - tail_width - 1);
+    start.into_iter().chain(['…']).chain(take(&mut cell.chars().rev(), tail_width).into_iter().rev()).collect()
 }
 
 /// A sentence below a table, wrapped to the terminal if there is one.

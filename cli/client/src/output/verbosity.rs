@@ -18,7 +18,7 @@ enum Verbosity {
 
 static CHOSEN: OnceLock<Verbosity> = OnceLock::new();
 
-/// Gives the options to the commands that have them.
+/// Adds `-q` and `-v` to the commands that support them.
 pub fn add_options(root: Command) -> Command {
     COMMANDS.iter().fold(root, |root, name| {
         let flag = |id: &'static str, short| Arg::new(id).short(short).long(id).action(ArgAction::SetTrue);
@@ -35,7 +35,7 @@ pub fn add_options(root: Command) -> Command {
     })
 }
 
-/// Takes the choice from the command line.
+/// Sets the verbosity of this process from the parsed command line.
 pub fn choose(matches: &ArgMatches) {
     let Some((_, options)) = matches.subcommand() else { return };
     let is_set = |id| matches!(options.try_get_one::<bool>(id), Ok(Some(true)));
