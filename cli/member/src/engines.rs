@@ -28,6 +28,8 @@ impl EngineOptions {
     }
 }
 
+/// Resolves one `--engine` argument, which names a built-in engine or a manifest with templates, to the engines that it
+/// enables.
 fn installations(text: &str) -> Result<Vec<(String, Installation)>> {
     let (name, program) = text.split_once('=').map_or((text, None), |(name, program)| (name, Some(program)));
     let built_in = || ENGINES.into_iter().filter(|engine| engine.template_field.is_none());

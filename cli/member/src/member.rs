@@ -144,6 +144,7 @@ impl Volumes {
     }
 }
 
+/// Parses `unix:///PATH`, or a plain absolute path.
 pub(super) fn socket(text: &str) -> Result<PathBuf, String> {
     let path = text.strip_prefix("unix://").unwrap_or(text);
     if path.starts_with('/') {
@@ -166,10 +167,12 @@ pub(super) fn memory(text: &str) -> Result<MemoryLimit, String> {
     MemoryLimit::new(bytes).ok_or_else(|| format!("memory limit \"{text}\" is too low: an agent needs at least 192Mi"))
 }
 
+/// Resolves a user name or id to its uid and gid.
 fn user(text: &str) -> Result<(u32, u32), String> {
     fluvial_member_agent::machine::processes::user(text).map_err(|error| error.to_string())
 }
 
+/// Runs the command. The future is boxed so that it is compiled in this crate and not in the caller's.
 pub fn run(
     kubeconfig: Option<PathBuf>,
     command: Command,
@@ -253,6 +256,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
     }
 }
 
+/// Prints the CRDs, or writes one file for each into `folder`.
 fn definitions(folder: Option<&Path>) -> Result<()> {
     let files = fluvial_operator::crd::files()?;
     let Some(folder) = folder else {

@@ -162,6 +162,7 @@ pub enum Command {
     Shows { folder: PathBuf },
 }
 
+/// Prints the nodes of one cluster, or of all, with the usage of their caches.
 async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output::Form) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let found = match cluster {
@@ -205,6 +206,7 @@ async fn remove(kubeconfig: Option<PathBuf>, cluster: &str, node: &str) -> Resul
     let path = objects::path(&Cluster::INFO, "", Some(in_path("cluster", cluster)?));
     let patch = json!({ "spec": { "revokedNodes": { node: Timestamp::now() } } });
     client::write(&client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    // The hub removes the entry from the spec once it has revoked the certificates.
     let revoked = |found: Option<Cluster>| {
         Ok(found.is_none_or(|found| !found.spec.revoked_nodes.contains_key(node)).then_some(()))
     };
@@ -273,6 +275,7 @@ async fn run_download(pod: PodConfig, folder: &Path, paths: &[String]) -> Result
     ))
 }
 
+/// Runs the command. The future is boxed so that it is compiled in this crate and not in the caller's.
 pub fn run(kubeconfig: Option<PathBuf>, command: Command) -> LocalBoxFuture<'static, Result<()>> {
     Box::pin(dispatch(kubeconfig, command))
 }

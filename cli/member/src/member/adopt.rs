@@ -43,6 +43,7 @@ struct ListedKind {
     is_whole: bool,
 }
 
+/// All kinds that the takeover must list: Fluvial's custom resources, and the built-in kinds that the plan looks at.
 fn kinds() -> Result<Vec<ListedKind>> {
     let mut kinds: Vec<_> = crd::kinds()
         .map(|kind| ListedKind {
@@ -59,12 +60,15 @@ fn kinds() -> Result<Vec<ListedKind>> {
     Ok(kinds)
 }
 
+/// The step's object as `KIND [NAMESPACE/]NAME`.
 fn title(step: &Step<'_>) -> String {
     let namespace = step.object.namespace().map(|namespace| namespace + "/").unwrap_or_default();
     format!("{} {namespace}{}", step.kind, step.object.name_any())
 }
 
 impl Options {
+    /// Lists what Fluid has left in the cluster and prints the plan. Then carries it out, unless an object blocks it or
+    /// `--check` was given.
     pub(super) async fn run(self, kubeconfig: Option<PathBuf>) -> Result<()> {
         let change = Change { question: "Take over from Fluid in", refusal: "nothing was changed in" };
         let client = cluster::client(kubeconfig, (!self.check).then_some(change))?;
@@ -134,6 +138,7 @@ async fn take(client: &Client, resource: &ApiResource, step: &Step<'_>, action: 
     }
 }
 
+/// Makes one attempt at an action. Does nothing if the object has been replaced since it was `planned`.
 async fn take_once(api: &Api<DynamicObject>, planned: &DynamicObject, action: &Action) -> kube::Result<()> {
     let name = planned.name_any();
     let params = PatchParams::default();

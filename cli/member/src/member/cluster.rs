@@ -19,6 +19,8 @@ pub(super) struct Change {
     pub refusal: &'static str,
 }
 
+/// A client for the cluster in `kubeconfig`, or else for kubectl's current cluster. In the latter case, a `change` must
+/// be confirmed first.
 pub(super) fn client(kubeconfig: Option<PathBuf>, change: Option<Change>) -> Result<Client> {
     // `FLUVIAL_KUBECONFIG` points at a hub, not at a member.
     let is_hubs = |path: &PathBuf| std::env::var_os("FLUVIAL_KUBECONFIG").is_some_and(|hub| hub == path.as_os_str());

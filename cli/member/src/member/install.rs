@@ -1,4 +1,5 @@
-//! `fluvial member join --platform kubernetes`: applies the manifest to a cluster, and waits until its agent has joined.
+//! `fluvial member join --platform kubernetes`: applies the manifest to a cluster, and waits until its agent has
+//! joined.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -25,6 +26,8 @@ use super::manifest::{Options, POD_SECURITY_LABEL};
 const MEMBER: &str = "fluvial-member";
 const DEFINITION: &str = "CustomResourceDefinition";
 
+/// Installs the agent into a Kubernetes cluster, and waits until it has joined. Refuses a cluster that is a member
+/// already, or that runs Fluid without `--adopt`.
 pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout: Duration) -> Result<()> {
     let change = Change { question: "Install Fluvial into", refusal: "nothing was installed into" };
     let client = cluster::client(kubeconfig, Some(change))?;

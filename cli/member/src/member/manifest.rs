@@ -141,6 +141,7 @@ impl Options {
                 bail!("{option} {folder} must be an absolute path on the nodes");
             }
         }
+        // Validate the engine options here, with the parser that the agent will use.
         self.engines().to_string().parse::<fluvial_operator::engines::Config>().map_err(anyhow::Error::msg)?;
         let namespace = json!({
             "apiVersion": "v1", "kind": "Namespace",
@@ -164,7 +165,8 @@ impl Options {
             documents.push(parts.join(&labels));
         }
         if self.kueue {
-            documents.push(self.fill_in(&KUEUE.0.replace(KUEUE.1, "").replace(END, ""))?);
+            let (template, condition) = KUEUE;
+            documents.push(self.fill_in(&template.replace(condition, "").replace(END, ""))?);
         }
         let is_public = self.public_address.as_ref().is_some_and(|address| !address.is_empty());
         let optional = [(READ_ALL, self.read_all_secrets), (PROXY, self.pods.has_proxy()), (PUBLIC, is_public)];
@@ -197,6 +199,7 @@ impl Options {
         template.split(END).filter_map(|part| part.split(IF_ENGINES).next()).collect()
     }
 
+    /// The value of a template expression, or `None` if the expression is unknown.
     fn value(&self, name: &str) -> Option<String> {
         Some(match name {
             ".Release.Namespace" => self.namespace.clone(),

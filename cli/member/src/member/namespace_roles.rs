@@ -33,6 +33,7 @@ pub struct Options {
 }
 
 impl Options {
+    /// Finds the Secrets that each namespace's objects use, and prints the RBAC objects that let the agent read them.
     pub(super) async fn print(self, kubeconfig: Option<PathBuf>) -> Result<()> {
         let client = cluster::client(kubeconfig, None)?;
         let named = self.namespaces.iter().map(|name| (name.clone(), self.secrets.iter().cloned().collect()));

@@ -4,6 +4,7 @@ use anyhow::Result;
 use fluvial_member_agent::machine::platform::host::{TierConfig, Watermarks};
 use fluvial_member_agent::network::connect;
 
+/// Parses a cache tier, written as `MEDIUM=DIR[:BYTES[:HIGH-LOW]]`.
 pub(crate) fn tier(text: &str) -> Result<TierConfig, String> {
     let wrong = |why: &str| {
         format!(

@@ -17,6 +17,7 @@ pub struct S3Options {
 }
 
 impl S3Options {
+    /// The endpoint's configuration; `None` without `--s3-listen`, or if `--s3-url` is empty.
     pub(crate) fn config(self) -> Option<Config> {
         Some(Config { listen: self.s3_listen?, url: self.s3_url }).filter(|config| config.url.as_deref() != Some(""))
     }

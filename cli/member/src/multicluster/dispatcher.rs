@@ -1,5 +1,5 @@
-//! MultiKueue's external dispatcher: gathers the inputs of [`fluvial_model::fleet::kueue::dispatch`], and writes each waiting
-//! Workload's `status.nominatedClusterNames`.
+//! MultiKueue's external dispatcher: gathers the inputs of [`fluvial_model::fleet::kueue::dispatch`], and writes each
+//! waiting Workload's `status.nominatedClusterNames`.
 //!
 //! Invariant: a nomination changes only on complete answers from both the hub and the management cluster.
 
@@ -27,8 +27,8 @@ use tokio::time::{Instant, sleep};
 
 /// The `controllerName` of MultiKueue's AdmissionChecks.
 const MULTIKUEUE: &str = "kueue.x-k8s.io/multikueue";
-/// Kueue's own field manager. Kueue clears a nomination by leaving it out of a server-side apply, which works only if no
-/// other manager owns it.
+/// Kueue's own field manager. Kueue clears a nomination by leaving it out of a server-side apply, which works only if
+/// no other manager owns it.
 const KUEUE_MANAGER: &str = "kueue-admission";
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -76,6 +76,8 @@ impl Fleet {
         Ok(Self { hub, clusters, storages, links, caches: HashMap::new(), datasets: HashMap::new() })
     }
 
+    /// Fetches the datasets and caches that a Workload needs, unless this pass has them already, and ranks `workers`
+    /// for it. `None` if it mounts no dataset of the hub.
     async fn rank(
         &mut self,
         waiting: &Waiting,
@@ -156,6 +158,7 @@ async fn active_workers(cluster: &Client) -> Result<HashMap<String, BTreeMap<Str
     Ok(configs.iter().map(of_config).collect())
 }
 
+/// Lists workers with the reasons for their rank, for an event.
 fn explain<'a>(workers: impl Iterator<Item = &'a Worker>) -> String {
     workers
         .map(|worker| format!("{} ({})", worker.name, worker.total.reasons.join("; ")))
@@ -201,6 +204,7 @@ impl Pass<'_> {
         Ok(Nomination { chosen: all, message })
     }
 
+    /// Chooses clusters for a Workload, and writes them to its status if they have changed. Fails if no cluster fits.
     async fn dispatch(&mut self, waiting: &Waiting, wait: &mut Wait) -> Result<()> {
         let Nomination { chosen, message } =
             self.choose(waiting, wait.widened.elapsed() >= self.options.widen_after).await?;

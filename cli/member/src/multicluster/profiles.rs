@@ -1,5 +1,5 @@
-//! Publishes and imports ClusterProfiles: lists both sides, and sends the writes that [`fluvial_model::fleet::cluster_profiles`]
-//! plans.
+//! Publishes and imports ClusterProfiles: lists both sides, and sends the writes that
+//! [`fluvial_model::fleet::cluster_profiles`] plans.
 //!
 //! Invariant: a failed listing ends the pass, so that its objects are never mistaken for deleted ones.
 
@@ -51,6 +51,7 @@ fn dns_label(text: &str) -> Result<String, String> {
     NameRule::Dns1123Label.problem(text).map_or_else(|| Ok(text.to_owned()), Err)
 }
 
+/// Finds the preferred API version of `ClusterProfile` that the management cluster serves.
 async fn discover(cluster: &Client) -> Result<ApiResource> {
     for version in VERSIONS {
         match cluster.list_api_group_resources(&format!("{GROUP}/{version}")).await {
@@ -77,6 +78,7 @@ impl Inventory<'_> {
         serde_json::from_value(serde_json::to_value(listed.items)?).context("reading ClusterProfiles")
     }
 
+    /// Sends one planned write of a profile. A conflict is ignored, because the next pass reads the new state.
     async fn write(&self, name: &str, write: Write) -> Result<()> {
         let written = match write {
             Write::Create(mut object) => {
@@ -101,6 +103,7 @@ impl Inventory<'_> {
     }
 }
 
+/// Sends one planned write of a Cluster to the hub. A conflict is ignored, because the next pass reads the new state.
 async fn write_cluster(hub: &Client, name: &str, write: Write) -> Result<()> {
     let (method, name, media, body) = match write {
         Write::Create(mut object) => {
@@ -135,6 +138,8 @@ async fn carry_out(plan: Plan, kind: &str, send: impl AsyncFn(&str, Write) -> Re
     problems
 }
 
+/// Publishes the hub's Clusters as profiles and imports other managers' profiles, once. Returns the problems that it
+/// met.
 async fn pass(options: &Options, hub: &Path, cluster: &Client) -> Result<BTreeSet<String>> {
     let kind = discover(cluster).await?;
     let hub = client::connect(Some(hub.to_owned())).await?;

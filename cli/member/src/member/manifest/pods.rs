@@ -75,10 +75,12 @@ impl Options {
     }
 }
 
+/// One entry of the `matchExpressions` of a node selector.
 fn rule(key: &str, operator: &str, values: &Value) -> Value {
     json!({ "key": key, "operator": operator, "values": values })
 }
 
+/// An affinity that admits only nodes which match all `rules`.
 fn requiring(rules: &[Value]) -> Value {
     let required = json!({ "nodeSelectorTerms": [{ "matchExpressions": rules }] });
     json!({ "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": required } })
