@@ -48,14 +48,14 @@ fn main() -> Result<(), Box<dyn Error>> {
         return Err(format!("cargo tree: {}", String::from_utf8_lossy(&output.stderr)).into());
     }
     // Each line has `NAME vVERSION (FOLDER)`, a tab and the licence. A package that was listed before ends in ` (*)`.
-    let line = |line: &str| {
+    let sbom_row = |line: &str| {
         let (package, licence) = line.split_once('\t')?;
         let mut words = package.split(' ');
         let name = words.next()?;
         let version = words.next()?.trim_start_matches('v');
         Some(format!("{name}\t{version}\t{}\n", licence.trim_end_matches(" (*)")))
     };
-    let packages: BTreeSet<String> = String::from_utf8(output.stdout)?.lines().filter_map(line).collect();
+    let packages: BTreeSet<String> = String::from_utf8(output.stdout)?.lines().filter_map(sbom_row).collect();
     std::fs::write(Path::new(&env::var("OUT_DIR")?).join("packages"), packages.into_iter().collect::<String>())?;
     Ok(())
 }

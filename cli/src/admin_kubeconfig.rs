@@ -35,12 +35,14 @@ pub(crate) fn write(data_dir: &Path, url: &str, file: &Path) -> Result<()> {
     Ok(())
 }
 
+/// The kubeconfigs that the hub in `data_dir` is to renew.
 fn listed(data_dir: &Path) -> Vec<PathBuf> {
     let list = std::fs::read_to_string(data_dir.join(LIST)).unwrap_or_default();
     // Drop files that no longer exist. A file stays listed if its existence cannot be checked.
     list.lines().map(PathBuf::from).filter(|file| file.try_exists().unwrap_or(true)).collect()
 }
 
+/// Registers `file` for renewal by the hub in `data_dir`.
 fn add_to_list(data_dir: &Path, file: &Path) -> Result<()> {
     let mut all = listed(data_dir);
     let file = file.canonicalize()?;
@@ -51,6 +53,7 @@ fn add_to_list(data_dir: &Path, file: &Path) -> Result<()> {
     Ok(files::write_public(&data_dir.join(LIST), &lines.concat())?)
 }
 
+/// Fails unless `file` is a regular file that belongs to the owner of `data_dir`.
 fn check_owner(data_dir: &Path, file: &Path) -> Result<()> {
     let file = file.symlink_metadata()?;
     let directory = data_dir.metadata()?;
@@ -73,6 +76,7 @@ fn due(file: &Path) -> Result<Option<String>> {
     Ok(is_due.then_some(text))
 }
 
+/// Rewrites `file`, whose text is `old`, with newly issued credentials.
 fn replace(data_dir: &Path, file: &Path, old: &str) -> Result<()> {
     let text = kubeconfig::renewed(old, &admin_kubeconfig(data_dir, "")?).context("it has other clusters or users")?;
     write_private(file, &text)
@@ -85,6 +89,7 @@ pub(crate) fn renew_local(data_dir: &Path, file: &Path) {
     }
 }
 
+/// Renews `file` if it is due, but only if the fleet still accepts it and is the one that `data_dir` belongs to.
 async fn renew(data_dir: &Path, file: &Path) -> Result<()> {
     // Wait until the clock can be trusted. A certificate dated by a wrong clock would lock the administrator out once
     // the clock is corrected.

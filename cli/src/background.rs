@@ -78,8 +78,8 @@ impl StartLock {
     }
 }
 
-/// Closes the descriptors that the caller had left open, such as the lock of `flock` or a pipe whose end somebody awaits.
-/// One that an argument names as `/dev/fd/N` stays. Call this before the process opens anything itself.
+/// Closes the descriptors that the caller had left open, such as the lock of `flock` or a pipe whose end somebody
+/// awaits. One that an argument names as `/dev/fd/N` stays. Call this before the process opens anything itself.
 pub(crate) fn close_inherited_descriptors() {
     let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let open: Vec<RawFd> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
@@ -138,6 +138,7 @@ pub(crate) struct Started {
 }
 
 impl Started {
+    /// Stops the fleet with SIGTERM, and kills it if it has not ended within `STOP_TIMEOUT`.
     pub(crate) async fn stop(mut self) -> Result<()> {
         let Some(pid) = self.process.id() else { return Ok(()) };
         kill(Pid::from_raw(pid.try_into()?), Signal::SIGTERM).with_context(|| format!("stopping process {pid}"))?;
@@ -182,6 +183,7 @@ pub(crate) async fn start(data_dir: &Path, lock: &StartLock, mut command: Comman
                 return Ok(Started { process: child, ready });
             }
             _ => {
+                // The process has ended without becoming ready. Take the reason from what it has logged.
                 log.seek(SeekFrom::Start(log_start))?;
                 let text = std::io::read_to_string(log).unwrap_or_default();
                 text.lines().rev().find_map(|line| line.strip_prefix("error: ")).unwrap_or("its process ended").to_owned()

@@ -15,6 +15,7 @@ const UNIT: &str = "fluvial.service";
 const ENABLED: &str = "default.target.wants/fluvial.service";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The directory of the user's systemd units.
 fn units() -> Result<PathBuf> {
     let stated = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     Ok(stated.map_or_else(|| in_home(".config"), Ok)?.join("systemd/user"))
@@ -75,6 +76,7 @@ fn quoted(word: &str) -> String {
     format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('%', "%%"))
 }
 
+/// Runs a program with a timeout, and fails with its stderr if it does not succeed.
 async fn call(program: &str, arguments: &[&str]) -> Result<()> {
     let ended = tokio::time::timeout(TIMEOUT, Command::new(program).args(arguments).kill_on_drop(true).output()).await;
     let Output { status, stderr, .. } =

@@ -35,7 +35,7 @@ pub(crate) struct CatalogOptions {
     query_bytes: Option<u64>,
 }
 
-/// With less, a single large object could not be read.
+/// The smallest memory budget for requests. With less, a single large object could not be read.
 const LEAST_BUDGET: u64 = 64 << 20;
 
 fn memory_budget(text: &str) -> Result<u64, String> {
@@ -44,6 +44,7 @@ fn memory_budget(text: &str) -> Result<u64, String> {
 }
 
 impl CatalogOptions {
+    /// The limits for users' requests: those that were given, and defaults for the rest.
     pub(crate) fn request_limits(&self) -> RequestLimits {
         let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let RequestLimits { memory_bytes, queries } = RequestLimits::default();
@@ -62,6 +63,7 @@ impl CatalogOptions {
         }
     }
 
+    /// The server that receives lineage events, if one is configured.
     pub(crate) fn lineage_server(&self) -> Result<Option<LineageServer>> {
         let Some(url) = &self.openlineage_url else { return Ok(None) };
         let api_key = std::env::var("OPENLINEAGE_API_KEY").ok().filter(|key| !key.is_empty()).map(SecretString::from);

@@ -95,7 +95,7 @@ pub(crate) struct FederationConfig {
     pub purpose: Purpose,
     /// Whether a single hub on the loopback interface may run on another port than its own.
     pub may_move: bool,
-    /// Whether to tell the user which unfinished work the fleet resumes when it starts.
+    /// Whether to report which unfinished work the fleet resumes when it starts.
     pub lists_work: bool,
 }
 
@@ -132,6 +132,8 @@ impl Federation {
         Ok(federation)
     }
 
+    /// Starts the named members. With `lists_work`, first reviews the unfinished work, so that agents do not resume
+    /// what is cancelled.
     async fn start_members(&mut self, names: &[String], lists_work: bool) -> Result<()> {
         if lists_work {
             let review = StoredWork::review(&self.client, self.purpose == Purpose::Command);
@@ -249,9 +251,9 @@ impl Federation {
         if let [only] = hubs.as_slice()
             && only.address().ip().is_loopback()
         {
-            port::tell_kubeconfig(&kubeconfig, &url)?;
+            port::repoint_kubeconfig(&kubeconfig, &url)?;
             for name in member_names(data_dir) {
-                port::tell_member(&member_dir(data_dir, &name), only)?;
+                port::repoint_member(&member_dir(data_dir, &name), only)?;
             }
         }
         admin_kubeconfig::renew_local(&hub_dir(data_dir, 1), &kubeconfig);
@@ -474,6 +476,7 @@ fn check_names(names: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// Creates the data directory of a new fleet's first hub.
 fn make_first(data_dir: &Path, listen: SocketAddr, separate_teams: bool) -> Result<()> {
     let trust_domain = TrustDomain::new("fluvial.local").context("naming the trust domain")?;
     let data_dir = hub_dir(data_dir, 1);
@@ -489,6 +492,7 @@ fn hubs_ip(hubs: &[RunningHub]) -> IpAddr {
     hubs.first().map_or(DEFAULT_LISTEN.ip(), |hub| hub.record().listen.ip())
 }
 
+/// Waits until every hub is ready. Fails if one stops or takes too long.
 async fn ready(hubs: &[RunningHub]) -> Result<()> {
     for hub in hubs {
         let is_ready = tokio::select! {
@@ -514,6 +518,7 @@ async fn voters(hubs: &[RunningHub]) -> Result<()> {
         .map_err(|_| anyhow!("only {} of {} hubs became voters within {VOTERS_READY:?}", first.voters(), hubs.len()))
 }
 
+/// Creates a join token, and retries once after a transient failure.
 async fn token(client: &Client, config: &Value) -> Result<SecretString> {
     let create = || client::post(client, "/apis/fluvial.io/v1alpha1/tokens", config);
     let answer = match create().await {

@@ -93,6 +93,7 @@ fn command() -> clap::Command {
     help::arrange(fluvial_client::args::accept_namespaces(root))
 }
 
+/// Converts the matches into arguments. `fluvial NOUN VERB` becomes the generic command behind it.
 fn parse(matches: &clap::ArgMatches) -> Result<Arguments, clap::Error> {
     let Some(command) = fluvial_client::Command::from_noun_and_verb(matches)? else {
         return Arguments::from_arg_matches(matches);
@@ -109,12 +110,12 @@ const MILESTONES: &str = "fluvial::commands::hub=info,fluvial_hub::run=info,fluv
                           fluvial_cli_member=info";
 
 /// The filter that the user asked for if it is valid, else `default`.
-fn log_filter(asked: Option<&str>, default: &str) -> EnvFilter {
+fn log_filter(requested: Option<&str>, default: &str) -> EnvFilter {
     // The library that signs requests logs its credential providers, including the private key of a GCS service
     // account.
     let without_secrets = |filter: &str| format!("{filter},reqsign_core=off");
-    let asked = asked.and_then(|asked| EnvFilter::try_new(without_secrets(asked)).ok());
-    asked.unwrap_or_else(|| EnvFilter::new(without_secrets(default)))
+    let requested = requested.and_then(|requested| EnvFilter::try_new(without_secrets(requested)).ok());
+    requested.unwrap_or_else(|| EnvFilter::new(without_secrets(default)))
 }
 
 fn main() -> ExitCode {

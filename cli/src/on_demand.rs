@@ -64,6 +64,7 @@ pub(crate) async fn with_local_fleet<F: Future<Output = Result<()>>>(
     while_fleet_runs(kubeconfig.clone(), run(kubeconfig)).await
 }
 
+/// Starts a fleet for a dry run, runs the command on it, and stops the fleet again, also after an interrupt.
 async fn with_temporary_fleet<F: Future<Output = Result<()>>>(
     data_dir: &Path,
     lock: &StartLock,
@@ -101,6 +102,7 @@ fn up(data_dir: &Path, purpose: &str) -> Result<Command> {
     Ok(command)
 }
 
+/// Whether the real path `kubeconfig` is inside `data_dir`.
 fn lies_in(kubeconfig: &Path, data_dir: &Path) -> bool {
     data_dir.canonicalize().is_ok_and(|real| kubeconfig.starts_with(real))
 }
@@ -133,7 +135,8 @@ pub(crate) async fn while_fleet_runs(
         let mut deadline = Instant::now() + RESTART_TIMEOUT;
         while Instant::now() < deadline {
             tokio::time::sleep(WATCH_INTERVAL).await;
-            // A fleet that has come back on another port has rewritten the kubeconfig, and is out of the command's reach.
+            // A fleet that has come back on another port has rewritten the kubeconfig, and is out of the command's
+            // reach.
             if process().is_some_and(|pid| Some(pid) == first_process || fs::read(&kubeconfig).ok() == first_settings) {
                 deadline = Instant::now() + RESTART_TIMEOUT;
             }
@@ -158,6 +161,7 @@ fn warn_of_differences(fleet: Pid) {
             "warning: the local fleet keeps the proxy variables that it was started with; {advice}"
         ));
     }
+    // Warn only if the fleet would create files with permissions that this command withholds.
     if ours.umask & !theirs.umask != 0 {
         output::aside(&format!(
             "warning: except in a sync, the local fleet keeps the umask {:03o} that it was started with; {advice}",
@@ -172,6 +176,7 @@ struct ProcessSettings {
 }
 
 impl ProcessSettings {
+    /// Reads a process's proxy variables and umask from `/proc`.
     fn of(pid: Pid) -> Option<Self> {
         let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
         let proxies = String::from_utf8_lossy(&environment)

@@ -33,6 +33,8 @@ pub(crate) struct Arguments {
     keep: bool,
 }
 
+/// Runs the demo until it ends or is interrupted, and removes its temporary folder. With `--keep`, builds the sample
+/// fleet instead.
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let named = arguments.source.as_deref().map(named_source).transpose()?;
     let OutputDirectory { path: data_dir, temporary } = output_directory(arguments.data_dir)?;
@@ -102,6 +104,7 @@ struct OutputDirectory {
     temporary: Option<tempfile::TempDir>,
 }
 
+/// Creates the named directory, which must be empty, or else a temporary one.
 fn output_directory(named: Option<PathBuf>) -> Result<OutputDirectory> {
     let Some(named) = named else {
         let temporary = tempfile::Builder::new().prefix("fluvial-demo-").tempdir().context("making a folder")?;
@@ -114,6 +117,7 @@ fn output_directory(named: Option<PathBuf>) -> Result<OutputDirectory> {
     Ok(OutputDirectory { path: found, temporary: None })
 }
 
+/// Starts three hubs and the S3 endpoint, runs the demo's steps, and shuts everything down even if a step fails.
 async fn perform(source: &Path, data_dir: &Path) -> Result<()> {
     let mut show = Show::new(STEPS);
     show.step("three hubs, of which any two suffice")?;
@@ -135,6 +139,7 @@ async fn perform(source: &Path, data_dir: &Path) -> Result<()> {
     output::print(&format!("done in {:.1} s", show.total().as_secs_f64()))
 }
 
+/// Adds the two member clusters, and runs the remaining steps of the demo.
 async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpoint, source: &Path) -> Result<()> {
     show.step("two clusters join, each with its own token: onprem and cloud")?;
     for name in [ONPREM, CLOUD] {

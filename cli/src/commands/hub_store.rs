@@ -45,13 +45,16 @@ pub(crate) struct StoreArgs {
 impl StoreArgs {
     /// The etcd options, if etcd is selected.
     pub(crate) fn etcd(self) -> Result<Option<EtcdOptions>> {
-        let named = !self.etcd_endpoints.is_empty();
+        let has_endpoints = !self.etcd_endpoints.is_empty();
         if self.store != Some(Kind::Etcd) {
-            let alone = self.etcd_ca.is_none() && self.etcd_cert.is_none() && self.etcd_user.is_none();
-            ensure!(alone && (!named || self.store.is_none()), "--etcd-… flags do nothing without --store etcd");
+            let has_no_credentials = self.etcd_ca.is_none() && self.etcd_cert.is_none() && self.etcd_user.is_none();
+            ensure!(
+                has_no_credentials && (!has_endpoints || self.store.is_none()),
+                "--etcd-… flags do nothing without --store etcd"
+            );
             return Ok(None);
         }
-        ensure!(named, "--store etcd: needs --etcd-endpoints URL[,URL]");
+        ensure!(has_endpoints, "--store etcd: needs --etcd-endpoints URL[,URL]");
         // The paths are saved for later starts, which may have another working directory.
         let absolute = |path: Option<PathBuf>| {
             path.map(|path| std::path::absolute(&path).with_context(|| format!("finding {}", path.display())))

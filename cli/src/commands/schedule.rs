@@ -33,6 +33,7 @@ pub struct Explain {
     output: output::Form,
 }
 
+/// Ranks the clusters for a job that reads the dataset, and prints the ranking with its reasons.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let Command::Explain(arguments) = command;
     let client = client::connect(kubeconfig).await?;
@@ -68,16 +69,17 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     output::print(&output::table(&headings, all.iter().map(line).collect(), &[2, 3, 4, 5, 6]))
 }
 
-fn line(of: &Candidate) -> Vec<String> {
-    let figure = |of: Option<f64>| of.map_or_else(|| "-".to_owned(), |figure| format!("{figure:.2}"));
+/// A candidate cluster's row in the table.
+fn line(candidate: &Candidate) -> Vec<String> {
+    let figure = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |figure| format!("{figure:.2}"));
     vec![
-        of.cluster.clone(),
-        if of.fits { "yes" } else { "no" }.to_owned(),
-        output::bytes(of.cached_bytes),
-        output::bytes(of.missing_bytes),
-        figure(of.seconds),
-        figure(of.cost),
-        output::bytes(of.room_bytes),
-        output::plain(&of.reasons.join("; ")),
+        candidate.cluster.clone(),
+        if candidate.fits { "yes" } else { "no" }.to_owned(),
+        output::bytes(candidate.cached_bytes),
+        output::bytes(candidate.missing_bytes),
+        figure(candidate.seconds),
+        figure(candidate.cost),
+        output::bytes(candidate.room_bytes),
+        output::plain(&candidate.reasons.join("; ")),
     ]
 }

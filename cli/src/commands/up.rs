@@ -71,6 +71,8 @@ pub(crate) struct Down {
     timeout: Duration,
 }
 
+/// Runs a local fleet until it is stopped or a hub fails. With `--detach` or `--at-boot`, starts it in the background
+/// and returns when it is ready.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     if arguments.at_boot {
         let data_dir = std::path::absolute(in_home(DEFAULT_DATA_DIR)?)?;
@@ -198,6 +200,7 @@ impl Drop for DefaultKubeconfig {
     }
 }
 
+/// Stops the fleet in `--data-dir`, or else the one that holds the current kubeconfig, or else the default one.
 pub(crate) async fn down(kubeconfig: Option<PathBuf>, Down { data_dir, timeout }: Down) -> Result<()> {
     let current = || Some(resolved(kubeconfig)?.parent()?.to_owned()).filter(|folder| folder.join(PID_FILE).exists());
     let data_dir = data_dir.or_else(current).map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;

@@ -1,7 +1,7 @@
 //! Lets a fleet with one hub on the loopback interface run on another port than the one that it was created for.
 //!
-//! The hub's record keeps its port, to which the hub returns when that is free. Each start tells the kubeconfig and the
-//! members where the hub is now.
+//! The hub's record keeps its port, to which the hub returns when that is free. Each start writes the current address
+//! into the kubeconfig and the members' records.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -28,7 +28,8 @@ pub(super) fn address(hub: &RunningHub) -> String {
     if hub.address() == hub.record().listen { hub.record().advertise.clone() } else { hub.address().to_string() }
 }
 
-pub(super) fn tell_kubeconfig(file: &Path, url: &str) -> Result<()> {
+/// Makes `url` the server of the kubeconfig in `file`, unless the file names it already.
+pub(super) fn repoint_kubeconfig(file: &Path, url: &str) -> Result<()> {
     let text = std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
     if text.split(['"', '\'', ' ', '\n']).any(|word| word == url) {
         return Ok(());
@@ -36,7 +37,8 @@ pub(super) fn tell_kubeconfig(file: &Path, url: &str) -> Result<()> {
     client::write_private(file, &with_server(&text, url)?)
 }
 
-pub(super) fn tell_member(data_dir: &Path, hub: &RunningHub) -> Result<()> {
+/// Makes `hub` the only hub in the record of the member in `data_dir`.
+pub(super) fn repoint_member(data_dir: &Path, hub: &RunningHub) -> Result<()> {
     let directory = DataDir::open(data_dir)?;
     let hubs = vec![address(hub)];
     if let Some(mut agent) = directory.agent()?.filter(|agent| agent.hubs != hubs) {

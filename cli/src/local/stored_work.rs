@@ -39,10 +39,10 @@ impl StoredWork {
         let mut found = Self::default();
         let mut resumed = Vec::new();
         // The runs of a schedule, the steps of a flow and the syncs of a rule are stopped through their owner.
-        let is_own = |operation: &&Value| {
+        let is_top_level = |operation: &&Value| {
             owner(operation).is_empty() && operation["metadata"]["annotations"][FOR_RULE].is_null()
         };
-        for operation in operations.iter().filter(is_own) {
+        for operation in operations.iter().filter(is_top_level) {
             let namespace = text(operation, "/metadata/namespace");
             let name = text(operation, "/metadata/name");
             let what = describe(operation);
@@ -106,10 +106,12 @@ fn owner(operation: &Value) -> &str {
     text(operation, "/metadata/ownerReferences/0/uid")
 }
 
+/// Whether an operation repeats, rather than running once.
 fn recurs(operation: &Value) -> bool {
     !matches!(text(operation, "/spec/policy"), "" | "Once")
 }
 
+/// Whether an operation will go on when the fleet starts: it is not paused, and either has not ended or recurs.
 fn is_unfinished(operation: &Value) -> bool {
     let has_ended = matches!(text(operation, "/status/phase"), "Complete" | "Failed" | "Cancelled");
     operation["spec"]["pause"] != true && (!has_ended || recurs(operation))
@@ -124,6 +126,7 @@ fn is_abandoned(operation: &Value) -> bool {
         && !recurs(operation)
 }
 
+/// Names an operation for the user, as in `the unfinished sync NAME to URI`.
 fn describe(operation: &Value) -> String {
     let kind = match text(operation, "/spec/mode") {
         _ if recurs(operation) => "schedule",

@@ -93,6 +93,8 @@ struct Restore {
     password: String,
 }
 
+/// Creates or joins the fleet unless the pod's volume holds a hub already, retrying until that works. Then runs the
+/// hub, and keeps the kubeconfigs in the Secret current.
 pub(super) async fn run(options: Options) -> Result<()> {
     let Options { listen, advertise, service, peers, secret, trust_domain, restore, password, mut hub, .. } = options;
     let trust_domain = TrustDomain::new(&trust_domain).context("reading --trust-domain")?;
@@ -107,7 +109,7 @@ pub(super) async fn run(options: Options) -> Result<()> {
     let pod =
         Pod { cluster, data_dir: hub.data_dir.clone(), listen, advertise, service, peers, secret, separate_teams };
     let mut stop = std::pin::pin!(shutdown_signal()?);
-    let mut reason = String::new();
+    let mut last_problem = String::new();
     if run::is_hub(&pod.data_dir)
         && let Err(error) = Box::pin(pod.recover_if_asked()).await
     {
@@ -118,10 +120,10 @@ pub(super) async fn run(options: Options) -> Result<()> {
         let restore = restore.clone().zip(password.clone()).map(|(file, password)| Restore { file, password });
         let attempt = async {
             let outcome = pod.create_or_join(&trust_domain, restore).await;
-            if let Err(now) = outcome.map_err(|error| format!("{error:#}")) {
-                if now != reason {
-                    tracing::warn!("this hub is not in a fleet yet: {now}");
-                    reason = now;
+            if let Err(problem) = outcome.map_err(|error| format!("{error:#}")) {
+                if problem != last_problem {
+                    tracing::warn!("this hub is not in a fleet yet: {problem}");
+                    last_problem = problem;
                 }
                 sleep(RETRY).await;
             }
@@ -138,6 +140,7 @@ pub(super) async fn run(options: Options) -> Result<()> {
 }
 
 impl Pod {
+    /// The pod's name, which is the first label of its advertised address.
     fn name(&self) -> &str {
         self.advertise.split('.').next().unwrap_or_default()
     }
@@ -162,6 +165,7 @@ impl Pod {
         futures::future::join_all(addresses.map(connect)).await.iter().any(|outcome| matches!(outcome, Ok(Ok(_))))
     }
 
+    /// Prepares a new fleet from this pod's volume, if the Secret's `RECOVER_FROM` annotation names this pod.
     async fn recover_if_asked(&self) -> Result<()> {
         // Ignore errors, because a hub must be able to start while the Kubernetes API server is down.
         let annotations = self.read_secret().await.ok().and_then(|secret| secret.metadata.annotations);
@@ -192,6 +196,8 @@ impl Pod {
         )
     }
 
+    /// Makes one attempt to turn the empty volume into a hub. If no hub runs, the first pod restores the snapshot, or
+    /// creates a fleet if the Secret is empty. Otherwise the pod joins.
     async fn create_or_join(&self, trust_domain: &TrustDomain, restore: Option<Restore>) -> Result<()> {
         let kubeconfig = self.read_secret().await?.data.unwrap_or_default().remove(IN_CLUSTER).map(|bytes| bytes.0);
         let is_running = self.is_any_hub_running().await;
@@ -218,6 +224,7 @@ impl Pod {
         Ok(())
     }
 
+    /// Joins the fleet with the administrator's `kubeconfig`, after removing any earlier hub at this pod's address.
     async fn join(&self, kubeconfig: &str) -> Result<()> {
         let file = tempfile::NamedTempFile::new().context("making a temporary file")?;
         write_private(file.path(), kubeconfig)?;
@@ -269,6 +276,8 @@ impl Pod {
         }
     }
 
+    /// Issues the administrator's kubeconfigs for the `public` address and for the Service, and writes them to the
+    /// Secret.
     async fn store_kubeconfigs(&self, public: &str) -> Result<()> {
         let kubeconfig = |address: &str| run::admin_kubeconfig(&self.data_dir, &format!("https://{address}"));
         let public = kubeconfig(public)?;
@@ -280,6 +289,7 @@ impl Pod {
         self.patch_secret(&json!({ "stringData": { PUBLIC: public, IN_CLUSTER: in_cluster } })).await
     }
 
+    /// Fails unless this pod's hub accepts `kubeconfig` and knows a leader.
     async fn check_serves(&self, kubeconfig: &Path) -> Result<()> {
         let own = format!("https://127.0.0.1:{}", self.listen.port());
         let client = client::connect_to(Some(kubeconfig.to_owned()), Some(&own)).await?;

@@ -68,6 +68,7 @@ enum RelayLimit {
     BytesPerSecond(u64),
 }
 
+/// Parses `--relay-limit`: `off`, `unlimited`, or a rate of at least 1 MiB per second.
 fn relay_limit(text: &str) -> Result<RelayLimit, String> {
     match text.to_ascii_lowercase().as_str() {
         // YAML reads an unquoted `off` as false.
@@ -80,6 +81,7 @@ fn relay_limit(text: &str) -> Result<RelayLimit, String> {
     }
 }
 
+/// Parses `HOST:PORT`, which may also be written as an `https://` URL.
 fn public_address(text: &str) -> Result<String, String> {
     let address = text.strip_prefix("https://").unwrap_or(text).trim_end_matches('/');
     advertised(Some(address.to_owned()), ([0, 0, 0, 0], 0).into()).map_err(|error| error.to_string())
@@ -92,6 +94,7 @@ fn certificate_lifetime(text: &str) -> Result<Duration, String> {
     if ALLOWED.contains(&lifetime) { Ok(lifetime) } else { Err(format!("\"{text}\" must be from 10s to 365d")) }
 }
 
+/// Parses a duration that, unlike others, may be zero.
 fn grace_period(text: &str) -> Result<Duration, String> {
     if matches!(text, "0" | "0s" | "0m" | "0h" | "0d") { Ok(Duration::ZERO) } else { duration(text) }
 }

@@ -135,6 +135,7 @@ pub(super) async fn restore(
         let advertise = advertise.clone();
         snapshot::restore(RestoreOptions { file, password, data_dir, listen, advertise, settle })
     };
+    // The snapshot may have been encrypted with the untrimmed text of the password file, so try that too.
     let restore = move || match (restore_with(password.value), password.untrimmed) {
         (Err(SnapshotError::Password), Some(untrimmed)) => restore_with(untrimmed),
         (restored, _) => restored,
@@ -143,6 +144,7 @@ pub(super) async fn restore(
     Ok(fluvial_runtime::spawn_blocking(restore).await??)
 }
 
+/// Says in one phrase what a snapshot holds, and what it lacks.
 fn summary(contents: &Contents) -> String {
     let blocks = output::count(contents.footer.blocks, "block", "blocks");
     let missing = match contents.footer.missing_blocks {
@@ -165,6 +167,7 @@ fn summary(contents: &Contents) -> String {
     format!("{objects} and {blocks}{missing} of revision {}{left_out}", contents.header.revision)
 }
 
+/// A snapshot's header and totals as JSON, for `inspect`.
 fn described(contents: &Contents) -> Value {
     let Contents { format, header, footer, bytes, digest, .. } = contents;
     json!({

@@ -17,6 +17,7 @@ use secrecy::SecretString;
 
 use crate::commands::hub::snapshot::{SETTLE, read_stopped_hub};
 
+/// Where the new data directory is built, before it replaces `data_dir`.
 fn staged(data_dir: &Path) -> PathBuf {
     data_dir.with_extension("recovered")
 }
