@@ -107,12 +107,12 @@ struct Obstacle {
 }
 
 /// Why a Placement does not count as idle although no reads were reported.
-fn obstacle(inputs: &Inputs<'_>, chosen: &[String]) -> Option<Obstacle> {
+fn obstacle(inputs: &Inputs<'_>, chosen_clusters: &[String]) -> Option<Obstacle> {
     if let Some(DatasetMount { spec, .. }) = inputs.mount {
         let message = format!("dataset \"{}\" is mounted in cluster \"{}\"", spec.dataset, spec.cluster);
         return Some(Obstacle { reason: "InUse", message });
     }
-    chosen.iter().find_map(|name| {
+    chosen_clusters.iter().find_map(|name| {
         let cluster = inputs.clusters.get(name)?;
         let ready_since = cluster.status.as_ref().and_then(|status| status.state_since).unwrap_or_default();
         let why = if cluster.state() != ClusterState::Ready {
@@ -129,6 +129,7 @@ fn obstacle(inputs: &Inputs<'_>, chosen: &[String]) -> Option<Obstacle> {
     })
 }
 
+/// Adds a duration to a time, saturating at the latest possible time.
 fn after(time: Timestamp, duration: SignedDuration) -> Timestamp {
     time.checked_add(duration).unwrap_or(Timestamp::MAX)
 }

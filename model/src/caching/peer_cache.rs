@@ -96,8 +96,8 @@ pub fn file_key(digest: Option<&[u8; 32]>, uid: &str, root: &str, path: &str) ->
 
 /// The owner of the range that contains `offset`; `None` if no node has capacity.
 pub fn owner<'a>(nodes: &'a [Node], file: &[u8; 32], offset: u64) -> Option<&'a Node> {
-    let drawn = |node: &'a Node| (score(&node.name, node.capacity_bytes, file, offset / RANGE_BYTES), node);
-    nodes.iter().filter(|node| node.capacity_bytes > 0).map(drawn).max_by(compare_scores).map(|(_, node)| node)
+    let with_score = |node: &'a Node| (score(&node.name, node.capacity_bytes, file, offset / RANGE_BYTES), node);
+    nodes.iter().filter(|node| node.capacity_bytes > 0).map(with_score).max_by(compare_scores).map(|(_, node)| node)
 }
 
 /// The nodes that may keep the dataset with this uid.
@@ -113,21 +113,21 @@ pub fn candidates<'a>(
 /// replica keeps the others, and a lost node is replaced by one other. Weights are equal, because free space changes as
 /// caches fill and a dataset should not move.
 pub fn workers<'a>(nodes: &'a [Node], uid: &str, requirements: &WorkerRequirements) -> Vec<&'a Node> {
-    let may = candidates(nodes, uid, requirements);
-    let Some(replicas) = requirements.replicas else { return may.collect() };
+    let eligible = candidates(nodes, uid, requirements);
+    let Some(replicas) = requirements.replicas else { return eligible.collect() };
     let key = blake3::hash(uid.as_bytes());
-    let mut drawn: Vec<_> = may.map(|node| (score(&node.name, 1, key.as_bytes(), 0), node)).collect();
-    drawn.sort_by(|one, other| compare_scores(other, one));
-    drawn.into_iter().take(replicas).map(|(_, node)| node).collect()
+    let mut scored: Vec<_> = eligible.map(|node| (score(&node.name, 1, key.as_bytes(), 0), node)).collect();
+    scored.sort_by(|one, other| compare_scores(other, one));
+    scored.into_iter().take(replicas).map(|(_, node)| node).collect()
 }
 
 /// Assigns nodes to exclusive datasets in uid order: first the nodes that they had `before`, then free ones.
 pub fn assign_exclusive_nodes(nodes: &mut [Node], before: &[Node], by_dataset: &BTreeMap<String, WorkerRequirements>) {
-    let had: BTreeMap<&str, &str> =
+    let previous_owners: BTreeMap<&str, &str> =
         before.iter().filter_map(|node| Some((node.name.as_str(), node.only.as_deref()?))).collect();
-    for uid in had.values().copied().collect::<BTreeSet<_>>() {
+    for uid in previous_owners.values().copied().collect::<BTreeSet<_>>() {
         if let Some(requirements) = by_dataset.get(uid).filter(|requirements| requirements.exclusive) {
-            assign_nodes(nodes, uid, requirements, |node| had.get(node.name.as_str()) == Some(&uid));
+            assign_nodes(nodes, uid, requirements, |node| previous_owners.get(node.name.as_str()) == Some(&uid));
         }
     }
     for (uid, requirements) in by_dataset.iter().filter(|(_, requirements)| requirements.exclusive) {
@@ -139,12 +139,12 @@ pub fn assign_exclusive_nodes(nodes: &mut [Node], before: &[Node], by_dataset: &
 }
 
 /// Assigns free, eligible nodes to a dataset up to its replica count.
-fn assign_nodes(nodes: &mut [Node], uid: &str, requirements: &WorkerRequirements, may: impl Fn(&Node) -> bool) {
-    let has = nodes.iter().filter(|node| node.only.as_deref() == Some(uid)).count();
-    let lacks = requirements.replicas.map(|replicas| replicas.saturating_sub(has));
-    let free: Vec<Node> = nodes.iter().filter(|node| node.only.is_none() && may(node)).cloned().collect();
+fn assign_nodes(nodes: &mut [Node], uid: &str, requirements: &WorkerRequirements, is_allowed: impl Fn(&Node) -> bool) {
+    let assigned = nodes.iter().filter(|node| node.only.as_deref() == Some(uid)).count();
+    let missing = requirements.replicas.map(|replicas| replicas.saturating_sub(assigned));
+    let free: Vec<Node> = nodes.iter().filter(|node| node.only.is_none() && is_allowed(node)).cloned().collect();
     let requirements =
-        WorkerRequirements { replicas: lacks, exclusive: false, rule: requirements.rule.clone(), named: None };
+        WorkerRequirements { replicas: missing, exclusive: false, rule: requirements.rule.clone(), named: None };
     let chosen: BTreeSet<&str> =
         workers(&free, uid, &requirements).into_iter().map(|node| node.name.as_str()).collect();
     nodes
@@ -153,11 +153,12 @@ fn assign_nodes(nodes: &mut [Node], uid: &str, requirements: &WorkerRequirements
         .for_each(|node| node.only = Some(uid.to_owned()));
 }
 
-/// Breaks ties by name, so that the order of the list does not matter.
+/// Orders nodes by score. Ties are broken by name, so that the order of the list does not matter.
 fn compare_scores((one, a): &(f64, &Node), (other, b): &(f64, &Node)) -> Ordering {
     one.total_cmp(other).then_with(|| a.name.cmp(&b.name))
 }
 
+/// A node's weighted rendezvous hashing score for one range of a file. The node with the highest score owns the range.
 #[allow(clippy::cast_precision_loss, reason = "the weight and the hash are used as fractions")]
 fn score(name: &str, weight: u64, file: &[u8; 32], range: u64) -> f64 {
     let mut hasher = blake3::Hasher::new_keyed(file);

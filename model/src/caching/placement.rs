@@ -31,11 +31,11 @@ impl Decision {
             return self.reasons.clone();
         }
         let is_chosen = |name: &&String| self.clusters.binary_search(name).is_ok();
-        let (chosen, other): (Vec<&String>, Vec<&String>) = self.reasons.keys().partition(is_chosen);
-        let named = other.iter().chain(&chosen).take(max).map(|name| ((*name).clone(), self.reasons[*name].clone()));
+        let (chosen, rejected): (Vec<&String>, Vec<&String>) = self.reasons.keys().partition(is_chosen);
+        let named = rejected.iter().chain(&chosen).take(max).map(|name| ((*name).clone(), self.reasons[*name].clone()));
         let mut reported: BTreeMap<String, String> = named.collect();
-        let omitted_chosen = chosen.len() - max.saturating_sub(other.len()).min(chosen.len());
-        let omitted_rejected = other.len().saturating_sub(max);
+        let omitted_chosen = chosen.len() - max.saturating_sub(rejected.len()).min(chosen.len());
+        let omitted_rejected = rejected.len().saturating_sub(max);
         reported.insert(
             "*".to_owned(),
             format!("{omitted_chosen} more clusters are chosen, {omitted_rejected} more are not"),
@@ -73,19 +73,19 @@ pub fn place<'a>(
 ) -> Decision {
     let mut decision = Decision::default();
     let previous: BTreeSet<&str> = previous.iter().map(String::as_str).collect();
-    let mut fitting: Vec<&Cluster> = Vec::new();
+    let mut candidates: Vec<&Cluster> = Vec::new();
     for cluster in clusters {
         match filter_reason(choice, cluster, &previous) {
             Some(reason) => {
                 decision.reasons.insert(cluster.metadata.name.clone(), format!("not chosen: {reason}"));
             }
-            None => fitting.push(cluster),
+            None => candidates.push(cluster),
         }
     }
-    let desired = choice.count.map_or(fitting.len(), |n| usize::try_from(n).unwrap_or(usize::MAX));
-    // A lost cluster keeps its cache but leaves `fitting`, so that it does not use up one of the desired places.
+    let desired = choice.count.map_or(candidates.len(), |n| usize::try_from(n).unwrap_or(usize::MAX));
+    // A lost cluster keeps its cache but leaves `candidates`, so that it does not use up one of the desired places.
     if let Some(failover) = &failover {
-        fitting.retain(|cluster| {
+        candidates.retain(|cluster| {
             let is_lost =
                 cluster.state() == ClusterState::Unreachable && failover.grace_period_end(cluster) <= failover.now;
             if is_lost {
@@ -98,9 +98,9 @@ pub fn place<'a>(
         });
     }
     let spread_label = spread_label(&choice.spread_by);
-    let eligible = fitting.len();
-    for (place, (cluster, domain)) in ranked(fitting, spread_label, &previous).into_iter().enumerate() {
-        let holds = previous.contains(cluster.metadata.name.as_str());
+    let eligible = candidates.len();
+    for (place, (cluster, domain)) in ranked(candidates, spread_label, &previous).into_iter().enumerate() {
+        let has_cache = previous.contains(cluster.metadata.name.as_str());
         if place < desired {
             let reason = chosen_reason(cluster, spread_label, domain);
             decision.keep(cluster, reason);
@@ -109,7 +109,7 @@ pub fn place<'a>(
         // This cluster is not needed. If it has a cache, that is dropped only once its state has lasted for the grace
         // period, so that a flapping cluster does not make caches move back and forth.
         match &failover {
-            Some(failover) if holds && failover.grace_period_end(cluster) > failover.now => {
+            Some(failover) if has_cache && failover.grace_period_end(cluster) > failover.now => {
                 decision.requeue_by(failover.grace_period_end(cluster));
                 let reason = format!(
                     "keeps its cache until it has been {} for {:#}, although {desired} others are enough",
@@ -132,11 +132,12 @@ pub fn place<'a>(
 /// name.
 type Rank<'a> = (bool, ClusterState, Option<Timestamp>, &'a str);
 
+/// A cluster's sort key within its failure domain; the lowest is chosen first. `previous` is the last selection.
 fn rank<'a>(cluster: &'a Cluster, previous: &BTreeSet<&str>) -> Rank<'a> {
     let name = cluster.metadata.name.as_str();
-    let holds = previous.contains(name);
-    let since = if holds { cluster.status.as_ref().and_then(|status| status.state_since) } else { None };
-    (!holds, cluster.state(), since, name)
+    let has_cache = previous.contains(name);
+    let since = if has_cache { cluster.status.as_ref().and_then(|status| status.state_since) } else { None };
+    (!has_cache, cluster.state(), since, name)
 }
 
 /// The clusters in the order in which they are chosen, each with its failure domain. The next cluster always comes from
@@ -167,16 +168,19 @@ fn ranked<'a>(
 }
 
 impl Decision {
+    /// Adds a cluster to the chosen ones, with the reason.
     fn keep(&mut self, cluster: &Cluster, reason: String) {
         self.reasons.insert(cluster.metadata.name.clone(), reason);
         self.clusters.push(cluster.metadata.name.clone());
     }
 
+    /// Ensures that the Placement is evaluated again at `at`, or earlier.
     fn requeue_by(&mut self, at: Timestamp) {
         self.requeue_at = Some(self.requeue_at.map_or(at, |requeue_at| requeue_at.min(at)));
     }
 }
 
+/// The reason that is shown for a chosen cluster, with its failure domain and any state other than Ready.
 fn chosen_reason(cluster: &Cluster, label: Option<&str>, domain: &str) -> String {
     let mut reason = "chosen".to_owned();
     if let Some(label) = label {

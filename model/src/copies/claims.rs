@@ -21,12 +21,15 @@ const OUTDATED: &str = "outdated";
 
 /// The claim that a copy should have in its Storage, without the counter.
 pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCopy, registry: &Registry) -> Claim {
-    let held = status.versions.iter().filter(|version| version.root == copy.root || copy.kept.contains(&version.root));
-    let tags = held.flat_map(|version| {
+    let versions_in_copy =
+        status.versions.iter().filter(|version| version.root == copy.root || copy.kept.contains(&version.root));
+    let tags = versions_in_copy.flat_map(|version| {
         version.tags.iter().map(|tag| TaggedVersion { tag: tag.clone(), root: version.root.clone() })
     });
     let tags: Vec<_> = tags.collect();
     let has_rule = !copy.rule.is_empty() || status.protection.is_some();
+    // Only the claim of a plain mirror, which a command has registered and which has no tags, rule or cutover, names
+    // its source.
     let is_plain =
         is_registered(&dataset.metadata) && copy.mirror && tags.is_empty() && !has_rule && status.cutover.is_none();
     Claim {
@@ -144,6 +147,8 @@ pub(crate) enum Hold {
 }
 
 impl Hold {
+    /// What keeps a copy from being changed: a conflict over its claim, or a claim that a restored hub has yet to
+    /// confirm. `None` if there is neither.
     pub(crate) fn of(copy: &DatasetCopy) -> Option<Self> {
         if let Some(conflict) = &copy.claim.conflict {
             Some(Self::Conflict(conflict.clone()))

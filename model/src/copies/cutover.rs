@@ -20,8 +20,8 @@ use crate::uri::contains;
 pub const RESERVED: [&str; 2] = [kept::DIRECTORY, CATALOG_DIRECTORY];
 /// Creation timestamps are rounded down to this precision.
 const CREATION_TIME_PRECISION: SignedDuration = SignedDuration::from_secs(1);
-/// How long a source must be seen to stand still before the switch. That gives a writer that is still running time to make a
-/// visible change.
+/// How long a source must be seen unchanged before the switch, so that a writer that is still running has time to make
+/// a visible change.
 pub(crate) const QUIET_SECONDS: u64 = 3;
 
 /// Whether this copy is the mirror that the cutover has made the dataset's source.
@@ -47,11 +47,11 @@ pub(crate) fn end(status: &mut DatasetStatus) {
 
 /// Records that the mirror of the cutover in force is given up as a lost or damaged source.
 pub(crate) fn give_up_source(homes: &mut [DatasetCopy], cutover: &Cutover) {
-    let is_there = |copy: &DatasetCopy| !copy.outage.as_ref().is_some_and(|outage| outage.is_missing());
+    let has_files = |copy: &DatasetCopy| !copy.outage.as_ref().is_some_and(|outage| outage.is_missing());
     for copy in homes.iter_mut().filter(|copy| is_mirror(cutover, copy)) {
         copy_state::may_have_changed(copy);
         copy.keeping.excluded_as_source = Some(cutover.excluded_paths().collect());
-        copy.keeping.is_former_source = is_there(copy);
+        copy.keeping.is_former_source = has_files(copy);
         copy.rule.clear();
     }
 }

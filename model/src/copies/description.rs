@@ -166,6 +166,7 @@ fn withhold_address(mount: &mut Mount) {
     }
 }
 
+/// A spec's sources as a description lists them: with the shared options applied, and without credentials.
 fn sources_of(spec: &DatasetSpec) -> Vec<Mount> {
     spec.mounts.iter().map(|mount| without_secrets(&spec.with_shared_options(mount))).collect()
 }
@@ -174,6 +175,7 @@ fn require(holds: bool, problem: impl FnOnce() -> String) -> Result<(), String> 
     if holds { Ok(()) } else { Err(problem()) }
 }
 
+/// Checks that `root` is the root hash of a manifest, in its canonical spelling.
 fn check_root(root: &str) -> Result<(), String> {
     let is_canonical = root.parse::<Root>().is_ok_and(|parsed| parsed.to_string() == root);
     require(is_canonical, || format!("\"{}\" is not the root of a manifest", printable(root)))
@@ -335,16 +337,20 @@ impl Description {
         Ok(self)
     }
 
+    /// Checks that the version numbers increase, that each root and tag is valid and names one version, and that a
+    /// rollback names a listed version.
     fn check_history(&self) -> Result<(), String> {
         require(self.versions.len() <= MAX_VERSIONS, || format!("it has more than {MAX_VERSIONS} versions"))?;
         require(self.next_version <= MAX_NUMBER, || format!("the version number {} is too high", self.next_version))?;
-        let mut last = 0;
+        let mut last_number = 0;
         let mut roots = BTreeSet::new();
         let mut tags = BTreeSet::new();
         for version in &self.versions {
             let number = version.number;
-            require(last < number && number <= MAX_NUMBER, || format!("the version number {number} is out of order"))?;
-            last = number;
+            require(last_number < number && number <= MAX_NUMBER, || {
+                format!("the version number {number} is out of order")
+            })?;
+            last_number = number;
             for root in version.roots() {
                 check_root(root)?;
                 require(roots.insert(root), || format!("two versions have the root {root}"))?;
@@ -359,6 +365,8 @@ impl Description {
         require(self.rollback.as_ref().is_none_or(is_known), || "it is rolled back to an unknown version".to_owned())
     }
 
+    /// Checks the part of the description that is about the copy: its path, its directory of kept files, its state and
+    /// its roots.
     fn check_copy(&self) -> Result<(), String> {
         let DescribedCopy { path, area, state, is_source, mirror, kept, .. } = &self.copy;
         let is_inside = RelativePath::parse(path).is_ok_and(|parsed| {
@@ -379,7 +387,7 @@ impl Description {
         let versions =
             self.versions.iter().filter(|version| version.root == root).map(|version| (version.files, version.bytes));
         let own = (self.copy.root == root).then_some((self.copy.files, self.copy.bytes));
-        match versions.chain(own).find(|said| *said != (totals.files, totals.bytes)) {
+        match versions.chain(own).find(|stated| *stated != (totals.files, totals.bytes)) {
             Some((files, bytes)) => Err(format!(
                 "manifest {root:.12} has {} files of {} bytes, not {files} of {bytes}",
                 totals.files, totals.bytes

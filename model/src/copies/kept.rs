@@ -59,6 +59,7 @@ fn at_stake(status: &DatasetStatus, copy: &DatasetCopy) -> Vec<String> {
     roots
 }
 
+/// Appends `root` unless it is already listed.
 pub(crate) fn add(roots: &mut Vec<String>, root: &str) {
     if !roots.iter().any(|known| known == root) {
         roots.push(root.to_owned());
@@ -96,7 +97,7 @@ pub(crate) fn note_lost_file_at(status: &mut DatasetStatus, sources: &[Endpoint]
 }
 
 /// Replaces the copy `old` by `new`. Returns the roots of the versions that `new` still lacks. `old` is marked for
-/// removal at once only if there are none.
+/// removal immediately only if there are none.
 pub(crate) fn retire(status: &mut DatasetStatus, old: &DatasetCopy, new: &DatasetCopy) -> Vec<String> {
     let waiting = to_hand_over(status, old, new);
     for copy in &mut status.homes {
@@ -125,6 +126,7 @@ pub(crate) fn describe(status: &DatasetStatus, roots: &[String]) -> String {
     names.join(", ")
 }
 
+/// Names a version in a message by its number and first tag, such as `version 1 (v1)`.
 pub(crate) fn label(version: &Version) -> String {
     let tag = version.tags.first().map(|tag| format!(" ({tag})"));
     format!("version {}{}", version.number, tag.unwrap_or_default())

@@ -66,16 +66,16 @@ pub struct Registry {
 pub fn sources(dataset: &Dataset) -> Vec<Occupant> {
     let meta = &dataset.metadata;
     let status = dataset.status.as_ref();
-    let named: Vec<&str> = annotations::source_clusters(meta).collect();
+    let named_clusters: Vec<&str> = annotations::source_clusters(meta).collect();
     // A folder that a command has registered is on the machine of that command.
-    let only_cluster = if let ([only], true) = (&named[..], is_registered(meta)) { Some(*only) } else { None };
+    let only_cluster = if let ([only], true) = (&named_clusters[..], is_registered(meta)) { Some(*only) } else { None };
     let occupant = |endpoint: Endpoint| {
         let uri = endpoint.uri.to_string();
         let folder = status.iter().flat_map(|status| &status.source_folders).find(|folder| folder.uri == uri);
         let (cluster, folder) = match dataset.cutover() {
             Some(_) => (status.and_then(|status| status.source_cluster.as_deref()), None),
             None if folder.is_some_and(|folder| folder.is_network) => (None, folder),
-            None if !named.is_empty() => (only_cluster, folder),
+            None if !named_clusters.is_empty() => (only_cluster, folder),
             None => (folder.map(|folder| &*folder.cluster).or(registration::cluster_of(dataset)), folder),
         };
         Occupant {
@@ -92,6 +92,8 @@ pub fn sources(dataset: &Dataset) -> Vec<Occupant> {
     mount_endpoints(dataset).into_iter().filter(|source| !source.uri.is_read_only()).map(occupant).collect()
 }
 
+/// Whether a command may overwrite the dataset's places, because the dataset was only registered by another command and
+/// has no cutover.
 fn gives_way(dataset: &Dataset) -> bool {
     is_registered(&dataset.metadata) && dataset.cutover().is_none()
 }
@@ -215,7 +217,8 @@ pub struct Target<'a> {
     pub advice: &'a str,
 }
 
-/// The preconditions for a target, without a claim.
+/// The preconditions for writing to a target, without a claim. They list the occupants that may be the target under
+/// another address, for the agent to check.
 ///
 /// # Errors
 /// The refusal, if the addresses alone show that the target overlaps one of the occupants.
@@ -225,15 +228,16 @@ pub fn preconditions<'a>(
     clusters: &BTreeMap<String, Cluster>,
 ) -> Result<Preconditions, String> {
     let mut nearby_places = Vec::new();
-    let Some(own) = target.endpoint.place(target.cluster) else { return Ok(Preconditions::default()) };
+    let Some(target_place) = target.endpoint.place(target.cluster) else { return Ok(Preconditions::default()) };
     for occupant in occupants {
-        let is_here = folders::share_machine(&occupant.cluster, target.cluster, clusters);
-        let Some(place) = occupant.endpoint.place(if is_here { target.cluster } else { &occupant.cluster }) else {
+        let is_same_machine = folders::share_machine(&occupant.cluster, target.cluster, clusters);
+        let Some(place) = occupant.endpoint.place(if is_same_machine { target.cluster } else { &occupant.cluster })
+        else {
             continue;
         };
         let owner = || occupant.describe(target);
-        let (endpoint, place) = match (own.overlap(&place), own.kind) {
-            _ if own.kind != place.kind || occupant.excludes(&place, &own) => continue,
+        let (endpoint, place) = match (target_place.overlap(&place), target_place.kind) {
+            _ if target_place.kind != place.kind || occupant.excludes(&place, &target_place) => continue,
             (Overlap::Yes, _) => {
                 return Err(format!("{} overlaps {}; {}", target.endpoint.uri, owner(), target.advice));
             }
@@ -242,10 +246,12 @@ pub fn preconditions<'a>(
             (Overlap::No, StoreKind::Folder) if occupant.found_at.is_some() => (None, occupant.found_at.clone()),
             (Overlap::No, _) => continue,
             (Overlap::Possible, StoreKind::Folder) => {
-                let found_at = if is_here { None } else { occupant.found_at.clone() };
+                let found_at = if is_same_machine { None } else { occupant.found_at.clone() };
                 (Some(Endpoint::new(occupant.endpoint.uri.clone())), found_at)
             }
-            (Overlap::Possible, _) => (own.is_nested_with(&place).then(|| occupant.endpoint.clone()), Some(place)),
+            (Overlap::Possible, _) => {
+                (target_place.is_nested_with(&place).then(|| occupant.endpoint.clone()), Some(place))
+            }
         };
         nearby_places.push((occupant.role, NearbyPlace { owner: owner(), endpoint, place }));
     }

@@ -142,20 +142,20 @@ pub fn remove(
         check_versions(dataset, &status, &leaving)?;
     }
     let copies: Vec<String> = leaving.iter().map(DatasetCopy::id).collect();
-    let is_same =
+    let is_same_request =
         |earlier: &&Removal| (&earlier.copies, earlier.is_all, earlier.allow_loss) == (&copies, is_all, allow_loss);
     let is_recent = |time: Timestamp| now.duration_since(time) <= VERIFICATION_VALIDITY;
     let is_fresh =
         |time: Timestamp| earlier.as_ref().is_some_and(|earlier| time > earlier.requested_time) && is_recent(time);
-    let is_approved = earlier.as_deref().filter(is_same).is_some_and(|earlier| {
+    let is_approved = earlier.as_deref().filter(is_same_request).is_some_and(|earlier| {
         earlier.approved_time.is_some_and(is_recent) && unverified(dataset, &status, &leaving, earlier).is_none()
     });
     if leaving.is_empty() || (is_approved && !check_only) {
         // Nothing is left to check: the copies are already being removed, or this same request was just approved.
-        mark(&mut status, &leaving);
+        mark_for_removal(&mut status, &leaving);
     } else if !is_all && dataset.sources().is_empty() && substitutes(&status, &leaving).next().is_none() {
         return Err(Refusal::OnlyCopy(first.uri.clone()));
-    } else if let Some(pending) = pending.filter(is_same) {
+    } else if let Some(pending) = pending.filter(is_same_request) {
         // A request that is repeated must not restart a long scan.
         status.removal = Some(Box::new(Removal { check_only: check_only && pending.check_only, ..pending.clone() }));
     } else {
@@ -163,12 +163,13 @@ pub fn remove(
         let mut verified: Vec<String> = fresh.map(DatasetCopy::id).collect();
         // A user may verify several copies one after another, and repeat the request in between. So the verifications
         // for the previous request still count.
-        let before =
-            earlier.as_deref().filter(|removal| is_same(removal) && !removal.verify.is_empty() && !verified.is_empty());
-        verified.extend(before.iter().flat_map(|earlier| earlier.verified.clone()));
+        let continued = earlier
+            .as_deref()
+            .filter(|removal| is_same_request(removal) && !removal.verify.is_empty() && !verified.is_empty());
+        verified.extend(continued.iter().flat_map(|earlier| earlier.verified.clone()));
         // The sources need no scan if a copy that stays has just been verified, because that copy can replace them.
-        let stands_in = |copy: &DatasetCopy| is_fresh(copy.verified_time) || verified.contains(&copy.id());
-        let needs_scan = !is_all && !substitutes(&status, &leaving).any(stands_in);
+        let is_verified = |copy: &DatasetCopy| is_fresh(copy.verified_time) || verified.contains(&copy.id());
+        let needs_scan = !is_all && !substitutes(&status, &leaving).any(is_verified);
         let scan = if needs_scan { status.scan.request() } else { 0 };
         let removal = Removal {
             copies,
@@ -210,14 +211,14 @@ pub(crate) fn check_removal(
     }
     let leaving: Vec<DatasetCopy> =
         status.homes.iter().filter(|copy| removal.copies.contains(&copy.id())).cloned().collect();
-    let is_away = |copy: &&DatasetCopy| {
+    let is_disconnected = |copy: &&DatasetCopy| {
         !matches!(clusters.get(&copy.cluster).map(Cluster::state), Some(ClusterState::Ready | ClusterState::Suspect))
     };
     let checked = check_removable(dataset, status, &leaving)
         .and_then(|()| if removal.is_all { Ok(()) } else { check_versions(dataset, status, &leaving) });
-    let (problem, stand_ins) = if let Err(refusal) = checked {
+    let (problem, replacements) = if let Err(refusal) = checked {
         (refusal.to_string(), None)
-    } else if let Some(copy) = leaving.iter().find(is_away) {
+    } else if let Some(copy) = leaving.iter().find(is_disconnected) {
         (format!("cluster {} is not connected", copy.cluster), None)
     } else if removal.scan > 0
         && let Some(problem) = source_problem(dataset, status, &leaving, is_answered && !is_late)
@@ -235,8 +236,8 @@ pub(crate) fn check_removal(
         }
     };
     removal.verify =
-        stand_ins.iter().flat_map(|homes: &Vec<&DatasetCopy>| homes).map(|copy| copy.storage.clone()).collect();
-    removal.refusal = Some(match (removal.verify.first(), stand_ins) {
+        replacements.iter().flat_map(|homes: &Vec<&DatasetCopy>| homes).map(|copy| copy.storage.clone()).collect();
+    removal.refusal = Some(match (removal.verify.first(), replacements) {
         (Some(storage), _) => format!(
             "{problem}; check the copy that stays with `fluvial verify {} --storage {storage} -n {}`, then try again",
             dataset.metadata.name, dataset.metadata.namespace
@@ -365,6 +366,8 @@ fn unverified<'a>(
         .find(|version| !version.keepers.iter().any(|copy| removal.verified.contains(&copy.id())))
 }
 
+/// Refuses the removal if the dataset is being deleted or is in use, or if a leaving copy is required by a rule, is the
+/// source, or has a claim that is in doubt.
 fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving: &[DatasetCopy]) -> Result<(), Refusal> {
     if dataset.metadata.deletion_timestamp.is_some() {
         return Err(Refusal::Deleting);
@@ -391,7 +394,7 @@ fn substitutes<'a>(status: &'a DatasetStatus, leaving: &'a [DatasetCopy]) -> imp
     staying.filter(|copy| status.is_current(copy) || leaving.iter().all(|other| other.root == copy.root))
 }
 
-fn mark(status: &mut DatasetStatus, leaving: &[DatasetCopy]) {
+fn mark_for_removal(status: &mut DatasetStatus, leaving: &[DatasetCopy]) {
     status.homes.iter_mut().filter(|copy| leaving.contains(copy)).for_each(copy_state::retired);
 }
 
@@ -401,12 +404,12 @@ fn mark(status: &mut DatasetStatus, leaving: &[DatasetCopy]) {
 /// # Errors
 /// See [`Refusal`]; nothing is changed then.
 pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
-    let is_fit = from.spec.locations() == to.spec.locations()
+    let can_receive = from.spec.locations() == to.spec.locations()
         && to.metadata.name != from.metadata.name
         && to.metadata.deletion_timestamp.is_none()
         && crate::registration::cluster_of(to).is_none()
         && to.status.as_ref().is_none_or(|status| status.homes.is_empty() && status.operation_ref.is_empty());
-    if !is_fit {
+    if !can_receive {
         return Err(Refusal::UnfitRecipient(to.metadata.name.clone()));
     }
     if from.metadata.deletion_timestamp.is_some() {

@@ -99,6 +99,7 @@ pub fn is_satisfied_by(placement: &Placement, phase: CachePhase) -> bool {
     placement.spec.version.is_empty() && phase >= needed_phase(placement)
 }
 
+/// The phase that a cache must have reached to satisfy the Placement.
 fn needed_phase(placement: &Placement) -> CachePhase {
     if placement.spec.is_on_demand() { CachePhase::OnDemand } else { CachePhase::Ready }
 }
