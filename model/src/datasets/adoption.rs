@@ -177,12 +177,12 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     status.homes.retain(|copy| copy.storage != inputs.storage.metadata.name || copy.is_in(inputs.storage));
     // The hub's outdated record of this very copy is replaced. Only a copy that is new to the hub has its place
     // checked.
-    let known = status.homes.iter().position(|copy| copy.uri == uri.to_string() && is_ahead(inputs, copy, found));
-    let relation = match known.map(|at| status.homes.remove(at)) {
+    let known_index = status.homes.iter().position(|copy| copy.uri == uri.to_string() && is_ahead(inputs, copy, found));
+    let relation = match known_index.map(|at| status.homes.remove(at)) {
         Some(_) => Relation::Newer(description.time),
         None => relation(&dataset, &status, &description)?,
     };
-    if known.is_none() {
+    if known_index.is_none() {
         check_place(inputs, &status, &description, &uri)?;
     }
 
@@ -202,7 +202,7 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     status.homes.push(copy.clone());
     // If the copy knows more than the hub's last scan, the current version is taken from the merged history, and a new
     // scan is requested to confirm it.
-    let is_later_than_scan = known.is_some() && status.scanned_time < Some(description.time);
+    let is_later_than_scan = known_index.is_some() && status.scanned_time < Some(description.time);
     if is_later_than_scan {
         status.scanned_root = None;
     }
@@ -277,6 +277,7 @@ fn follow_claim(description: &mut Description, claim: &Claim, uri: &Uri, notes: 
     }
 }
 
+/// Recreates the described dataset, without a uid or a status.
 fn new_dataset(description: &Description) -> Dataset {
     let mounts = description.sources.clone();
     let access_modes = description.access_modes.clone();
@@ -288,6 +289,8 @@ fn new_dataset(description: &Description) -> Dataset {
     dataset
 }
 
+/// How a description relates to the dataset of the same name. Fails if that dataset is being deleted, or is an
+/// unrelated one whose history cannot be replaced.
 fn relation(dataset: &Dataset, status: &DatasetStatus, description: &Description) -> Result<Relation, String> {
     let meta = &dataset.metadata;
     if meta.deletion_timestamp.is_some() {
@@ -365,7 +368,7 @@ fn new_copy_record(
     dataset_copy.keeping.excluded_as_source.clone_from(&copy.excluded_as_source);
     let lacking = contents.inventory.versions.iter().filter_map(|(root, path)| Some((root.clone(), path.clone()?)));
     dataset_copy.keeping.damaged =
-        copy.damaged.clone().into_iter().chain(lacking).filter(|damaged| copy.kept.contains(&damaged.0)).collect();
+        copy.damaged.clone().into_iter().chain(lacking).filter(|(root, _)| copy.kept.contains(root)).collect();
     for version in description.versions.iter().filter(|version| copy.kept.contains(&version.root)) {
         let path = dataset_copy.keeping.damaged.get(&version.root);
         notes.extend(path.map(|path| format!("it lacks files of {}, such as {path:?}", kept::label(version))));
@@ -438,7 +441,7 @@ fn take_cutover(
     copy: &mut DatasetCopy,
     notes: &mut Vec<String>,
 ) {
-    let is_same = |known: &Cutover| description.cutover.as_ref().is_some_and(|cutover| cutover.time == known.time);
+    let is_same = |current: &Cutover| description.cutover.as_ref().is_some_and(|cutover| cutover.time == current.time);
     // The description replaces the hub's cutover only if it is the newer knowledge. A cutover that was made after the
     // last adopted description stays.
     let overrides = match relation {
@@ -449,7 +452,7 @@ fn take_cutover(
             false
         }
         Relation::Newer(adopted) => {
-            status.cutover.as_deref().is_none_or(|known| known.time <= adopted && !is_same(known))
+            status.cutover.as_deref().is_none_or(|current| current.time <= adopted && !is_same(current))
         }
         Relation::Older | Relation::Original => false,
     };
@@ -477,16 +480,16 @@ fn take_cutover(
     }
     let Some(described) = &description.cutover else { return };
     let homes = &status.homes;
-    let is_this = |known: &&mut Box<Cutover>| {
-        (is_same(known) || known.source.mount_point == copy.uri)
-            && !homes.iter().any(|other| cutover::is_mirror(known, other))
+    let points_to_this_copy = |current: &&mut Box<Cutover>| {
+        (is_same(current) || current.source.mount_point == copy.uri)
+            && !homes.iter().any(|other| cutover::is_mirror(current, other))
     };
-    if let Some(known) = status.cutover.as_mut().filter(is_this) {
+    if let Some(current) = status.cutover.as_mut().filter(points_to_this_copy) {
         let storage = inputs.storage;
-        known.storage.clone_from(&storage.metadata.name);
-        known.source.mount_point.clone_from(&copy.uri);
-        known.source.options.clone_from(&storage.spec.options);
-        known.source.encrypt_options.clone_from(&storage.spec.encrypt_options);
+        current.storage.clone_from(&storage.metadata.name);
+        current.source.mount_point.clone_from(&copy.uri);
+        current.source.options.clone_from(&storage.spec.options);
+        current.source.encrypt_options.clone_from(&storage.spec.encrypt_options);
         status.source_cluster = Some(storage.spec.cluster.clone());
         status.scan.request();
     } else {
@@ -498,22 +501,23 @@ fn take_cutover(
 
 /// Advice for the user if the hub can tell that the adopted dataset will be unable to read its sources.
 fn source_advice(inputs: &Inputs<'_>, status: &DatasetStatus, description: &Description) -> Option<String> {
-    let lost = format!("if it is lost, run `fluvial cutover --source-lost --to {}`", inputs.storage.metadata.name);
+    let if_lost = format!("if it is lost, run `fluvial cutover --source-lost --to {}`", inputs.storage.metadata.name);
     match (&status.cutover, &status.source_cluster) {
         (Some(cutover), _) if cutover.storage.is_empty() => Some(format!(
-            "its source is the copy {} since a cutover: adopt that Storage too, or {lost}",
+            "its source is the copy {} since a cutover: adopt that Storage too, or {if_lost}",
             cutover.source.mount_point
         )),
         (Some(_), _) => None,
         (None, _) if description.withholds_sources() && inputs.existing.is_none() => Some(format!(
-            "the path of its source is not in the Storage: give it with `fluvial dataset set-source`, or {lost}"
+            "the path of its source is not in the Storage: give it with `fluvial dataset set-source`, or {if_lost}"
         )),
         (None, Some(cluster)) if !inputs.clusters.contains_key(cluster) => Some(format!(
             "its source is in cluster {cluster}, which this fleet lacks: name another with `fluvial dataset set-source \
-             --cluster`, or {lost}"
+             --cluster`, or {if_lost}"
         )),
         (None, _) if description.lacks_options && inputs.existing.is_none() => Some(format!(
-            "the keys and most options of its source are not in the Storage: give them with `fluvial dataset set-source`, or {lost}"
+            "the keys and most options of its source are not in the Storage: give them with `fluvial dataset \
+             set-source`, or {if_lost}"
         )),
         (None, _) => None,
     }

@@ -97,10 +97,13 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     next
 }
 
+/// Fills in the derived fields of the status: the sites of the sources, the unfinished operations, the phase, the sizes
+/// and the cache totals.
 fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLocation]) {
     if caching::runtimes::holds_objects(status) {
         status.files = status.engines.iter().filter_map(|engine| engine.objects).sum();
-        status.total_bytes = locations.iter().flat_map(|location| &location.status).map(|held| held.cached_bytes).sum();
+        status.total_bytes =
+            locations.iter().flat_map(|location| &location.status).map(|cache| cache.cached_bytes).sum();
     }
     status.source_sites = crate::routing::sites::of_sources(inputs.dataset, inputs.storages, inputs.clusters);
     status.operation_ref.clear();
@@ -128,10 +131,10 @@ pub fn record_migration_end(status: &mut DatasetStatus, migration: &str, generat
 /// Derives the phase and the size texts from the rest of the status. Code that records a version must call this
 /// function, so that no reader sees the version with an outdated phase or size.
 pub(crate) fn derive_phase_and_sizes(status: &mut DatasetStatus, generation: i64) {
-    let is_down = status.engines.first().is_some_and(|engine| engine.ready_workers == 0);
+    let is_engine_down = status.engines.first().is_some_and(|engine| engine.ready_workers == 0);
     status.phase = match status.root {
         _ if status.operation_ref.contains_key(MIGRATIONS) => DatasetPhase::DataMigrating,
-        Some(_) if !is_down && status.observed_generation == generation => DatasetPhase::Bound,
+        Some(_) if !is_engine_down && status.observed_generation == generation => DatasetPhase::Bound,
         _ if rescan::failure(status).is_some() => DatasetPhase::Failed,
         _ => DatasetPhase::NotBound,
     };
@@ -140,21 +143,26 @@ pub(crate) fn derive_phase_and_sizes(status: &mut DatasetStatus, generation: i64
 
 /// Sets Fluid's `ufsTotal` and `fileNum` from the numeric totals.
 pub fn derive_size_texts(status: &mut DatasetStatus) {
-    let known = status.root.is_some();
-    status.ufs_total = if known { fluid_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
-    status.file_num = if known { status.files.to_string() } else { "[Calculating]".to_owned() };
+    let has_version = status.root.is_some();
+    status.ufs_total = if has_version { fluid_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
+    status.file_num = if has_version { status.files.to_string() } else { "[Calculating]".to_owned() };
 }
 
 /// The totals of all caches in Fluid's `cacheStates` format; empty if there are no caches.
-pub fn cache_states<'a>(held: impl Iterator<Item = &'a CacheLocationStatus>) -> BTreeMap<String, String> {
-    let held: Vec<_> = held.collect();
-    if held.is_empty() {
+pub fn cache_states<'a>(caches: impl Iterator<Item = &'a CacheLocationStatus>) -> BTreeMap<String, String> {
+    let caches: Vec<_> = caches.collect();
+    if caches.is_empty() {
         return BTreeMap::new();
     }
-    let cached: u64 = held.iter().map(|s| s.cached_bytes).sum();
-    let total: u64 = held.iter().map(|s| s.total_bytes).sum();
-    let capacity: u64 = held.iter().flat_map(|s| &s.nodes).flat_map(|n| &n.media).map(|m| m.capacity_bytes).sum();
-    let complete = held.iter().all(|s| CachePhase::parse(&s.phase) == Some(CachePhase::Ready));
+    let cached: u64 = caches.iter().map(|cache| cache.cached_bytes).sum();
+    let total: u64 = caches.iter().map(|cache| cache.total_bytes).sum();
+    let capacity: u64 = caches
+        .iter()
+        .flat_map(|cache| &cache.nodes)
+        .flat_map(|node| &node.media)
+        .map(|medium| medium.capacity_bytes)
+        .sum();
+    let complete = caches.iter().all(|cache| CachePhase::parse(&cache.phase) == Some(CachePhase::Ready));
     let percentage = format!("{:.1}%", fraction(cached, total, complete) * 100.0);
     let states =
         [("cached", fluid_bytes(cached)), ("cacheCapacity", fluid_bytes(capacity)), ("cachedPercentage", percentage)];

@@ -24,6 +24,7 @@ pub struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
+    /// Prepares a search for `place`, by noting the site of each server that a Storage names.
     pub fn new(place: Place<'a>, clusters: &'a BTreeMap<String, Cluster>, storages: &[Storage]) -> Self {
         let server = |storage: &Storage| {
             let endpoint = sites::endpoint_of(storage).filter(|endpoint| !endpoint.server().is_empty())?;
@@ -41,21 +42,21 @@ impl<'a> Search<'a> {
     pub fn plan(&self, dataset: &Dataset, to: Option<&str>) -> Option<LostSource> {
         let status = dataset.status.as_ref()?;
         let sources = mount_endpoints(dataset);
-        let mut found: Vec<Site> = status.source_sites.values().cloned().collect();
+        let mut source_sites: Vec<Site> = status.source_sites.values().cloned().collect();
         let shared = self
             .servers
             .iter()
             .filter(|(server, _)| sources.iter().any(|source| sites::is_same_server(source, server)));
-        found.extend(shared.map(|(_, site)| site.clone()));
+        source_sites.extend(shared.map(|(_, site)| site.clone()));
         let is_folder = sources.iter().any(|source| source.uri.is_local());
-        if is_folder || (status.source_problem().is_some() && found.iter().all(|site| site.cluster.is_empty())) {
-            found.extend(status.source_cluster.as_deref().map(Site::of_cluster));
+        if is_folder || (status.source_problem().is_some() && source_sites.iter().all(|site| site.cluster.is_empty())) {
+            source_sites.extend(status.source_cluster.as_deref().map(Site::of_cluster));
         }
-        let is_there = |site: &Site| match self.place {
+        let is_in_lost_place = |site: &Site| match self.place {
             Place::Cluster(cluster) => site.cluster == cluster,
             Place::Cloud(cloud) => site.labelled(self.clusters).is_in(cloud),
         };
-        if !found.iter().any(is_there) {
+        if !source_sites.iter().any(is_in_lost_place) {
             return None;
         }
         let best = dataset.successors().into_iter().find(|(copy, _)| to.is_none_or(|to| to == copy.storage));

@@ -59,6 +59,7 @@ pub fn subscription_url(message: &Value) -> Option<&str> {
     (url.starts_with("https://") && url.len() <= 2048 && url.bytes().all(|byte| byte.is_ascii_graphic())).then_some(url)
 }
 
+/// Parses an S3 or EventBridge event that has no Amazon SNS envelope around it.
 fn parse_event(message: &Value) -> Result<Vec<ChangedObject>, NotificationError> {
     if let Some(records) = message.get("Records").and_then(Value::as_array) {
         let read = |(index, record): (usize, &Value)| {
@@ -83,6 +84,7 @@ fn parse_event(message: &Value) -> Result<Vec<ChangedObject>, NotificationError>
     Err(NotificationError::Form)
 }
 
+/// The string at a JSON pointer. `at` returns the name of the field for the error message.
 fn text<'a>(value: &'a Value, pointer: &str, at: impl Fn() -> String) -> Result<&'a str, NotificationError> {
     value.pointer(pointer).and_then(Value::as_str).ok_or_else(|| NotificationError::Missing { at: at() })
 }

@@ -44,10 +44,10 @@ const MIN_PAUSE: SignedDuration = SignedDuration::from_secs(10);
 const MAX_PAUSE: SignedDuration = SignedDuration::from_mins(10);
 /// About how many scans all rules together start per second. Rules with their own interval are not limited by this.
 const SCANS_A_SECOND: usize = 5;
-/// While rules select at most this many datasets, a new or changed rule has their sources scanned at once.
+/// While rules select at most this many datasets, a new or changed rule has their sources scanned immediately.
 const FEW_DATASETS: usize = 1000;
 
-/// Edits the status of a dataset, and says which operations to start and to cancel.
+/// Applies copy rules and drains to a dataset: updates its status, and returns the operations to start and to cancel.
 pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     let is_draining = |name: &String| inputs.storages.get(name).is_some_and(|storage| storage.spec.draining);
     if inputs.rules.is_empty()
@@ -61,7 +61,8 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     let requests = Request::all(&state);
     tasks::collect(&mut state);
     surplus::spare_named_copies(&mut state);
-    let is_new = |request: &Request| !state.protection.rules.iter().any(|known| known.observed == request.observed);
+    let is_new =
+        |request: &Request| !state.protection.rules.iter().any(|recorded| recorded.observed == request.observed);
     let has_new_rule = requests.iter().any(|request| request.follows() && is_new(request));
     if has_new_rule {
         tasks::retry(&mut state);
@@ -72,8 +73,8 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     schedule_scan(&mut state, &requests, has_new_rule);
     let is_complete = requests.iter().zip(&choices).all(|(request, choice)| choice.is_enough(request))
         && copies.iter().all(|copy| copy.is_complete);
-    let judged = requests.iter().zip(choices).map(|(request, choice)| judge(&state, request, choice, &copies));
-    state.protection.rules = judged.collect();
+    let rule_states = requests.iter().zip(choices).map(|(request, choice)| judge(&state, request, choice, &copies));
+    state.protection.rules = rule_states.collect();
     surplus::plan(&mut state, is_complete);
     stalls::confirm(&mut state);
 
@@ -97,19 +98,19 @@ fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopyPro
         });
     } else {
         unmet.extend(choice.outages.iter().cloned());
-        let own = copies.iter().filter(|copy| choice.storages.contains(&copy.storage));
-        unmet.extend(own.filter_map(|copy| copy.unmet.clone()));
+        let copies_of_rule = copies.iter().filter(|copy| choice.storages.contains(&copy.storage));
+        unmet.extend(copies_of_rule.filter_map(|copy| copy.unmet.clone()));
     }
     if unmet.is_empty() && request.follows() {
-        let kept = state.protection.version;
+        let accepted = state.protection.version;
         let current = status.version;
         // If the spec has changed since the last scan, the new sources or filter may have files that no copy has yet.
         let has_other_sources = status.observed_generation != state.dataset.metadata.generation;
         unmet.extend(match status.source_problem() {
-            Some(_) if kept != current => {
-                Some(Unmet::stalled(format!("version {current} was only at the source; the copies have {kept}")))
+            Some(_) if accepted != current => {
+                Some(Unmet::stalled(format!("version {current} was only at the source; the copies have {accepted}")))
             }
-            None if kept != current => Some(Unmet::for_now(format!("copying version {current}"))),
+            None if accepted != current => Some(Unmet::for_now(format!("copying version {current}"))),
             None if !status.scan.has_answered(state.protection.awaited_scan) || has_other_sources => {
                 Some(Unmet::for_now("listing its sources"))
             }
@@ -157,14 +158,18 @@ fn schedule_scan(state: &mut State<'_>, requests: &[Request], has_new_rule: bool
     // A sync that reads the sources lists them itself, so no scan is scheduled while it runs.
     let is_listing = state.protection.tasks.iter().any(|task| task.running && task.reads_source);
     if has_new_rule || due.is_none_or(|due| due <= last) {
-        let quiet = status.current_version().map_or(SignedDuration::ZERO, |version| last.duration_since(version.time));
-        let took = due.map_or(SignedDuration::ZERO, |due| last.duration_since(due));
-        let adaptive = (quiet / 20).max(took.saturating_mul(5)).clamp(MIN_PAUSE, MAX_PAUSE).max(share(&inputs));
+        let unchanged_for =
+            status.current_version().map_or(SignedDuration::ZERO, |version| last.duration_since(version.time));
+        let scan_duration = due.map_or(SignedDuration::ZERO, |due| last.duration_since(due));
+        // The default pause grows with the time for which the sources have been unchanged, and with the time that the
+        // last scan took.
+        let adaptive =
+            (unchanged_for / 20).max(scan_duration.saturating_mul(5)).clamp(MIN_PAUSE, MAX_PAUSE).max(share(&inputs));
         let pause = following().map(|request| request.spec.interval().unwrap_or(adaptive)).min().unwrap_or(adaptive);
         // With many datasets, the first pause is counted from now. Otherwise all sources that were last scanned long
-        // ago would be scanned at once.
-        let from = if inputs.protected > FEW_DATASETS && (has_new_rule || due.is_none()) { inputs.now } else { last };
-        state.protection.scan_time = from.checked_add(pause).ok();
+        // ago would be scanned at the same time.
+        let start = if inputs.protected > FEW_DATASETS && (has_new_rule || due.is_none()) { inputs.now } else { last };
+        state.protection.scan_time = start.checked_add(pause).ok();
     }
     if is_listing {
         state.protection.scan_time = None;

@@ -45,6 +45,7 @@ impl<'a> Watchers<'a> {
         self.known.source_cluster.clone().filter(|cluster| is_plain && self.can_watch(cluster))
     }
 
+    /// The watch on the sources that `is_wanted` selects. `None` if it selects none.
     fn of_sources(&self, name: &str, task: WatchTask, is_wanted: fn(&Endpoint) -> bool) -> Option<WatchWork> {
         let sources: Vec<_> = route::mount_endpoints(self.dataset).into_iter().filter(is_wanted).collect();
         (!sources.is_empty()).then(|| self.work(format!("{name}-{}", self.dataset.metadata.uid), task, sources))
@@ -76,10 +77,10 @@ impl<'a> Watchers<'a> {
         let mut mirrors = Vec::new();
         for name in follower.targets() {
             let storage = self.storages.get(name)?;
-            let before = mirrors.len();
-            let there = homes.clone().filter(|copy| copy.is_in(storage));
-            mirrors.extend(there.map(|copy| Mirror { copy, storage, executor: &copy.cluster }));
-            if mirrors.len() == before && self.dataset.cutover().is_none_or(|cutover| cutover.storage != name) {
+            let count_before = mirrors.len();
+            let in_storage = homes.clone().filter(|copy| copy.is_in(storage));
+            mirrors.extend(in_storage.map(|copy| Mirror { copy, storage, executor: &copy.cluster }));
+            if mirrors.len() == count_before && self.dataset.cutover().is_none_or(|cutover| cutover.storage != name) {
                 return None;
             }
         }

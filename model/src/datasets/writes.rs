@@ -16,7 +16,7 @@ use crate::tenancy::lending::{self, Access};
 
 /// The most bytes of data in one call.
 pub const CHUNK_BYTES: usize = 1 << 20;
-/// How many calls of one upload may be under way at once.
+/// How many calls of one upload may be under way at the same time.
 pub const CHUNKS_IN_FLIGHT: usize = 4;
 
 /// What the hub asks of an agent.
@@ -109,6 +109,8 @@ pub struct Sources {
 }
 
 impl Sources {
+    /// The sources that writes to a dataset go to.
+    ///
     /// # Errors
     /// Why nothing of the dataset can be written.
     pub fn of(dataset: &Dataset) -> Result<Self, String> {
@@ -133,6 +135,7 @@ impl Sources {
         self.hidden.iter().any(|hidden| path.strip_prefix(hidden).is_some())
     }
 
+    /// Each source's endpoint, with the path at which it appears in the dataset.
     fn placed(&self) -> impl Iterator<Item = (&Endpoint, RelativePath)> {
         let place = |path: &str| if path.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(path) };
         self.targets.endpoints.iter().filter_map(move |endpoint| Some((endpoint, place(&endpoint.path).ok()?)))

@@ -47,14 +47,14 @@ pub(super) fn merge(
     is_newer: bool,
     notes: &mut Vec<String>,
 ) {
-    let held = description.roots();
+    let roots_in_copy = description.roots();
     let takes_all = is_newer || status.versions.is_empty();
     if is_lost {
         let last = description.versions.last().map_or(0, |version| version.number).max(description.next_version);
         status.next_version = status.next_version.max(last + NUMBER_JUMP);
     }
-    for described in description.versions.iter().filter(|version| takes_all || held.contains(&version.root)) {
-        let number = enter(status, described, held.contains(&described.root), is_newer);
+    for described in description.versions.iter().filter(|version| takes_all || roots_in_copy.contains(&version.root)) {
+        let number = enter(status, described, roots_in_copy.contains(&described.root), is_newer);
         if number != described.number {
             notes.push(format!("its version {} is version {number} here", described.number));
         }
@@ -77,22 +77,22 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
     let is_same =
         |version: &Version| version.number == described.number && described.roots().any(|root| version.has_root(root));
     let by_root = status.versions.iter().position(|version| version.has_root(&described.root));
-    if let Some(at) = by_root.or_else(|| status.versions.iter().position(is_same)) {
-        let known = &mut status.versions[at];
-        if has_manifest && (known.root == described.root || known.lacks_manifest || !known.digested) {
+    if let Some(index) = by_root.or_else(|| status.versions.iter().position(is_same)) {
+        let existing = &mut status.versions[index];
+        if has_manifest && (existing.root == described.root || existing.lacks_manifest || !existing.digested) {
             // The version takes the root that the copy holds, because reads find a copy by that root.
-            let earlier = std::mem::replace(&mut known.root, described.root.clone());
-            known.aliases.push(earlier);
-            known.aliases.retain(|alias| *alias != described.root);
-            known.digested = described.digested;
-            known.lacks_manifest = false;
+            let earlier = std::mem::replace(&mut existing.root, described.root.clone());
+            existing.aliases.push(earlier);
+            existing.aliases.retain(|alias| *alias != described.root);
+            existing.digested = described.digested;
+            existing.lacks_manifest = false;
         }
         if is_newer {
-            known.replaced_time = described.replaced_time;
-            known.gaps = described.gaps.clone();
-            known.restore_point = described.restore_point.or(known.restore_point);
+            existing.replaced_time = described.replaced_time;
+            existing.gaps = described.gaps.clone();
+            existing.restore_point = described.restore_point.or(existing.restore_point);
         }
-        return known.number;
+        return existing.number;
     }
     let next = status.versions.last().map_or(1, |last| last.number + 1).max(status.next_version);
     let number = if status.version_numbered(described.number).is_some() { next } else { described.number };
@@ -116,8 +116,8 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
 /// Adds the description's restore points to the dataset, as far as the copy has their versions. Their retention time
 /// starts again, because no user could go back to them while the copy belonged to no fleet.
 pub(super) fn renew_restore_points(status: &mut DatasetStatus, description: &Description, now: Timestamp) {
-    let held = description.roots();
-    for described in description.versions.iter().filter(|version| held.contains(&version.root)) {
+    let roots_in_copy = description.roots();
+    for described in description.versions.iter().filter(|version| roots_in_copy.contains(&version.root)) {
         let known = status.versions.iter_mut().find(|version| version.has_root(&described.root));
         if let Some((known, point)) = known.zip(described.restore_point) {
             known.restore_point.get_or_insert(point).extend(now);

@@ -34,15 +34,16 @@ pub fn record_paths(status: &mut DatasetStatus, paths: &[String]) -> bool {
         changes.push(ReportedChange { number, ..ReportedChange::default() });
     }
     let Some(change) = changes.last_mut().filter(|change| change.number == number) else { return false };
-    let known = || change.prefixes.iter().map(String::as_str);
-    let mut new = paths.iter().filter(|path| !known().any(|prefix| path.starts_with(prefix))).peekable();
-    if new.peek().is_none() {
+    let recorded = || change.prefixes.iter().map(String::as_str);
+    let mut uncovered = paths.iter().filter(|path| !recorded().any(|prefix| path.starts_with(prefix))).peekable();
+    if uncovered.peek().is_none() {
         return is_new;
     }
     // Each new prefix costs a write to the store. As a burst goes on, paths lose their last 3, 15, 63 and then all
     // bytes, so that one prefix covers more of the later notifications.
-    let lost = 4_usize.saturating_pow(change.updates / EXACT_UPDATES) - 1;
-    let prefixes = bounded(known().chain(new.map(|path| cut(path, path.len().saturating_sub(lost)))));
+    let dropped_bytes = 4_usize.saturating_pow(change.updates / EXACT_UPDATES) - 1;
+    let prefixes = bounded(recorded().chain(uncovered.map(|path| cut(path, path.len().saturating_sub(dropped_bytes)))));
+    // The empty prefix covers all paths, which is recorded as a change without an entry.
     if prefixes == [""] {
         changes.pop();
         return true;
@@ -60,12 +61,12 @@ pub fn record_paths(status: &mut DatasetStatus, paths: &[String]) -> bool {
 /// The path prefixes of the changes numbered from `after + 1` to `until`. Empty if the paths of any of these changes
 /// are unknown.
 pub(crate) fn prefixes(status: &DatasetStatus, after: u64, until: u64) -> Vec<String> {
-    let known: Vec<_> =
+    let recorded: Vec<_> =
         status.scan.reported_changes.iter().filter(|change| (after + 1..=until).contains(&change.number)).collect();
-    if known.len() as u64 != until.saturating_sub(after) {
+    if recorded.len() as u64 != until.saturating_sub(after) {
         return Vec::new();
     }
-    let all = known.into_iter().flat_map(|change| &change.prefixes);
+    let all = recorded.into_iter().flat_map(|change| &change.prefixes);
     disjoint(all.map(String::as_str), MAX_PREFIX_BYTES)
 }
 

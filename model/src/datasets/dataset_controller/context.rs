@@ -99,6 +99,7 @@ pub(super) fn key(dataset: &Dataset) -> DatasetKey {
     }
 }
 
+/// A cluster's last report on an assignment.
 pub(super) fn report<'a>(inputs: &Inputs<'a>, cluster: &str, work: &Work) -> Option<&'a Report> {
     inputs.reports.get(&(cluster.to_owned(), work.id())).map(|stored| &stored.report)
 }
@@ -112,6 +113,7 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
+    /// The limits that a dataset's runtimes, node affinity and placement mode set for its cache.
     pub(super) fn of(dataset: &DatasetSpec) -> Self {
         let replicas = dataset.runtimes.iter().find_map(|runtime| runtime.replicas);
         let required = dataset.node_affinity.as_ref().and_then(|nodes| nodes.required.clone());
@@ -126,6 +128,7 @@ impl Limits {
     }
 }
 
+/// Sets a condition in the dataset's status, for the current generation and time.
 pub(super) fn condition(
     inputs: &Inputs<'_>,
     status: &mut DatasetStatus,

@@ -31,24 +31,25 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
     // The refusal of each cluster's cache or engine. Assignments are ordered by id, so a cache or an engine is checked
     // before the mounts that read it.
     let mut unserved: BTreeMap<String, String> = BTreeMap::new();
-    let mut unrelayed = refused_relays(inputs, next);
+    let mut relay_refusals = refused_relays(inputs, next);
     for (cluster, WorkById(mut work)) in std::mem::take(&mut next.assignments) {
-        let is_its = |mount: &&DatasetMount| matches!(&work, Work::Mount(work) if work.mount == mount.metadata.uid);
-        let mount = inputs.mounts.iter().copied().find(is_its);
+        let is_mount_of_work =
+            |mount: &&DatasetMount| matches!(&work, Work::Mount(work) if work.mount == mount.metadata.uid);
+        let mount = inputs.mounts.iter().copied().find(is_mount_of_work);
         // A mount is judged by the rights of its own creator, and all other work by those of the dataset's creator.
         let mut boundary =
             Boundary::of(grants, inputs.clusters, mount.map_or(&inputs.dataset.metadata, |mount| &mount.metadata));
-        let unwritable = confine(inputs, &boundary, &cluster, &mut work);
+        let write_refusal = confine(inputs, &boundary, &cluster, &mut work);
         if matches!(work, Work::Cache(_) | Work::Engine(_))
             && !grants.allows_cluster(boundary.scope.namespace, &cluster)
         {
             boundary.scope.trusted = Some(serves_administrator(inputs, next, &cluster));
         }
-        let of_relay = if matches!(work, Work::Cache(_)) { unrelayed.remove(&cluster) } else { None };
+        let relay_refusal = if matches!(work, Work::Cache(_)) { relay_refusals.remove(&cluster) } else { None };
         match boundary
             .refusal(&cluster, &work)
-            .or(unwritable)
-            .or(of_relay)
+            .or(write_refusal)
+            .or(relay_refusal)
             .or_else(|| mount.and(unserved.get(&cluster).cloned()))
         {
             None => {
@@ -175,9 +176,10 @@ fn serves_administrator(inputs: &Inputs<'_>, next: &Plan, cluster: &String) -> b
         })
 }
 
+/// Lists the dataset's local sources, copies and caches that its namespace is not granted, each with the reason.
 fn outside(inputs: &Inputs<'_>, next: &Plan) -> Vec<OutsidePlace> {
     let scope = inputs.scope();
-    let mut found = Vec::new();
+    let mut places = Vec::new();
     let place = |kind: &str, cluster: &String, reason: String| OutsidePlace {
         kind: kind.to_owned(),
         cluster: cluster.clone(),
@@ -191,13 +193,13 @@ fn outside(inputs: &Inputs<'_>, next: &Plan) -> Vec<OutsidePlace> {
         let Some(cluster) = lister else { break };
         let folder = Need::Folder { cluster: Some(cluster.clone()), path: uri.path().to_owned() };
         let need = if uri.is_folder() && !scope.is_exempt() { folder } else { Need::Cluster(cluster.clone()) };
-        found.extend(
+        places.extend(
             scope.lacks(&[need]).map(|why| OutsidePlace { uri: uri.to_string(), ..place("source", cluster, why) }),
         );
     }
     for copy in &next.status.homes {
         let refusal = inputs.storages.get(&copy.storage).and_then(|storage| scope.copy_refusal(storage, false));
-        found.extend(refusal.map(|why| OutsidePlace {
+        places.extend(refusal.map(|why| OutsidePlace {
             storage: copy.storage.clone(),
             uri: copy.uri.clone(),
             bytes: Some(copy.bytes.saturating_add(copy.kept_bytes)),
@@ -205,7 +207,7 @@ fn outside(inputs: &Inputs<'_>, next: &Plan) -> Vec<OutsidePlace> {
         }));
     }
     for (cluster, _) in next.assignments.iter().filter(|(_, work)| matches!(work.0, Work::Cache(_))) {
-        found.extend(scope.lacks(&[Need::Cluster(cluster.clone())]).map(|why| place("cache", cluster, why)));
+        places.extend(scope.lacks(&[Need::Cluster(cluster.clone())]).map(|why| place("cache", cluster, why)));
     }
-    found
+    places
 }

@@ -39,6 +39,7 @@ pub(crate) fn is_needed(dataset: &Dataset, mounts: &[&DatasetMount]) -> bool {
     writes::access(&dataset.spec.access_modes) != WriteAccess::None || mounts.iter().copied().any(is_writing)
 }
 
+/// Whether a mount reports that it is mounted read-write.
 fn is_writing(mount: &DatasetMount) -> bool {
     mount.status.as_ref().is_some_and(|status| status.mode == "read-write")
 }
@@ -56,7 +57,7 @@ pub(super) fn confirm(inputs: &Inputs<'_>, next: &mut Plan) {
     for (name, WorkById(work)) in &next.assignments {
         let cluster = inputs.clusters.get(name);
         let reported = report(inputs, name, work);
-        let why = || {
+        let reason_for_wait = || {
             let too_old = cluster.and_then(|cluster| features::cluster_too_old(cluster, &features::needed(work)));
             too_old.unwrap_or_else(|| "a file is open for writing, or there is no answer".to_owned())
         };
@@ -67,20 +68,24 @@ pub(super) fn confirm(inputs: &Inputs<'_>, next: &mut Plan) {
             Work::Cache(cache) if cluster.is_some_and(|cluster| has_volumes(cluster, reported)) => {
                 let writers =
                     if let Some(Report::Cache(reported)) = reported { reported.writers.as_deref() } else { None };
-                let writes = cache.hold.is_some() || writers.is_some();
-                hold.has_writers |= writes;
-                if writes && writers.and_then(|writers| writers.held.as_ref()) != Some(&hold.id) {
+                let has_writer = cache.hold.is_some() || writers.is_some();
+                hold.has_writers |= has_writer;
+                if has_writer && writers.and_then(|writers| writers.held.as_ref()) != Some(&hold.id) {
                     let node =
                         writers.and_then(|writers| writers.waiting_for.as_ref()).map(|node| format!(" on node {node}"));
-                    waiting.push(format!("the pod volumes{} in cluster {name} ({})", node.unwrap_or_default(), why()));
+                    waiting.push(format!(
+                        "the pod volumes{} in cluster {name} ({})",
+                        node.unwrap_or_default(),
+                        reason_for_wait()
+                    ));
                 }
             }
             Work::Mount(mount) => {
                 let reported = if let Some(Report::Mount(reported)) = reported { Some(reported) } else { None };
-                let writes = mount.hold.is_some() || reported.is_some_and(|report| report.writable);
-                hold.has_writers |= writes;
-                if writes && reported.and_then(|report| report.held.as_ref()) != Some(&hold.id) {
-                    waiting.push(format!("the mount at {} in cluster {name} ({})", mount.directory, why()));
+                let has_writer = mount.hold.is_some() || reported.is_some_and(|report| report.writable);
+                hold.has_writers |= has_writer;
+                if has_writer && reported.and_then(|report| report.held.as_ref()) != Some(&hold.id) {
+                    waiting.push(format!("the mount at {} in cluster {name} ({})", mount.directory, reason_for_wait()));
                 }
             }
             _ => {}

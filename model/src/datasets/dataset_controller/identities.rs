@@ -18,8 +18,8 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
         match work {
             Work::Cache(cache) if !cache.served_by_fluid => {
                 let Some(why) = refusal(&cache.sources, Access::Read) else { continue };
-                let at = next.cache_locations.binary_search_by(|location| location.spec.cluster.cmp(cluster));
-                if let Some(status) = at.ok().and_then(|at| next.cache_locations[at].status.as_mut()) {
+                let index = next.cache_locations.binary_search_by(|location| location.spec.cluster.cmp(cluster));
+                if let Some(status) = index.ok().and_then(|index| next.cache_locations[index].status.as_mut()) {
                     status.phase = CachePhase::Failed.as_str().to_owned();
                     status.message = why.clone();
                 }

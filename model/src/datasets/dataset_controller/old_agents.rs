@@ -25,12 +25,15 @@ pub(super) fn try_last(inputs: &Inputs<'_>, scanners: &mut [String]) {
     }
 }
 
+/// Why a cluster's agent is too old for the `needed` features, if it is.
 fn too_old(inputs: &Inputs<'_>, cluster: &str, needed: &[String]) -> Option<String> {
     features::cluster_too_old(inputs.clusters.get(cluster)?, needed)
 }
 
+/// Shows in the status of the dataset, its caches and its mounts which assignments need a newer agent than their
+/// cluster has.
 pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
-    let mut named = Vec::new();
+    let mut messages = Vec::new();
     for (cluster, WorkById(work)) in &next.assignments {
         let Some(why) = too_old(inputs, cluster, &features::needed(work)) else { continue };
         match work {
@@ -46,8 +49,8 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
             }
             Work::Cache(_) => {
                 // The cache locations are sorted by cluster.
-                let at = next.cache_locations.binary_search_by(|location| location.spec.cluster.cmp(cluster));
-                if let Some(status) = at.ok().and_then(|at| next.cache_locations[at].status.as_mut()) {
+                let index = next.cache_locations.binary_search_by(|location| location.spec.cluster.cmp(cluster));
+                if let Some(status) = index.ok().and_then(|index| next.cache_locations[index].status.as_mut()) {
                     status.phase = "Pending".to_owned();
                     status.message = why.clone();
                 }
@@ -62,11 +65,11 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
             }
             _ => {}
         }
-        if named.len() < NAMED && !named.contains(&why) {
-            named.push(why);
+        if messages.len() < NAMED && !messages.contains(&why) {
+            messages.push(why);
         }
     }
-    if named.is_empty() {
+    if messages.is_empty() {
         next.status.conditions.retain(|condition| condition.kind != CONDITION);
     } else {
         condition(
@@ -75,7 +78,7 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
             CONDITION,
             ConditionStatus::False,
             Reason::AgentTooOld.as_str(),
-            &named.join("; "),
+            &messages.join("; "),
         );
     }
 }

@@ -66,10 +66,10 @@ pub(super) fn forget_future_times(status: &mut DatasetStatus, now: Timestamp) {
 fn full_scan_due(dataset: &Dataset) -> Option<Timestamp> {
     const IMMEDIATELY: Option<Timestamp> = Some(Timestamp::MIN);
     let Some(status) = &dataset.status else { return IMMEDIATELY };
-    let unknown = status.observed_generation != dataset.metadata.generation || status.root.is_none();
+    let lacks_current_version = status.observed_generation != dataset.metadata.generation || status.root.is_none();
     // A requested scan that has failed is still running, and stays due until it succeeds.
     let is_asked_for = status.scan.has_open_request() || (status.scan.scans_requested > 0 && status.scan.is_running());
-    if unknown || is_asked_for || requested(dataset) != status.scan.rescan_handled {
+    if lacks_current_version || is_asked_for || requested(dataset) != status.scan.rescan_handled {
         return IMMEDIATELY;
     }
     let last = status.scan.full_scan_time.or(status.scanned_time)?;
@@ -238,10 +238,10 @@ fn scanner<'a>(status: &'a DatasetStatus, clusters: &BTreeMap<String, Cluster>) 
     if let Some(engine) = status.engines.iter().find(|engine| engine.source && !engine.ready) {
         return Err(format!("{} is not ready", engine.name));
     }
-    if let Some(never) = scanned_condition(status)
+    if let Some(unscannable) = scanned_condition(status)
         .filter(|condition| [scanned::NO_MOUNTS, scanned::UNSUPPORTED].contains(&&*condition.reason))
     {
-        return Err(never.message.clone());
+        return Err(unscannable.message.clone());
     }
     let name = status
         .source_cluster
@@ -292,7 +292,7 @@ pub(super) fn cause(dataset: &Dataset) -> Cause {
     }
 }
 
-/// Starts the scan for reported changes at once, without waiting for further changes. Returns whether the status
+/// Starts the scan for reported changes immediately, without waiting for further changes. Returns whether the status
 /// changed.
 pub fn expedite(status: &mut DatasetStatus) -> bool {
     let is_waiting = status.scan.has_pending_change() && !status.scan.is_running();
@@ -325,11 +325,11 @@ pub enum Freshness {
 /// decide whether to wait for a scan.
 pub fn freshness(dataset: &Dataset) -> Freshness {
     let Some(status) = &dataset.status else { return Freshness::Fixed };
-    let never = scanned_condition(status)
+    let unscannable = scanned_condition(status)
         .filter(|condition| [scanned::NO_MOUNTS, scanned::UNSUPPORTED].contains(&&*condition.reason));
     if status.root.is_none() || status.rollback.is_some() || dataset.sources().is_empty() {
         Freshness::Fixed
-    } else if let Some(why) = status.source_problem().or(never.map(|condition| condition.message.as_str())) {
+    } else if let Some(why) = status.source_problem().or(unscannable.map(|condition| condition.message.as_str())) {
         Freshness::Unknown(why.to_owned())
     } else if status.observed_generation == dataset.metadata.generation
         && status.scan.rescan_handled == requested(dataset)

@@ -21,10 +21,12 @@ pub(super) fn update(state: &mut State<'_>, chosen: &[String]) -> Option<Version
     Some(accepted)
 }
 
+/// Picks the most recent readable version among those that may be accepted; see `update` for which these are.
 fn choose(state: &State<'_>, chosen: &[String]) -> Option<Version> {
     let status = state.status();
-    let is_leaving = |copy: &&DatasetCopy| !copy.rule.is_empty() || state.is_draining(copy);
-    let homes = chosen.iter().filter_map(|name| state.mirror(name)).chain(status.homes.iter().filter(is_leaving));
+    let is_of_rule_or_drain = |copy: &&DatasetCopy| !copy.rule.is_empty() || state.is_draining(copy);
+    let homes =
+        chosen.iter().filter_map(|name| state.mirror(name)).chain(status.homes.iter().filter(is_of_rule_or_drain));
     let complete = homes.filter(|copy| copy.state == CopyState::Ready);
     let mut candidates: Vec<&Version> = complete.filter_map(|copy| status.version_of(&copy.root)).collect();
     candidates.extend(status.version_numbered(state.protection.version));

@@ -83,15 +83,16 @@ pub(super) fn describe(state: &State<'_>, task: &CopyTask) -> String {
     let storage = &task.storage;
     let name = &meta.name;
     let (fact, _) = task.message.split_once("; ").unwrap_or((&task.message, ""));
-    let own = state.mirror(storage);
-    let files = state.protection.peak.map_or(0, |peak| peak.files).max(own.map_or(0, |copy| copy.files));
-    let empty = if status.files == 0 || task.reason == Reason::SourceEmpty { " --allow-empty" } else { "" };
-    let accept = format!("fluvial sync {name} {} --max-delete {files}{empty}", state.target_options(storage));
+    let mirror = state.mirror(storage);
+    let files = state.protection.peak.map_or(0, |peak| peak.files).max(mirror.map_or(0, |copy| copy.files));
+    let allow_empty = if status.files == 0 || task.reason == Reason::SourceEmpty { " --allow-empty" } else { "" };
+    let accept = format!("fluvial sync {name} {} --max-delete {files}{allow_empty}", state.target_options(storage));
 
-    let held = own.and_then(|copy| status.version_of(&copy.root)).or(status.version_numbered(state.protection.version));
-    let number = held.map_or(0, |version| version.number);
-    let mut homes = own.into_iter().chain(&status.homes);
-    let holder = held.and_then(|version| homes.find(|copy| copy.has_files_of(version)));
+    let good_version =
+        mirror.and_then(|copy| status.version_of(&copy.root)).or(status.version_numbered(state.protection.version));
+    let number = good_version.map_or(0, |version| version.number);
+    let mut homes = mirror.into_iter().chain(&status.homes);
+    let holder = good_version.and_then(|version| homes.find(|copy| copy.has_files_of(version)));
     let path = holder.filter(|copy| state.mirrors(&copy.storage).count() > 1).and_then(|copy| state.path_of(copy));
     let holder = state.options_for(holder.map_or(storage, |copy| &copy.storage), path);
     let go_back = format!("fluvial cutover {name}@{number} {holder} --source-lost");

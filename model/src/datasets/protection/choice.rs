@@ -57,6 +57,7 @@ pub(super) struct Choice {
 }
 
 impl Choice {
+    /// Whether as many Storages were chosen as the rule asks for.
     pub(super) fn is_enough(&self, request: &Request) -> bool {
         self.storages.len() >= request.spec.copies as usize
     }
@@ -111,16 +112,16 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
     let (mut candidates, mut reasons) = candidates(state, request);
     let wanted = request.spec.copies as usize;
     // The Storages that were chosen before come first, so that copies do not move whenever the ranking changes.
-    let earlier = state.protection.rules.iter().find(|known| known.rule == request.name);
-    let earlier = earlier.map(|known| known.storages.clone()).unwrap_or_default();
-    let mut kept: Vec<Candidate<'_>> =
+    let earlier = state.protection.rules.iter().find(|rule_state| rule_state.rule == request.name);
+    let earlier = earlier.map(|rule_state| rule_state.storages.clone()).unwrap_or_default();
+    let mut previously_chosen: Vec<Candidate<'_>> =
         candidates.extract_if(.., |candidate| earlier.contains(candidate.name())).collect();
-    kept.sort_by_key(|candidate| (candidate.storage.outage().is_some(), !candidate.has_copy));
+    previously_chosen.sort_by_key(|candidate| (candidate.storage.outage().is_some(), !candidate.has_copy));
     let mut chosen: Vec<Candidate<'_>> = Vec::new();
     let fits = |chosen: &[Candidate<'_>], candidate: &Candidate<'_>| {
         chosen.iter().all(|other| other.domain != candidate.domain)
     };
-    for candidate in kept {
+    for candidate in previously_chosen {
         if chosen.len() < wanted && fits(&chosen, &candidate) {
             chosen.push(candidate)
         } else {
@@ -129,37 +130,39 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
     }
     // Fill the remaining places with the best candidates that can take a copy now.
     while chosen.len() < wanted
-        && let Some(at) =
+        && let Some(index) =
             candidates.iter().position(|candidate| candidate.obstacle.is_none() && fits(&chosen, candidate))
     {
-        chosen.push(candidates.remove(at));
+        chosen.push(candidates.remove(index));
     }
 
     // Replace the Storages that have been unreachable or failing for too long. Each one is taken out of `chosen` while
     // it is examined, so that its substitute may be in the same failure domain.
     let mut outages = Vec::new();
-    for at in 0..chosen.len() {
-        let held = chosen.remove(at);
-        let deadline = replace_time(state, request, &held);
+    for index in 0..chosen.len() {
+        let incumbent = chosen.remove(index);
+        let deadline = replace_time(state, request, &incumbent);
         let is_due = deadline.is_some_and(|deadline| state.has_passed(deadline));
         let is_fit = |candidate: &Candidate<'_>| candidate.obstacle.is_none() && fits(&chosen, candidate);
         let substitute =
-            candidates.iter().position(|candidate| is_fit(candidate) && (candidate.is_settled || !held.has_copy));
-        if is_due && let Some(found) = substitute {
-            chosen.insert(at, std::mem::replace(&mut candidates[found], held));
+            candidates.iter().position(|candidate| is_fit(candidate) && (candidate.is_settled || !incumbent.has_copy));
+        if is_due && let Some(substitute_index) = substitute {
+            chosen.insert(index, std::mem::replace(&mut candidates[substitute_index], incumbent));
             continue;
         }
-        if let Some(outage) = held.storage.outage() {
+        if let Some(outage) = incumbent.storage.outage() {
             let mut outlook = match deadline {
                 None => Unmet::for_now("most Storages are out of the hub's reach, so none is replaced"),
                 Some(_) if !candidates.iter().any(is_fit) => Unmet::stalled("no other can take its place"),
                 Some(_) if is_due => Unmet::for_now("the others have not been back for long enough to take its place"),
                 Some(deadline) => Unmet::for_now(format!("it is replaced at {deadline:.0}")),
             };
-            outlook.message.insert_str(0, &format!("Storage {} is unreachable ({}); ", held.name(), outage.message));
+            outlook
+                .message
+                .insert_str(0, &format!("Storage {} is unreachable ({}); ", incumbent.name(), outage.message));
             outages.push(outlook);
         }
-        chosen.insert(at, held);
+        chosen.insert(index, incumbent);
     }
 
     // Every candidate that is left gets a reason, which the user sees if there are too few Storages.
@@ -177,13 +180,13 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
 }
 
 /// When a chosen Storage is replaced if its outage or its failures continue. `None` if no replacement is planned.
-fn replace_time(state: &State<'_>, request: &Request, held: &Candidate<'_>) -> Option<Timestamp> {
-    let faults = state.task(held.name()).filter(|task| is_faulty(task)).map_or(0, |task| task.failures);
-    match held.storage.outage() {
-        Some(_) if !held.has_copy => state.inputs.steady_since,
+fn replace_time(state: &State<'_>, request: &Request, incumbent: &Candidate<'_>) -> Option<Timestamp> {
+    let faults = state.task(incumbent.name()).filter(|task| is_faulty(task)).map_or(0, |task| task.failures);
+    match incumbent.storage.outage() {
+        Some(_) if !incumbent.has_copy => state.inputs.steady_since,
         Some(outage) => outage.since.max(state.inputs.steady_since?).checked_add(request.spec.replace_after()).ok(),
         None => {
-            let limit = if held.has_copy { MAX_FAULTS } else { 1 };
+            let limit = if incumbent.has_copy { MAX_FAULTS } else { 1 };
             if faults >= limit { Some(Timestamp::MIN) } else { None }
         }
     }
@@ -197,7 +200,7 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
     let missing = request.spec.storages.names.iter().filter(|name| !inputs.storages.contains_key(*name));
     let mut reasons: BTreeMap<String, Rejection> =
         missing.map(|name| (name.clone(), Rejection::Unfit("there is no such Storage".into()))).collect();
-    let mut found = Vec::new();
+    let mut allowed = Vec::new();
     let scope = request.scope(&inputs);
     for (name, storage) in inputs.storages {
         let is_named = request.spec.storages.names.contains(name);
@@ -218,17 +221,19 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
             "" => Some(name.clone()),
             _ => domain(state, spread_by, &sites.of_target(storage, &storage.spec.cluster), Some(storage)),
         };
-        let unplaced = || Rejection::Unfit(format!("nothing says which {spread_by} it is in: label it or its cluster"));
-        match exclusion(state, request, storage).map_or_else(|| domain.ok_or_else(unplaced), Err) {
+        let no_domain =
+            || Rejection::Unfit(format!("nothing says which {spread_by} it is in: label it or its cluster"));
+        match exclusion(state, request, storage).map_or_else(|| domain.ok_or_else(no_domain), Err) {
             Ok(domain) => {
-                let back = storage.status.as_ref().and_then(|status| status.recovered_time);
-                let settled = back.and_then(|time| time.checked_add(request.spec.replace_after().min(SETTLE)).ok());
+                let recovered_time = storage.status.as_ref().and_then(|status| status.recovered_time);
+                let settled =
+                    recovered_time.and_then(|time| time.checked_add(request.spec.replace_after().min(SETTLE)).ok());
                 // `has_passed` schedules another reconcile, which is useful only if some Storage may need a substitute.
                 let is_waited_for = inputs.storages.values().any(|other| other.outage().is_some());
                 let is_settled =
                     settled.is_none_or(|time| time <= inputs.now || (is_waited_for && state.has_passed(time)));
                 let has_copy = state.mirror(name).is_some_and(|copy| !copy.root.is_empty());
-                found.push(Candidate {
+                allowed.push(Candidate {
                     storage,
                     domain,
                     has_copy,
@@ -240,7 +245,7 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
         }
     }
 
-    let beside_source = source_domains(state, spread_by, &sites, &found);
+    let beside_source = source_domains(state, spread_by, &sites, &allowed);
     let rank = |candidate: &Candidate<'_>| {
         let spec = &candidate.storage.spec;
         let used = (inputs.used_bytes)(candidate.name());
@@ -253,12 +258,12 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
         let room = spec.capacity_bytes.map_or(u64::MAX, |capacity| capacity.saturating_sub(used));
         (beside_source.contains(&candidate.domain), reuse, !candidate.is_settled, price, std::cmp::Reverse(room), used)
     };
-    found.sort_by_cached_key(rank);
-    (found, reasons)
+    allowed.sort_by_cached_key(rank);
+    (allowed, reasons)
 }
 
 /// The failure domains of the dataset's sources. A copy in one of them could be lost together with the sources.
-fn source_domains(state: &State<'_>, spread_by: &str, sites: &Sites<'_>, found: &[Candidate<'_>]) -> Vec<String> {
+fn source_domains(state: &State<'_>, spread_by: &str, sites: &Sites<'_>, candidates: &[Candidate<'_>]) -> Vec<String> {
     let sources =
         if spread_by.is_empty() { Vec::new() } else { route::own_sources(&state.dataset, state.inputs.storages) };
     let endpoints = sources.iter().flat_map(|source| source.endpoints.iter().zip(sites.of_source(source)));
@@ -267,13 +272,13 @@ fn source_domains(state: &State<'_>, spread_by: &str, sites: &Sites<'_>, found: 
         .filter_map(|(endpoint, site)| domain(state, spread_by, &site, sites.storage_around(endpoint, &site.cluster)))
         .collect();
     let is_on_their_server = |candidate: &&Candidate<'_>| {
-        let own = sites::endpoint_of(candidate.storage).filter(|own| !own.server().is_empty());
+        let storage_endpoint = sites::endpoint_of(candidate.storage).filter(|endpoint| !endpoint.server().is_empty());
         let mut all = sources.iter().flat_map(|source| &source.endpoints);
-        own.is_some_and(|own| all.any(|source| sites::is_same_server(source, &own)))
+        storage_endpoint.is_some_and(|endpoint| all.any(|source| sites::is_same_server(source, &endpoint)))
     };
     // A Storage on the source's server counts as being in the source's domain, unless that server has Storages of
     // several domains, as a gateway does.
-    let on_same_server: Vec<&Candidate<'_>> = found.iter().filter(is_on_their_server).collect();
+    let on_same_server: Vec<&Candidate<'_>> = candidates.iter().filter(is_on_their_server).collect();
     if beside_source.is_empty() && on_same_server.iter().all(|candidate| candidate.domain == on_same_server[0].domain) {
         beside_source.extend(on_same_server.first().map(|candidate| candidate.domain.clone()));
     }
@@ -290,14 +295,14 @@ fn domain(state: &State<'_>, spread_by: &str, site: &Site, storage: Option<&Stor
     // A Storage's own site takes precedence over its agent's. A folder may be on a volume of another cloud than its
     // agent, and then fails together with that cloud.
     let site = storage.and_then(sites::of_storage).unwrap_or_default().or(site);
-    let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     match spread_by {
         "cloud" if !site.cloud.is_empty() => Some(site.provider().to_owned()),
         "region" => {
-            known(&site.region).map(|region| format!("{}/{region}", site.provider())).or_else(|| label(spread_by))
+            non_empty(&site.region).map(|region| format!("{}/{region}", site.provider())).or_else(|| label(spread_by))
         }
         "zone" => label(ZONE_LABEL).or_else(|| label(spread_by)),
-        "cluster" => known(cluster),
+        "cluster" => non_empty(cluster),
         key => label(key),
     }
 }

@@ -89,10 +89,12 @@ pub(super) struct Unmet {
 }
 
 impl Unmet {
+    /// A problem that is expected to pass without a user.
     pub(super) fn for_now(message: impl Into<String>) -> Self {
         Self { message: message.into(), needs_user: false }
     }
 
+    /// A problem that lasts until a user acts.
     pub(super) fn stalled(message: impl Into<String>) -> Self {
         Self { message: message.into(), needs_user: true }
     }
@@ -137,6 +139,7 @@ impl Request {
         vec![Self { name: String::new(), observed: String::new(), spec, trusted: None, created: None }]
     }
 
+    /// The grants that apply to the request: those of the dataset's namespace, with the trust of the rule's author.
     pub(super) fn scope<'a>(&self, inputs: &Inputs<'a>) -> Scope<'a> {
         Scope { trusted: self.trusted, ..Scope::of(inputs.grants, &inputs.dataset.metadata) }
     }
@@ -167,12 +170,15 @@ pub(super) struct State<'a> {
 }
 
 impl<'a> State<'a> {
+    /// Begins a reconcile: moves the protection status out of the dataset, and resets the fields that each reconcile
+    /// computes anew.
     pub(super) fn new(inputs: &Inputs<'a>, mut dataset: Dataset) -> Self {
         let protection = dataset.status.get_or_insert_default().protection.take().unwrap_or_default();
         let protection = Protection { next_time: None, drain_problem: None, drain_stalled: false, ..*protection };
         Self { inputs: *inputs, dataset, protection, actions: Actions::default(), has_read_source: false }
     }
 
+    /// The dataset's status. `new` ensures that there is one, so the default is never used.
     pub(super) fn status(&self) -> &DatasetStatus {
         static NONE: std::sync::LazyLock<DatasetStatus> = std::sync::LazyLock::new(DatasetStatus::default);
         self.dataset.status.as_ref().unwrap_or(&NONE)
@@ -254,10 +260,13 @@ impl<'a> State<'a> {
         self.status().homes.iter().map(|copy| copy.kept_bytes).max().unwrap_or_default()
     }
 
+    /// Whether a Storage is unreachable or does not exist.
     pub(super) fn is_away(&self, storage: &str) -> bool {
         self.inputs.storages.get(storage).is_none_or(|storage| storage.outage().is_some())
     }
 
+    /// Whether copies may be synced from the sources: the dataset has some, no problem with them is known, and it is
+    /// not rolled back.
     pub(super) fn can_read_sources(&self) -> bool {
         let status = self.status();
         !self.dataset.sources().is_empty() && status.source_problem().is_none() && status.rollback.is_none()
@@ -268,6 +277,7 @@ impl<'a> State<'a> {
         self.status().homes.iter().any(|copy| copy.supplies(version))
     }
 
+    /// The dataset's unfinished DataMigrates, except dry runs.
     pub(super) fn active_operations(&self) -> impl Iterator<Item = &'a DataMigrate> {
         let all = self.inputs.operations.iter().copied();
         all.filter(|operation| !operation.phase().is_final() && !operation.spec.common.dry_run)

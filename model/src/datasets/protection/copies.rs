@@ -24,6 +24,8 @@ pub(super) struct CopyProgress {
     pub(super) unmet: Option<Unmet>,
 }
 
+/// Updates the accepted version and the restore points, starts the operation that each chosen copy needs next, and
+/// returns the state of each of these copies.
 pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choice]) -> Vec<CopyProgress> {
     let mut chosen: Vec<String> = choices.iter().flat_map(|choice| choice.storages.clone()).collect();
     chosen.sort();
@@ -48,17 +50,17 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
 
     state.protection.alarm = None;
     let mut copies = Vec::new();
-    for (at, (storage, sync_state)) in chosen.iter().zip(sync_states).enumerate() {
-        let all = requests.iter().zip(choices).filter(|(_, choice)| choice.storages.contains(storage));
-        let rules: Vec<&Request> = all.map(|(request, _)| request).collect();
+    for (index, (storage, sync_state)) in chosen.iter().zip(sync_states).enumerate() {
+        let choosing = requests.iter().zip(choices).filter(|(_, choice)| choice.storages.contains(storage));
+        let rules: Vec<&Request> = choosing.map(|(request, _)| request).collect();
         if sync_state == SyncState::Complete {
             needs::note_complete(state, storage);
         } else {
-            let has = state.mirror(storage).map_or(0, |copy| copy.bytes);
-            state.actions.promised.push((storage.clone(), bytes.saturating_sub(has)));
+            let present_bytes = state.mirror(storage).map_or(0, |copy| copy.bytes);
+            state.actions.promised.push((storage.clone(), bytes.saturating_sub(present_bytes)));
         }
         let need =
-            if readers.contains(&at) { Some(Need::Source) } else { own_need(state, storage, sync_state, &rules) };
+            if readers.contains(&index) { Some(Need::Source) } else { own_need(state, storage, sync_state, &rules) };
         if let Some(need) = need {
             tasks::start(state, storage, rules.first().map_or("", |rule| &rule.name), need);
         }
@@ -118,6 +120,7 @@ fn own_need(state: &mut State<'_>, storage: &str, sync_state: SyncState, rules: 
     }
 }
 
+/// The shortest verification interval among the rules. Drains have none.
 fn verify_every(rules: &[&Request]) -> Option<SignedDuration> {
     rules.iter().filter(|rule| rule.follows()).map(|rule| rule.spec.verify_every()).min()
 }

@@ -77,6 +77,7 @@ pub(super) fn sync_state(
     }
 }
 
+/// Whether the Storage's agent can add an earlier version to a copy's set-aside files. True if its cluster is unknown.
 fn can_import(state: &State<'_>, storage: &str) -> bool {
     let cluster =
         state.inputs.storages.get(storage).and_then(|storage| state.inputs.clusters.get(&storage.spec.cluster));
@@ -89,8 +90,8 @@ fn is_ahead(state: &State<'_>, copy: &DatasetCopy, target: &Version) -> bool {
     if copy.outage.as_ref().is_some_and(|outage| outage.is_missing()) {
         return false;
     }
-    let own = status.version_of(&copy.root);
-    let has_later = own.is_some_and(|own| status.recency(own) > status.recency(target));
+    let copy_version = status.version_of(&copy.root);
+    let has_later = copy_version.is_some_and(|version| status.recency(version) > status.recency(target));
     // An interrupted pass has begun to replace the target version. The files that it wrote may exist nowhere else.
     let has_moved_on = copy.state == CopyState::Incomplete && copy.supplies(target);
     let is_wanted_back = target.number == status.version && (status.rollback.is_some() || state.can_read_sources());
@@ -106,33 +107,40 @@ pub(super) fn readers(
     sync_states: &[SyncState],
     has_accepted: bool,
 ) -> Vec<usize> {
-    let task = |at: usize| state.task(&chosen[at]);
-    let present: Vec<usize> = (0..chosen.len()).filter(|at| !state.is_away(&chosen[*at])).collect();
-    let is_failing = |at: usize| task(at).is_some_and(|task| task.failures > 0);
-    let is_reading = |at: &&usize| task(**at).is_some_and(|task| task.reads_source && !tasks::is_faulty(task));
+    let task = |index: usize| state.task(&chosen[index]);
+    let reachable: Vec<usize> = (0..chosen.len()).filter(|index| !state.is_away(&chosen[*index])).collect();
+    let is_failing = |index: usize| task(index).is_some_and(|task| task.failures > 0);
+    let is_reading = |index: &&usize| task(**index).is_some_and(|task| task.reads_source && !tasks::is_faulty(task));
     // If a copy's sync from the sources refused a change as likely damage, the copy stops reading the sources as soon
     // as another copy can supply the accepted version.
-    let has_better = |at: &usize| {
-        matches!(sync_states[*at], SyncState::Needs(Need::Version(_))) && task(*at).is_some_and(alarm::has_refused)
+    let has_better = |index: &usize| {
+        matches!(sync_states[*index], SyncState::Needs(Need::Version(_)))
+            && task(*index).is_some_and(alarm::has_refused)
     };
-    if let Some(&reader) = present.iter().filter(|at| !has_better(at)).find(is_reading) {
+    if let Some(&reader) = reachable.iter().filter(|index| !has_better(index)).find(is_reading) {
         // If a few unreadable files keep the first version from completing, all copies read the sources. Otherwise the
         // other Storages would get nothing.
         let has_bad_files = !has_accepted && task(reader).is_some_and(|task| task.reason == Reason::Incomplete);
-        return if has_bad_files { present } else { vec![reader] };
+        return if has_bad_files { reachable } else { vec![reader] };
     }
-    if present.iter().any(|at| matches!(sync_states[*at], SyncState::Needs(_)) && !is_failing(*at)) {
+    if reachable.iter().any(|index| matches!(sync_states[*index], SyncState::Needs(_)) && !is_failing(*index)) {
         return Vec::new();
     }
     // A copy whose import of an earlier version keeps failing may still read the sources, so that new versions are not
     // blocked.
-    let is_free = |at: &usize| !matches!(sync_states[*at], SyncState::Needs(Need::Version(_) | Need::Verification));
+    let is_free =
+        |index: &usize| !matches!(sync_states[*index], SyncState::Needs(Need::Version(_) | Need::Verification));
     // Among otherwise equal copies, the one that has been protected longest reads the sources. The others were filled
     // from another copy, and a sync from the sources would write all their files again.
-    let since = |at: usize| state.mirror(&chosen[at]).and_then(|copy| copy.keeping.protected_time);
-    let rank =
-        |at: &usize| (is_failing(*at), loses_attributes(state, &chosen[*at]), since(*at).unwrap_or(Timestamp::MAX));
-    Vec::from_iter(present.iter().copied().filter(is_free).min_by_key(rank))
+    let protected_since = |index: usize| state.mirror(&chosen[index]).and_then(|copy| copy.keeping.protected_time);
+    let rank = |index: &usize| {
+        (
+            is_failing(*index),
+            loses_attributes(state, &chosen[*index]),
+            protected_since(*index).unwrap_or(Timestamp::MAX),
+        )
+    };
+    Vec::from_iter(reachable.iter().copied().filter(is_free).min_by_key(rank))
 }
 
 /// Whether a copy in this Storage has no content types, metadata and tags to pass on to the other copies.
@@ -156,6 +164,8 @@ pub(super) fn note_complete(state: &mut State<'_>, storage: &str) {
     }
 }
 
+/// Whether `every` has passed since a copy was last verified, or since its protection began. If not, a reconcile is
+/// scheduled for that time.
 pub(super) fn is_verification_due(state: &mut State<'_>, storage: &str, every: SignedDuration) -> bool {
     let last = state.mirror(storage).and_then(|copy| copy.keeping.verified_time.max(copy.keeping.protected_time));
     last.and_then(|time| time.checked_add(every).ok()).is_some_and(|time| state.has_passed(time))

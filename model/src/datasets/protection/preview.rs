@@ -46,6 +46,8 @@ pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Li
     }
 }
 
+/// Estimates a rule's copy in one Storage: the bytes to transfer, the cost of that transfer, and the monthly cost of
+/// storing the copy.
 #[allow(clippy::cast_precision_loss, reason = "an estimate")]
 fn planned(state: &State<'_>, request: &Request, prices: &Prices<'_>, storage: &Storage) -> PlannedCopy {
     let status = state.status();

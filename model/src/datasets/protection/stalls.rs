@@ -1,4 +1,4 @@
-//! ⑧ Decides when a rule or a drain is stalled, so that clients and deployment tools can stop waiting at once.
+//! ⑧ Decides when a rule or a drain is stalled, so that clients and deployment tools can stop waiting immediately.
 //!
 //! Some obstacles pass by themselves, such as an agent that is just connecting. An obstacle therefore counts only when
 //! it has lasted for [`GRACE`] at the present generation of the CopyRule or of the drained Storage.

@@ -43,6 +43,7 @@ pub(super) fn is_faulty(task: &CopyTask) -> bool {
     task.failures > 0 && STORAGE_FAULTS.contains(&task.reason)
 }
 
+/// Resets a task, keeping only its Storage and the name of its last operation.
 pub(super) fn forget_failures(task: &mut CopyTask) {
     *task = CopyTask { storage: task.storage.clone(), operation: task.operation.clone(), ..CopyTask::default() };
 }
@@ -83,10 +84,12 @@ pub(super) fn describe_failure(state: &State<'_>, task: &CopyTask) -> Unmet {
     Unmet { message, needs_user: task.failures >= STALLED_AFTER || is_faulty(task) || lacks_room }
 }
 
+/// The DataMigrate that a task started last, if it still exists.
 fn operation<'a>(state: &State<'a>, task: &CopyTask) -> Option<&'a DataMigrate> {
     state.inputs.operations.iter().copied().find(|operation| operation.metadata.name == task.operation)
 }
 
+/// Records a failure of a task at the dataset's `version`, and sets the time of the retry with exponential backoff.
 fn fail(task: &mut CopyTask, reason: Reason, message: &str, version: u64, now: Timestamp) {
     task.retry_time = now.checked_add(BACKOFF.delay_after(task.failures)).ok();
     task.failures = task.failures.saturating_add(1);
@@ -101,9 +104,9 @@ pub(super) fn collect(state: &mut State<'_>) {
     let version = state.status().version;
     let mut tasks = std::mem::take(&mut state.protection.tasks);
     for task in tasks.iter_mut().filter(|task| task.running) {
-        let found = operation(state, task);
-        let status = found.and_then(|operation| operation.operation_status());
-        match found.map(|operation| operation.phase()) {
+        let operation_object = operation(state, task);
+        let status = operation_object.and_then(|operation| operation.operation_status());
+        match operation_object.map(|operation| operation.phase()) {
             Some(phase) if !phase.is_final() => continue,
             Some(OperationPhase::Complete) => {
                 state.has_read_source |= task.reads_source;
@@ -197,8 +200,8 @@ fn is_occupied(state: &State<'_>, storage: &str, need: Need) -> bool {
     let is_left_to_follower = matches!(need, Need::Source | Need::Version(_)) && state.is_followed(storage);
     let is_removing =
         state.status().homes.iter().any(|copy| copy.storage == storage && copy.state == CopyState::Removing);
-    let is_asked = state.actions.start.iter().any(|start| start.storage == storage);
-    is_cutting_over || is_left_to_follower || is_removing || is_asked || state.is_away(storage)
+    let is_starting = state.actions.start.iter().any(|start| start.storage == storage);
+    is_cutting_over || is_left_to_follower || is_removing || is_starting || state.is_away(storage)
 }
 
 /// Whether a task is still in its pause after a failure. If the task refused a change as likely damage, the pause ends
@@ -212,6 +215,8 @@ fn is_backing_off(state: &mut State<'_>, task: &CopyTask, need: Need) -> bool {
     task.retry_time.is_some_and(|time| !state.has_passed(time))
 }
 
+/// Ranks an operation: work on a dataset without a readable copy comes first, and the routine verification of a Ready
+/// copy last.
 fn urgency(state: &State<'_>, storage: &str, need: Need) -> Urgency {
     if !state.status().homes.iter().any(|copy| copy.state == CopyState::Ready && copy.outage.is_none()) {
         Urgency::Unprotected
@@ -222,6 +227,7 @@ fn urgency(state: &State<'_>, storage: &str, need: Need) -> Urgency {
     }
 }
 
+/// Builds the DataMigrate that meets the `need` of the copy in a Storage. `rule` is empty for a drain.
 fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgency: Urgency) -> DataMigrate {
     let meta = &state.dataset.metadata;
     let copy = state.mirror(storage);
@@ -285,6 +291,7 @@ fn apply_options(rule: &CopyRuleSpec, target: Option<&Storage>, spec: &mut DataM
     }
 }
 
+/// The task for a Storage, which is added if there is none.
 fn task_of<'a>(status: &'a mut DatasetStatus, storage: &str) -> &'a mut CopyTask {
     let tasks = &mut status.protection.get_or_insert_default().tasks;
     let at = tasks.iter().position(|task| task.storage == storage).unwrap_or_else(|| {

@@ -91,35 +91,36 @@ pub fn limit(inputs: &Inputs<'_>, plan: &mut Plan) -> Shares {
 /// the size of the placed data, if that does not fit into the quota.
 fn resize(
     inputs: &Inputs<'_>,
-    known: &DatasetStatus,
+    status: &DatasetStatus,
     cluster: &str,
     work: &mut CacheWork,
     others: u64,
     share: &mut Share,
 ) -> Result<(), u64> {
     let report = inputs.reports.get(cluster).copied();
-    let size = |root: &str| known.version_of(root).map_or(known.total_bytes, |version| version.bytes);
-    let mut whole = size(&work.root);
+    let size = |root: &str| status.version_of(root).map_or(status.total_bytes, |version| version.bytes);
+    let mut total_bytes = size(&work.root);
     let mut needed = match (work.on_demand, work.paths.is_empty()) {
         (true, _) => 0,
-        (false, true) => whole,
+        (false, true) => total_bytes,
         // The size of selected paths is unknown before the agent's first report, so they are fetched until a report
         // shows that they do not fit.
-        (false, false) => measure(work, report, share).unwrap_or(share.bytes.min(whole)),
+        (false, false) => measure(work, report, share).unwrap_or(share.bytes.min(total_bytes)),
     };
-    let mut is_read = work.on_demand || work.own || inputs.mounted.contains(cluster);
+    let mut has_readers = work.on_demand || work.own || inputs.mounted.contains(cluster);
     for version in work.versions.iter().filter(|version| version.root != work.root) {
-        whole += size(&version.root);
+        total_bytes += size(&version.root);
         needed += if version.on_demand { 0 } else { size(&version.root) };
-        is_read |= version.on_demand;
+        has_readers |= version.on_demand;
     }
     let available = inputs.limit.bytes.saturating_sub(others).max(share.bytes);
-    let placed = if needed <= available { needed } else { share.bytes };
-    let read = if is_read { work.quota_bytes.unwrap_or(whole) } else { report.map_or(0, held).min(share.bytes) };
-    let wanted = placed.max(read).min(whole);
+    let for_placements = if needed <= available { needed } else { share.bytes };
+    let for_readers =
+        if has_readers { work.quota_bytes.unwrap_or(total_bytes) } else { report.map_or(0, held).min(share.bytes) };
+    let wanted = for_placements.max(for_readers).min(total_bytes);
     share.bytes = wanted.min(available);
     share.is_short = wanted.max(needed) > available;
-    if share.bytes < whole {
+    if share.bytes < total_bytes {
         work.quota_bytes = Some(share.bytes);
     }
     if needed <= available { Ok(()) } else { Err(needed) }

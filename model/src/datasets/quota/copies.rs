@@ -41,19 +41,19 @@ pub fn allow(usage: &Usage<'_>, request: Request) -> Allowance {
     // If a namespace is over its quota and the replaced files stay for kept versions, the excess is deducted from the
     // copy's allowance. Otherwise the namespace could grow for ever by tagging and rewriting its files.
     let excess = if keeps_versions { usage.stored.saturating_sub(usage.limit.bytes) } else { 0 };
-    let own = before.saturating_sub(excess);
-    let growth = after.saturating_sub(own);
+    let credited = before.saturating_sub(excess);
+    let growth = after.saturating_sub(credited);
     let free = usage.limit.bytes.saturating_sub(usage.stored);
     if let Some(spare) = free.saturating_sub(usage.reserved).checked_sub(growth) {
         let reserved = growth + (after / 8).max(HEADROOM).min(spare / 8);
-        return Allowance { bytes: own.saturating_add(reserved), reserved, refusal: None };
+        return Allowance { bytes: credited.saturating_add(reserved), reserved, refusal: None };
     }
     let refusal = (is_listed && growth > free).then(|| {
         let limit = usage.limit.describe("storageBytes");
         let stored = human_bytes(usage.stored);
         format!("{limit}, and {stored} are in use: remove copies or tags (`fluvial dataset remove-copy`, `fluvial dataset untag`), or have the quota raised")
     });
-    Allowance { bytes: own, reserved: 0, refusal }
+    Allowance { bytes: credited, reserved: 0, refusal }
 }
 
 #[cfg(test)]

@@ -33,11 +33,13 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
     let dataset = &routes.dataset;
     let sources = route::sources(dataset, inputs.storages);
     for (cluster, mut desired) in desired_caches::collect(inputs, routes, pins, next) {
-        let known = inputs.clusters.get(&cluster);
+        let cluster_object = inputs.clusters.get(&cluster);
         // Pods on Kubernetes read through PersistentVolumeClaims instead of DatasetMounts.
-        let has_claims = known.is_some_and(|known| !mountable::can_mount(known));
+        let has_claims = cluster_object.is_some_and(|cluster| !mountable::can_mount(cluster));
         let lost_tags = if has_claims { notices::settle_tags(&next.status, &mut desired) } else { Vec::new() };
-        let notices = if has_claims && known.is_some_and(|known| features::supports(known, features::RELEASED_CACHES)) {
+        let notices = if has_claims
+            && cluster_object.is_some_and(|cluster| features::supports(cluster, features::RELEASED_CACHES))
+        {
             notices::collect(&next.status, pins, &cluster, &desired)
         } else {
             Default::default()
@@ -45,11 +47,11 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         // Find the version to serve as the current one, which is an older version if the cluster cannot get the current
         // one. The lookup is also made for a cache that only pins the current version, but that cache ignores an older
         // substitute and a failed lookup.
-        let is_wanted = desired.follows || desired.versions.contains_key(&next.status.version);
-        let objects = if is_wanted { objects_version(next, &cluster) } else { None };
-        let found =
-            if is_wanted && objects.is_none() { followed::find(inputs, routes, &sources, &cluster) } else { None };
-        let (followed, failure) = match found {
+        let needs_current = desired.follows || desired.versions.contains_key(&next.status.version);
+        let objects = if needs_current { objects_version(next, &cluster) } else { None };
+        let lookup =
+            if needs_current && objects.is_none() { followed::find(inputs, routes, &sources, &cluster) } else { None };
+        let (followed, failure) = match lookup {
             Some(Ok(followed)) if desired.follows || followed.outdated.is_none() => {
                 let failure = followed.outdated.clone();
                 (Some(followed), failure)
@@ -59,21 +61,22 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         };
         // The route of the assignment's main version comes first.
         let pinned = desired.versions.keys().rev().filter_map(|number| pins.route(&cluster, *number));
-        let used: Vec<&Route> = followed.iter().map(|followed| &followed.route).chain(pinned).collect();
-        next.assignments.extend(used.iter().filter_map(|route| route.serving.clone()));
+        let used_routes: Vec<&Route> = followed.iter().map(|followed| &followed.route).chain(pinned).collect();
+        next.assignments.extend(used_routes.iter().filter_map(|route| route.serving.clone()));
         let main = objects.or_else(|| followed.as_ref().map(followed_version)).or_else(|| newest_pin(&desired));
         let work = main.map(|main| {
-            let probes = used.iter().filter_map(|route| route.probe.clone()).collect();
+            let probes = used_routes.iter().filter_map(|route| route.probe.clone()).collect();
             let outdated = notice(inputs, &cluster, failure.clone());
             cache_work(inputs, next, &cluster, &desired, CacheWork { probes, outdated, notices, ..main })
         });
         let mut status = work.as_ref().map_or_else(pending, |work| location_status(inputs, &cluster, &desired, work));
         if work.as_ref().is_some_and(|work| work.external.is_none() && !work.served_by_fluid) {
-            (status.route, status.relay) = explain_route(used.first().copied(), &mut status.phase, &mut status.message);
+            (status.route, status.relay) =
+                explain_route(used_routes.first().copied(), &mut status.phase, &mut status.message);
         }
-        for held in &mut status.versions {
-            let route = held.version.and_then(|number| pins.route(&cluster, number));
-            (held.route, held.relay) = explain_route(route, &mut held.phase, &mut held.message);
+        for version in &mut status.versions {
+            let route = version.version.and_then(|number| pins.route(&cluster, number));
+            (version.route, version.relay) = explain_route(route, &mut version.phase, &mut version.message);
         }
         // The status has room for one message, so the most fundamental problem takes precedence.
         if next.status.root.is_none() {
@@ -188,17 +191,17 @@ fn cache_work(
     let refusal = writes::refusal_in(cluster, &targets.endpoints, unreached);
     let WriteTargets { endpoints: write_targets, read_only_paths } =
         if refusal.is_some() { WriteTargets::default() } else { targets };
-    let has_pods = inputs.clusters.get(cluster).is_some_and(|known| !mountable::can_mount(known));
+    let has_pods = inputs.clusters.get(cluster).is_some_and(|cluster| !mountable::can_mount(cluster));
     let is_writable = writes::access(&inputs.dataset.spec.access_modes) != writes::WriteAccess::None;
     let refusal = refusal.or_else(|| {
         (is_writable && write_targets.is_empty() && main.relayed.is_some())
             .then(|| format!("the dataset is relayed from another cluster; {}", writes::ADVICE))
     });
     let hold = if engine.is_none() && !write_targets.is_empty() { next.status.write_hold.as_ref() } else { None };
-    let own = registration::cluster_of(inputs.dataset) == Some(cluster);
+    let is_own_cluster = registration::cluster_of(inputs.dataset) == Some(cluster);
     let shows_owners =
         inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::VOLUME_OWNERS));
-    let unreadable = next.status.report.as_ref().filter(|report| shows_owners && own && report.failed > 0);
+    let unreadable = next.status.report.as_ref().filter(|report| shows_owners && is_own_cluster && report.failed > 0);
     CacheWork {
         dataset: key(inputs.dataset),
         verification: requested_verification(inputs)
@@ -210,7 +213,7 @@ fn cache_work(
         on_demand: paths.is_none(),
         paths: paths.unwrap_or_default(),
         pinned: placements.iter().any(|placement| placement.spec.pinned),
-        own,
+        own: is_own_cluster,
         owner: if shows_owners { owner(inputs) } else { None },
         unreadable: unreadable.map(Summary::line).unwrap_or_default(),
         served_by_fluid: !is_placed && registration::is_served_by_fluid(inputs.dataset, cluster),
@@ -253,13 +256,14 @@ fn pinned_versions(desired: &DesiredCache<'_>, main: &CacheWork) -> Vec<PinnedVe
     versions
 }
 
+/// The value of the annotation that requests a verification of the caches, unless it is empty or too long.
 fn requested_verification<'a>(inputs: &Inputs<'a>) -> Option<&'a String> {
     let request = inputs.dataset.metadata.annotations.get(annotations::VERIFY_CACHES_REQUESTED)?;
     (1..=MAX_REQUEST_BYTES).contains(&request.len()).then_some(request)
 }
 
 fn can_verify(inputs: &Inputs<'_>, cluster: &str) -> bool {
-    inputs.clusters.get(cluster).is_some_and(|known| features::supports(known, features::CACHE_VERIFICATION))
+    inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CACHE_VERIFICATION))
 }
 
 /// The answer of a cluster's cache to the last request for a verification. `None` while it is still to come.
@@ -296,10 +300,13 @@ fn owner(inputs: &Inputs<'_>) -> Option<Owner> {
     Some(Owner { uid: uid.unwrap_or(0), gid: gid.unwrap_or(0) })
 }
 
+/// The status of a cache whose agent has not reported yet.
 fn pending() -> CacheLocationStatus {
     CacheLocationStatus { engine: NATIVE.to_owned(), phase: PENDING.to_owned(), ..Default::default() }
 }
 
+/// The status of a cluster's CacheLocation and of each pinned version, from the agent's report on the assignment
+/// `work`.
 fn location_status(
     inputs: &Inputs<'_>,
     cluster: &str,
@@ -310,30 +317,30 @@ fn location_status(
     let reported =
         if let Some(Report::Cache(reported)) = stored.map(|stored| &stored.report) { Some(reported) } else { None };
     let has_other_paths = reported.is_some_and(|reported| reported.describes_other_paths(&work.paths_digest()));
-    let describe = |held: Option<&CacheReport>, root: &str, on_demand: bool| {
-        let Some(held) = held else { return pending() };
-        let mut status = cache_status(held, inputs.now);
+    let status_from = |report: Option<&CacheReport>, root: &str, on_demand: bool| {
+        let Some(report) = report else { return pending() };
+        let mut status = cache_status(report, inputs.now);
         // The agent has not seen the new paths or the new version yet.
-        if has_other_paths || (held.phase == CachePhase::Ready && !held.root.is_empty() && held.root != root) {
+        if has_other_paths || (report.phase == CachePhase::Ready && !report.root.is_empty() && report.root != root) {
             let phase = if on_demand { CachePhase::OnDemand } else { CachePhase::Filling };
             phase.as_str().clone_into(&mut status.phase);
         }
         status
     };
-    let of_version = |version @ DesiredVersion { pin, placements, .. }: &DesiredVersion<'_>| {
+    let status_of_version = |version @ DesiredVersion { pin, placements, .. }: &DesiredVersion<'_>| {
         // An external engine reports figures for its whole cache, and not for each version.
-        let unknown = CacheReport { phase: CachePhase::OnDemand, ..CacheReport::default() };
-        let held =
-            reported.and_then(|all| if work.external.is_some() { Some(&unknown) } else { all.of_root(&pin.root) });
+        let placeholder = CacheReport { phase: CachePhase::OnDemand, ..CacheReport::default() };
+        let report =
+            reported.and_then(|all| if work.external.is_some() { Some(&placeholder) } else { all.of_root(&pin.root) });
         VersionCacheStatus {
             version: Some(pin.number),
             root: Some(pin.root.clone()),
             placements: placements.iter().map(|placement| placement.metadata.name.clone()).collect(),
-            ..version_status(&describe(held, &pin.root, version.paths().is_none()))
+            ..version_status(&status_from(report, &pin.root, version.paths().is_none()))
         }
     };
-    let mut status = describe(reported, &work.root, work.on_demand);
-    status.versions = desired.versions.values().map(of_version).collect();
+    let mut status = status_from(reported, &work.root, work.on_demand);
+    status.versions = desired.versions.values().map(status_of_version).collect();
     // While the cache fills, the paths are left out, because a long list would be stored again with each progress
     // report.
     if status.phase != CachePhase::Filling.as_str() {
@@ -342,9 +349,10 @@ fn location_status(
     status
 }
 
-fn version_status(held: &CacheLocationStatus) -> VersionCacheStatus {
+/// Extracts the fields that describe a single version from a cache's status.
+fn version_status(cache: &CacheLocationStatus) -> VersionCacheStatus {
     let CacheLocationStatus { root, phase, cached_bytes, total_bytes, cached_files, total_files, message, .. } =
-        held.clone();
+        cache.clone();
     VersionCacheStatus {
         root,
         phase,
@@ -366,7 +374,7 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
         paths: Vec::new(),
         route: String::new(),
         relay: String::new(),
-        versions: reported.versions.iter().map(|held| version_status(&cache_status(held, now))).collect(),
+        versions: reported.versions.iter().map(|version| version_status(&cache_status(version, now))).collect(),
         claim_problems: Vec::new(),
         verification: None,
         cached_bytes: reported.cached_bytes,
@@ -376,11 +384,12 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
         cached_fraction: fraction(reported.cached_bytes, reported.total_bytes, reported.phase == CachePhase::Ready),
         nodes: reported.nodes.clone(),
         root: Some(reported.root.clone()).filter(|root| !root.is_empty()),
-        message: problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message)),
+        message: problem.map_or_else(String::new, |problem| format!("{}: {}", problem.reason, problem.message)),
         reported_time: Some(now),
     }
 }
 
+/// `part / whole`, at most 1. If `whole` is 0, the result is 1 if the cache is `complete`, and 0 otherwise.
 #[allow(clippy::cast_precision_loss, reason = "the fraction is for display only")]
 pub(crate) fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
     match whole {

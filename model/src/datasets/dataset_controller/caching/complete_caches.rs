@@ -79,7 +79,7 @@ pub(crate) fn awaits_scan(status: &DatasetStatus, version: &Version) -> bool {
     version.awaited_scan.is_some_and(is_open)
 }
 
-/// Updates the caches of each version. The assignments must be final.
+/// Updates each version's list of the clusters that have all of it cached. The assignments must be final.
 pub(crate) fn record(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
     let can_be_read = |cluster: &str| {
         inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CACHE_SOURCES))
@@ -89,14 +89,14 @@ pub(crate) fn record(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) 
         if version.cached_in.is_empty() && complete.is_empty() {
             continue;
         }
-        let keeping = next.assignments.iter().filter_map(|(cluster, WorkById(work))| match work {
+        let assigned_clusters = next.assignments.iter().filter_map(|(cluster, WorkById(work))| match work {
             Work::Cache(work) if keeps_all(work, version) && can_be_read(cluster) => Some(cluster.as_str()),
             _ => None,
         });
-        let keeping: BTreeSet<&str> = keeping.collect();
-        version.cached_in.retain(|cluster| keeping.contains(cluster.as_str()));
-        for cluster in complete.iter().filter(|cluster| keeping.contains(**cluster)) {
-            if version.cached_in.len() < MAX_RECORDED && !version.cached_in.iter().any(|known| known == cluster) {
+        let assigned_clusters: BTreeSet<&str> = assigned_clusters.collect();
+        version.cached_in.retain(|cluster| assigned_clusters.contains(cluster.as_str()));
+        for cluster in complete.iter().filter(|cluster| assigned_clusters.contains(**cluster)) {
+            if version.cached_in.len() < MAX_RECORDED && !version.cached_in.iter().any(|recorded| recorded == cluster) {
                 version.cached_in.push((*cluster).to_owned());
             }
         }

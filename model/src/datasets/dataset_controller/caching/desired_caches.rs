@@ -45,7 +45,7 @@ pub(crate) struct DesiredVersion<'a> {
 }
 
 impl DesiredVersion<'_> {
-    /// The paths to prefetch and keep, as [`placed_paths`] gives them.
+    /// The paths to prefetch and keep, as [`placed_paths`] returns them.
     pub(crate) fn paths(&self) -> Option<Vec<String>> {
         if self.is_last_copy { Some(Vec::new()) } else { placed_paths(&self.placements) }
     }
@@ -59,6 +59,7 @@ impl<'a> DesiredCache<'a> {
         self.versions.entry(pin.number).or_insert_with(released)
     }
 
+    /// The entry for a pinned version, which is added if it is missing.
     fn version(&mut self, pin: &PinnedVersion) -> &mut DesiredVersion<'a> {
         self.versions
             .entry(pin.number)

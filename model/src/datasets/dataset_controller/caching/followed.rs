@@ -32,16 +32,19 @@ pub(crate) fn find(
     cluster: &str,
 ) -> Option<Result<Followed, String>> {
     let status = routes.dataset.status.as_ref()?;
-    let known = inputs.clusters.get(cluster);
-    let read = |root: &str, sources: &[Source]| {
-        let sources = route::lent_to(sources, known);
+    let cluster_object = inputs.clusters.get(cluster);
+    let route_to = |root: &str, sources: &[Source]| {
+        let sources = route::lent_to(sources, cluster_object);
         let route = routes.find(cluster, root, &sources, route::nearest(&sources, cluster))?;
-        let fallbacks =
-            route.source.as_ref().zip(known).map(|(first, cluster)| fallbacks::choose(first, &sources, cluster));
+        let fallbacks = route
+            .source
+            .as_ref()
+            .zip(cluster_object)
+            .map(|(first, cluster)| fallbacks::choose(first, &sources, cluster));
         Ok::<_, String>((route, fallbacks.unwrap_or_default()))
     };
     let root = status.root.clone()?;
-    let why = match read(&root, sources) {
+    let why = match route_to(&root, sources) {
         Ok((route, fallbacks)) => {
             let is_digested = status.digested;
             return Some(Ok(Followed { number: status.version, root, is_digested, route, fallbacks, outdated: None }));
@@ -49,14 +52,14 @@ pub(crate) fn find(
         Err(why) => format!("the cluster {why}"),
     };
     if status.engine_in(cluster).is_some()
-        || !known.is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES))
+        || !cluster_object.is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES))
     {
         return Some(Err(why));
     }
-    let reachable = |version: &Version| {
+    let follow_if_reachable = |version: &Version| {
         let copies = route::copies(status, inputs.storages, &version.root, true);
         let cached = || routes.is_fully_cached(version, cluster).then(Default::default);
-        let (route, fallbacks) = read(&version.root, &copies).ok().or_else(cached)?;
+        let (route, fallbacks) = route_to(&version.root, &copies).ok().or_else(cached)?;
         let number = version.number;
         let outdated = (number != status.version).then(|| {
             let advice = "a sync to a Storage that the cluster reaches would bring it";
@@ -65,11 +68,12 @@ pub(crate) fn find(
         Some(Followed { number, root: version.root.clone(), is_digested: version.digested, route, fallbacks, outdated })
     };
     // After a rollback, the history has versions later than the current one. They must not be served.
-    let found = status.versions.iter().rev().filter(|version| version.number <= status.version).find_map(reachable);
+    let newest_reachable =
+        status.versions.iter().rev().filter(|version| version.number <= status.version).find_map(follow_if_reachable);
     // If the dataset has no sources left, or their cluster is leaving, pods that use the current version can still read
     // the cached files, even if the cache is incomplete.
     let is_leaving = |source: &Source| source.cluster.as_ref().is_some_and(|owner| !routes.stays(owner));
-    let in_pods = || {
+    let cached_for_pods = || {
         let is_claimed = routes.claimed().any(|(name, claimed)| name == cluster && claimed.current);
         (sources.iter().all(is_leaving) && is_claimed).then(|| Followed {
             number: status.version,
@@ -80,5 +84,5 @@ pub(crate) fn find(
             outdated: Some(format!("files that are not cached cannot be read: {why}")),
         })
     };
-    Some(found.or_else(in_pods).ok_or(why))
+    Some(newest_reachable.or_else(cached_for_pods).ok_or(why))
 }

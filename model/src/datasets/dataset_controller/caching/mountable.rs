@@ -27,6 +27,8 @@ pub(crate) fn is_of_earlier_dataset(mount: &DatasetMount, dataset: &Dataset) -> 
         .any(|owner| owner.kind == dataset.kind && owner.name == *name && owner.uid != *uid)
 }
 
+/// Whether a cluster can serve DatasetMounts: it is not leaving, and it runs on plain hosts or has not reported its
+/// platform.
 pub(crate) fn can_mount(cluster: &Cluster) -> bool {
     cluster.state() != ClusterState::Leaving
         && cluster.status.as_ref().is_none_or(|status| status.platform.is_empty() || status.platform == PLATFORM)

@@ -33,7 +33,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
         let waits = |message: String| (DatasetMountPhase::Pending, message);
         let fails = |message: String| (DatasetMountPhase::Failed, message);
         let followed = followed::find(inputs, routes, &sources, cluster);
-        let earlier = conflicting_mount(inputs, mount);
+        let conflict = conflicting_mount(inputs, mount);
         let engine = runtimes::assigned(next, cluster);
         status.read_only_reason = writes::read_only_reason(inputs, mount, engine).unwrap_or_default();
         // A mount serves a fixed version unless it is writable or its engine has its own cache.
@@ -45,15 +45,15 @@ pub(crate) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
         };
         // The first arm that applies decides. Obstacles that affect any mount come first. Then come the three kinds of
         // mount: one of a named version, one with write targets, and a read-only one that tracks the current version.
-        let current = match (inputs.clusters.get(cluster), &followed) {
+        let phase_and_message = match (inputs.clusters.get(cluster), &followed) {
             _ if is_of_earlier_dataset(mount, inputs.dataset) => fails("its dataset was deleted".to_owned()),
             (None, ..) => waits(format!("cluster \"{cluster}\" is not registered")),
             (Some(known), ..) if !can_mount(known) => {
                 fails(format!("cluster \"{cluster}\" is leaving, or mounts datasets only into pods"))
             }
-            _ if earlier.is_some() => fails(format!(
+            _ if conflict.is_some() => fails(format!(
                 "mount \"{}\" already uses this directory",
-                earlier.map(|other| other.metadata.name.as_str()).unwrap_or_default()
+                conflict.map(|other| other.metadata.name.as_str()).unwrap_or_default()
             )),
             _ if !mount.spec.version.is_empty() => assign_pinned(inputs, pins, next, mount, &mut status),
             _ if (targets.is_some() || matches!(followed, Some(Err(_))))
@@ -85,7 +85,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
                 }
             }
         };
-        (status.phase, status.message) = current;
+        (status.phase, status.message) = phase_and_message;
         next.mounts.insert(mount.metadata.name.clone(), status);
     }
 }
@@ -163,6 +163,7 @@ fn with_targets(
     }
 }
 
+/// The assignment of a read-only mount that shows the version `root` from the native cache.
 fn read_only(inputs: &Inputs<'_>, next: &Plan, mount: &DatasetMount, root: &str, sources: &[Endpoint]) -> MountWork {
     MountWork {
         dataset: key(inputs.dataset),
@@ -239,14 +240,14 @@ fn assign(
     work: Work,
     status: &mut DatasetMountStatus,
 ) -> (DatasetMountPhase, String) {
-    let message = match report(inputs, &mount.spec.cluster, &work) {
-        Some(Report::Mount(message)) => Some(message.clone()),
+    let mount_report = match report(inputs, &mount.spec.cluster, &work) {
+        Some(Report::Mount(mount_report)) => Some(mount_report.clone()),
         _ => None,
     };
     if mount.metadata.deletion_timestamp.is_none() {
         next.assignments.insert((mount.spec.cluster.clone(), WorkById(work)));
     }
-    message.map_or((DatasetMountPhase::Mounting, String::new()), |message| reported(status, message))
+    mount_report.map_or((DatasetMountPhase::Mounting, String::new()), |mount_report| apply_report(status, mount_report))
 }
 
 /// Another mount of the dataset on the same directory that takes precedence, if any.
@@ -258,7 +259,8 @@ fn conflicting_mount<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'
     })
 }
 
-fn reported(status: &mut DatasetMountStatus, reported: MountReport) -> (DatasetMountPhase, String) {
+/// Copies an agent's report into a mount's status, and returns the phase and message that follow from the report.
+fn apply_report(status: &mut DatasetMountStatus, reported: MountReport) -> (DatasetMountPhase, String) {
     status.root = Some(reported.root).filter(|root| !root.is_empty());
     if status.version.is_some() && status.unreadable.is_empty() {
         status.unreadable = reported.unreadable;

@@ -18,6 +18,7 @@ use crate::reason::Reason;
 /// Why a cache holds something that nothing asks for.
 const RELEASED: &str = "no Placement asks for it any more: it stays until the pods that use it have ended";
 
+/// The number of the version that has this tag.
 fn tagged(status: &DatasetStatus, tag: &str) -> Option<u64> {
     status.versions.iter().find(|version| version.tags.iter().any(|own| own == tag)).map(|version| version.number)
 }
@@ -25,24 +26,24 @@ fn tagged(status: &DatasetStatus, tag: &str) -> Option<u64> {
 /// After a tag has moved, several versions may ask for the claim of that name. Gives it to the version that has the tag
 /// now, or else to the newest. Returns a problem for each Placement whose version has lost the claim.
 pub(crate) fn settle_tags(status: &DatasetStatus, cache: &mut DesiredCache<'_>) -> Vec<ClaimProblem> {
-    let mut askers: BTreeMap<String, BTreeSet<u64>> = BTreeMap::new();
+    let mut versions_by_reference: BTreeMap<String, BTreeSet<u64>> = BTreeMap::new();
     for (number, version) in &cache.versions {
         for reference in &version.references {
-            askers.entry(reference.clone()).or_default().insert(*number);
+            versions_by_reference.entry(reference.clone()).or_default().insert(*number);
         }
     }
     let mut problems = Vec::new();
-    for (tag, numbers) in askers {
+    for (tag, numbers) in versions_by_reference {
         let tagged = tagged(status, &tag).filter(|number| numbers.contains(number));
         let Some(served) = tagged.or_else(|| numbers.last().copied()) else { continue };
         for (number, version) in cache.versions.iter_mut().filter(|(number, _)| **number != served) {
             if !version.references.remove(&tag) {
                 continue;
             }
-            let own = version.placements.iter().filter(|placement| placement.spec.version == tag);
+            let placements = version.placements.iter().filter(|placement| placement.spec.version == tag);
             problems.push(ClaimProblem {
                 version: tag.clone(),
-                placements: own.map(|placement| placement.metadata.name.clone()).collect(),
+                placements: placements.map(|placement| placement.metadata.name.clone()).collect(),
                 reason: Reason::TagMoved,
                 message: format!(
                     "the tag {tag} has moved, and its claim is for version {served}, which another Placement has brought; \
@@ -86,15 +87,15 @@ pub(crate) fn collect(
         }
     }
     if cache.is_released || (!cache.follows && cache.versions.values().all(|version| version.is_released)) {
-        let last = cache.versions.values().filter(|version| version.is_last_copy);
-        let last: Vec<String> = last.map(|version| version.pin.root.clone()).collect();
-        let message = if last.is_empty() {
+        let last_copies = cache.versions.values().filter(|version| version.is_last_copy);
+        let last_copies: Vec<String> = last_copies.map(|version| version.pin.root.clone()).collect();
+        let message = if last_copies.is_empty() {
             RELEASED.to_owned()
         } else {
             format!(
                 "no Placement asks for it any more, but the cache keeps the last copy of {}: it stays until it is synced to \
                  a Storage, loses its tags, or the dataset is deleted",
-                kept::describe(status, &last)
+                kept::describe(status, &last_copies)
             )
         };
         notices.insert(String::new(), Notice { reason: Reason::NotPlaced, message });

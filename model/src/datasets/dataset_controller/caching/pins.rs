@@ -57,7 +57,7 @@ impl Pins<'_> {
 pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut Plan) -> Pins<'a> {
     let mut resolver = Resolver { inputs, plan: next, routes, chosen: BTreeMap::new() };
     let mut pins = Pins::default();
-    let mut placed = BTreeMap::new();
+    let mut placed_numbers = BTreeMap::new();
     let mut in_use: BTreeSet<u64> = inputs.jobs.iter().map(|job| job.version).collect();
     for mount in mountable::live(inputs).filter(|mount| !mount.spec.version.is_empty()) {
         let pin = resolver.mount(mount);
@@ -69,16 +69,16 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
         // The resolved number is remembered, so that the Placement stays at its version if a tag moves later. The key
         // contains the reference, so that an edit of the Placement resolves it again.
         let id = format!("{}@{}", placement.metadata.uid, placement.spec.version);
-        let known = next.status.placed_versions.get(&id).copied();
-        let version = resolver.version(&placement.spec.version, known);
-        let mut number = known;
+        let resolved_number = next.status.placed_versions.get(&id).copied();
+        let version = resolver.version(&placement.spec.version, resolved_number);
+        let mut number = resolved_number;
         for cluster in &decision.clusters {
-            let pin = version.clone().and_then(|version| resolver.serve(version, cluster, known.is_some()));
+            let pin = version.clone().and_then(|version| resolver.serve(version, cluster, resolved_number.is_some()));
             number = number.or(pin.as_ref().ok().map(|pin| pin.number));
             in_use.extend(number);
             pins.placements.push((placement, cluster, pin));
         }
-        placed.extend(number.map(|number| (id, number)));
+        placed_numbers.extend(number.map(|number| (id, number)));
     }
     for job in inputs.jobs {
         if let Some((cluster, version)) = job.pods_in.zip(next.status.version_numbered(job.version)) {
@@ -97,7 +97,7 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
     let may_be_last = |version: &&Version| {
         last_caches::outlives_placement(&next.status, version) || complete_caches::awaits_scan(&next.status, version)
     };
-    let wanted = complete_caches::Placed { current: next.status.version, pinned: &placed };
+    let wanted = complete_caches::Placed { current: next.status.version, pinned: &placed_numbers };
     for version in next.status.versions.iter().filter(may_be_last) {
         // Prefer a cache that a Placement keeps filled with this version anyway, so that no other cache has to keep it.
         let staying = version.cached_in.iter().filter(|cluster| routes.stays(cluster));
@@ -107,7 +107,7 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
         }
     }
     pins.routes = resolver.chosen;
-    next.status.placed_versions = placed;
+    next.status.placed_versions = placed_numbers;
     for version in &mut next.status.versions {
         version.in_use = in_use.contains(&version.number);
     }
@@ -135,6 +135,7 @@ pub(crate) fn mounted_root<'a>(mount: &'a DatasetMount, pin: &'a PinnedVersion) 
         .unwrap_or(&pin.root)
 }
 
+/// The refusal for a version that does not exist or is gone. Its message begins with the reason.
 fn no_version(reason: Reason, why: &str) -> Refusal {
     let message = format!("{reason}: {why}");
     Refusal::NoVersion(reason, message)
@@ -149,6 +150,8 @@ struct Resolver<'a> {
 }
 
 impl<'a> Resolver<'a> {
+    /// Pins the version that a mount names. A mount whose version was found not to exist, or to be gone, keeps that
+    /// refusal.
     fn mount(&mut self, mount: &DatasetMount) -> Pin {
         let status = mount.status.clone().unwrap_or_default();
         if let reason @ (Reason::NoSuchVersion | Reason::VersionGone) = status.effective_reason() {
@@ -262,6 +265,7 @@ fn fallbacks_of(first: &Source, holders: &[Source], mut own: Vec<Source>, cluste
     all
 }
 
+/// The nearest of the preferred sources that the cluster reaches, or else the nearest of all sources.
 fn nearest_preferring(sources: &[Source], cluster: &str, is_preferred: fn(&Source) -> bool) -> Option<Source> {
     let preferred: Vec<Source> =
         sources.iter().filter(|source| is_preferred(source) && source.reached_by(cluster)).cloned().collect();

@@ -9,6 +9,7 @@ use crate::protocol::features;
 use crate::protocol::report::{CacheReport, Problem, Report, numbered_claim};
 use crate::reason::Reason;
 
+/// Adds to each CacheLocation the problems of the PersistentVolumeClaims that its cluster's Placements ask for.
 pub(crate) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
     let caches = next.assignments.iter().filter_map(|(cluster, WorkById(work))| match work {
         Work::Cache(work) => Some((cluster, work)),
@@ -42,6 +43,8 @@ pub(crate) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
     }
 }
 
+/// Why pods cannot mount a version's PersistentVolumeClaim. `state` is `None` until the agent has reported on the
+/// claim, and `Some(None)` if the claim works.
 fn problem(state: Option<&Option<Problem>>, version: &str) -> Option<ClaimProblem> {
     let version = version.to_owned();
     let Some(checked) = state else {

@@ -35,7 +35,7 @@ pub(crate) struct Route {
     pub description: String,
     /// Why files that are not cached cannot be read yet.
     pub obstacle: Option<String>,
-    /// The obstacle will not go away unless somebody mends the source.
+    /// Whether the obstacle lasts until somebody repairs the source.
     pub is_broken: bool,
 }
 
@@ -55,6 +55,8 @@ pub(crate) struct Routes<'a> {
 }
 
 impl<'a> Routes<'a> {
+    /// Prepares to find routes for the status in `next`, by collecting which clusters report which versions as fully
+    /// cached.
     pub(crate) fn new(inputs: &'a Inputs<'a>, next: &Plan) -> Self {
         let id = key(inputs.dataset).cache_id();
         let mut complete: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -63,18 +65,14 @@ impl<'a> Routes<'a> {
             if !report.engine.is_empty() || registration::is_served_by_fluid(inputs.dataset, cluster) {
                 continue;
             }
-            for held in
+            for cached in
                 std::iter::once(report).chain(&report.versions).filter(|cached| cached.phase == CachePhase::Ready)
             {
                 // A version that is neither current nor pinned is about to be dropped.
                 let stays = |version: &&Version| version.in_use || version.number == next.status.version;
-                if next
-                    .status
-                    .version_of(&held.root)
-                    .filter(stays)
-                    .is_some_and(|version| version.files == held.cached_files)
-                {
-                    complete.entry(&held.root).or_default().push(cluster);
+                let version = next.status.version_of(&cached.root).filter(stays);
+                if version.is_some_and(|version| version.files == cached.cached_files) {
+                    complete.entry(&cached.root).or_default().push(cluster);
                 }
             }
         }
@@ -105,6 +103,7 @@ impl<'a> Routes<'a> {
             CacheRoute::Direct(source) => self.direct(&search, root, source),
             CacheRoute::Relayed(relay) => self.relayed(reader, root, &relay),
         };
+        // A cluster that has the whole version cached need not wait for its route.
         route.obstacle.take_if(|_| search.caches.binary_search(&reader).is_ok());
         Ok(route)
     }
@@ -121,8 +120,8 @@ impl<'a> Routes<'a> {
 
     /// Whether some node of the cluster has all files of a version, or had them before its agent restarted.
     pub(crate) fn is_fully_cached(&self, version: &Version, cluster: &str) -> bool {
-        let held = self.cache_report(cluster).and_then(|report| report.of_root(&version.root));
-        held.is_some_and(|held| held.cached_files == version.files)
+        let cached = self.cache_report(cluster).and_then(|report| report.of_root(&version.root));
+        cached.is_some_and(|cached| cached.cached_files == version.files)
             || version.cached_in.iter().any(|holder| holder == cluster)
     }
 
@@ -137,10 +136,13 @@ impl<'a> Routes<'a> {
 
     /// Whether a cluster is registered, and is not being removed.
     pub(crate) fn stays(&self, cluster: &str) -> bool {
-        let known = self.inputs.clusters.get(cluster);
-        known.is_some_and(|known| known.state() != ClusterState::Leaving && known.metadata.deletion_timestamp.is_none())
+        self.inputs.clusters.get(cluster).is_some_and(|cluster| {
+            cluster.state() != ClusterState::Leaving && cluster.metadata.deletion_timestamp.is_none()
+        })
     }
 
+    /// The route on which a cluster opens `source` itself. If the cluster's probe of the source has failed, a relay is
+    /// requested, and replaces the source once its other end serves without a problem.
     fn direct(&self, search: &Search<'_>, root: &str, source: &Source) -> Route {
         let direct = Route {
             source: Some(source.clone()),
@@ -180,6 +182,8 @@ impl<'a> Routes<'a> {
         }
     }
 
+    /// The route on which `reader` reads the version `root` through the agent of another cluster, with the assignment
+    /// for that agent.
     fn relayed(&self, reader: &str, root: &str, relay: &Relayed<'_>) -> Route {
         let owner = relay.owner;
         let endpoints = relay.source.map(|source| source.endpoints.clone()).unwrap_or_default();
@@ -213,7 +217,9 @@ impl<'a> Routes<'a> {
         });
         let problem = self.serve_report(owner, &work).and_then(|report| report.problem.as_ref());
         let obstacle = match (problem, self.cache_report(reader).and_then(|report| report.reach.get(&operation))) {
-            (Some(it), _) => Some(format!("cluster {owner} cannot serve the dataset: {}: {}", it.reason, it.message)),
+            (Some(problem), _) => {
+                Some(format!("cluster {owner} cannot serve the dataset: {}: {}", problem.reason, problem.message))
+            }
             (None, Some(Reach::Reached)) => None,
             (None, Some(Reach::Failed(why))) => Some(format!("waiting for the relay from cluster {owner}: {why}")),
             (None, _) => Some(format!("waiting for the relay from cluster {owner}")),
@@ -243,6 +249,7 @@ impl<'a> Routes<'a> {
     }
 }
 
+/// Whether the files at a source can change: it is a mirror, or one of the dataset's own sources.
 const fn may_change(source: &Source) -> bool {
     source.is_mirror || source.root.is_none()
 }

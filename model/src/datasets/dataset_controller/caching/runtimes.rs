@@ -67,9 +67,9 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         }
     }
     // An engine may arrange the mounts differently, so the tree is listed again when one is added or removed.
-    let source =
+    let source_engine =
         |status: &DatasetStatus| status.engines.iter().find(|engine| engine.source).map(|engine| engine.name.clone());
-    if dataset.status.as_ref().and_then(source) != source(&next.status) {
+    if dataset.status.as_ref().and_then(source_engine) != source_engine(&next.status) {
         next.status.observed_generation = 0;
     }
     if next.status.engines.is_empty() && fallbacks.is_empty() {
@@ -104,6 +104,7 @@ fn candidates<'a>(inputs: &Inputs<'a>, runtime: &Runtime, engine: &String) -> Ve
     clusters.sort_by_key(|(name, cluster)| {
         let is_primary = primary.is_some_and(|primary| primary.cluster == **name);
         let is_source = status.is_some_and(|status| status.source_cluster.as_ref() == Some(name));
+        // The criteria in order of importance. They are negated because `false` sorts first.
         [is_primary, cluster.state() == ClusterState::Ready, in_use.contains(name.as_str()), is_source].map(|is| !is)
     });
     clusters.into_iter().map(|(name, _)| name.as_str()).collect()
@@ -137,11 +138,11 @@ fn mounts(
         ));
     }
     if let Sources::Native(_) = definition.sources {
-        let mut known = Dataset { status: Some(status.clone()), ..dataset.clone() };
-        let known_status = known.status.get_or_insert_default();
-        known_status.engines.clear();
-        known_status.source_cluster.get_or_insert_with(|| cluster.to_owned());
-        let sources = route::sources(&known, inputs.storages);
+        let mut without_engines = Dataset { status: Some(status.clone()), ..dataset.clone() };
+        let plain_status = without_engines.status.get_or_insert_default();
+        plain_status.engines.clear();
+        plain_status.source_cluster.get_or_insert_with(|| cluster.to_owned());
+        let sources = route::sources(&without_engines, inputs.storages);
         let is_readable = dataset.spec.unsupported_mount().is_none();
         // The dataset's own mounts are last in `sources`. They are preferred to copies, so that a migration does not
         // change the engine's mounts and empty its cache.
@@ -156,10 +157,11 @@ fn mounts(
                 definition.name
             )
         })?;
-        let is_read_only = |at: usize| source.root.is_some() || !is_writable(inputs) || dataset.sources()[at].read_only;
+        let is_read_only =
+            |index: usize| source.root.is_some() || !is_writable(inputs) || dataset.sources()[index].read_only;
         mounts = (0..)
             .zip(&source.endpoints)
-            .map(|(at, endpoint)| EngineMount::native(endpoint, is_read_only(at)))
+            .map(|(index, endpoint)| EngineMount::native(endpoint, is_read_only(index)))
             .collect();
     }
     definition.check(&mounts).map(|()| mounts)
@@ -169,6 +171,7 @@ fn is_writable(inputs: &Inputs<'_>) -> bool {
     writes::access(&inputs.dataset.spec.access_modes) != WriteAccess::None
 }
 
+/// Assigns a runtime's engine to a cluster, and adds the engine's status from its last report.
 fn assign(
     inputs: &Inputs<'_>,
     next: &mut Plan,

@@ -178,6 +178,7 @@ pub(crate) fn through_engine(
     check_single_writer(inputs, mount).map(|()| WriteTargets { endpoints, read_only_paths: Vec::new() })
 }
 
+/// Refuses a writable mount of a ReadWriteOnce dataset if another writable mount takes precedence.
 fn check_single_writer(inputs: &Inputs<'_>, mount: &DatasetMount) -> Result<(), Refusal> {
     if access(&inputs.dataset.spec.access_modes) == WriteAccess::Once
         && let Some(first) = conflicting_mount(inputs, mount)
@@ -194,14 +195,14 @@ fn check_single_writer(inputs: &Inputs<'_>, mount: &DatasetMount) -> Result<(), 
 /// The sources of a dataset, if all of them can be written.
 pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<WriteTargets, String> {
     let endpoints = route::mount_endpoints(dataset);
-    let other = dataset
+    let unwritable = dataset
         .sources()
         .iter()
         .find(|mount| !Uri::parse(&mount.mount_point).is_ok_and(|uri| uri.takes_mount_writes()));
-    if let Some(other) = other {
+    if let Some(unwritable) = unwritable {
         return Err(format!(
             "{} cannot be written: writing needs sources of scheme file:// or s3://",
-            redacted(&other.mount_point)
+            redacted(&unwritable.mount_point)
         ));
     }
     if endpoints.is_empty() {
@@ -224,8 +225,8 @@ pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<Write
             .to_owned());
     }
     for endpoint in &endpoints {
-        let within = |uri: &str| Uri::parse(uri).is_ok_and(|copy| copy.contains(&endpoint.uri));
-        if let Some(copy) = status.homes.iter().find(|copy| within(&copy.uri)) {
+        let contains_source = |uri: &str| Uri::parse(uri).is_ok_and(|copy| copy.contains(&endpoint.uri));
+        if let Some(copy) = status.homes.iter().find(|copy| contains_source(&copy.uri)) {
             return Err(format!(
                 "{} is inside a copy in Storage \"{}\", and copies are never written",
                 endpoint.uri, copy.storage

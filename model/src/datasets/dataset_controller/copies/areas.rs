@@ -23,10 +23,12 @@ const VERSIONS_KEPT: &str = "VersionsKept";
 const AREAS_MAINTAINED: &str = "KeptFilesMaintained";
 const ATTRIBUTES_KEPT: &str = "AttributesKept";
 
+/// Maintains the set-aside files of every copy, retires replaced copies, and sets the conditions that report problems
+/// with kept versions and attributes.
 pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut problems = Vec::new();
-    for at in 0..next.status.homes.len() {
-        let mut copy = next.status.homes[at].clone();
+    for index in 0..next.status.homes.len() {
+        let mut copy = next.status.homes[index].clone();
         let Some(storage) = inputs.storages.get(&copy.storage) else { continue };
         let has_area = kept::area(&copy, storage).is_some();
         copy.keeping.fills_storage = copy.mirror && !has_area;
@@ -41,25 +43,26 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             let problem = maintain(inputs, next, &mut copy, storage).err();
             problems.extend(problem.map(|why| format!("{}: {why}", copy.uri)));
         }
-        next.status.homes[at] = copy;
+        next.status.homes[index] = copy;
     }
     problems.extend(release_replaced(inputs, &mut next.status));
-    show(inputs, &mut next.status, AREAS_MAINTAINED, "Blocked", &problems);
+    show_problems(inputs, &mut next.status, AREAS_MAINTAINED, "Blocked", &problems);
     let unkept = unkept(inputs, &next.status);
-    show(inputs, &mut next.status, VERSIONS_KEPT, "NoCopy", &unkept);
+    show_problems(inputs, &mut next.status, VERSIONS_KEPT, "NoCopy", &unkept);
     let advice = |copy: &DatasetCopy| {
         format!(
             "objects in {} lack their content types, metadata and tags: a sync from the source to Storage {} adds them",
             copy.uri, copy.storage
         )
     };
-    let bare =
+    let lacking_attributes =
         next.status.homes.iter().filter(|copy| copy.keeping.lacks_attributes && !inputs.dataset.has_source_in(copy));
-    let bare: Vec<String> = bare.map(advice).collect();
-    show(inputs, &mut next.status, ATTRIBUTES_KEPT, "CopiedFromFolder", &bare);
+    let lacking_attributes: Vec<String> = lacking_attributes.map(advice).collect();
+    show_problems(inputs, &mut next.status, ATTRIBUTES_KEPT, "CopiedFromFolder", &lacking_attributes);
 }
 
-fn show(inputs: &Inputs<'_>, status: &mut DatasetStatus, kind: &str, reason: &str, problems: &[String]) {
+/// Sets a condition to false with the first few problems as its message, or removes it if there are none.
+fn show_problems(inputs: &Inputs<'_>, status: &mut DatasetStatus, kind: &str, reason: &str, problems: &[String]) {
     const NAMED: usize = 5;
     if problems.is_empty() {
         status.conditions.retain(|condition| condition.kind != kind);
@@ -92,8 +95,9 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy, storag
     if let Some(task) = copy.keeping.maintenance.take()
         && let Some(work) = work(inputs, &next.status, copy, storage, &task)
     {
-        let nothing = KeepReport::default();
-        let reported = if let Some(Report::Keep(it)) = report(inputs, &task.cluster, &work) { it } else { &nothing };
+        let empty_report = KeepReport::default();
+        let reported =
+            if let Some(Report::Keep(keep)) = report(inputs, &task.cluster, &work) { keep } else { &empty_report };
         let message = reported.problem.as_ref().map(|problem| format!("{}: {}", problem.reason, problem.message));
         let has_failed = reported.problem.as_ref().is_some_and(|problem| !problem.retrying);
         if reported.inventory.is_none() && !has_failed {
@@ -269,8 +273,8 @@ fn work(
 /// copy whose versions no agent can move.
 fn release_replaced(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Vec<String> {
     let mut problems = Vec::new();
-    for at in 0..status.homes.len() {
-        let old = &status.homes[at];
+    for index in 0..status.homes.len() {
+        let old = &status.homes[index];
         if old.state == CopyState::Removing {
             continue;
         }
@@ -279,7 +283,7 @@ fn release_replaced(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Vec<Stri
         let new = match successor {
             Some(new) if !inputs.dataset.has_source_in(old) => new,
             _ => {
-                status.homes[at].keeping.replaced_by = None;
+                status.homes[index].keeping.replaced_by = None;
                 continue;
             }
         };
@@ -294,7 +298,7 @@ fn release_replaced(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Vec<Stri
             ));
         } else if roots.is_empty() && new.state == CopyState::Ready && inputs.migrations.is_empty() {
             // The copy is retired only while no migration runs, because a migration may be reading it.
-            copy_state::retired(&mut status.homes[at]);
+            copy_state::retired(&mut status.homes[index]);
         }
     }
     problems

@@ -34,6 +34,7 @@ const WRITE_TIMEOUT: SignedDuration = SignedDuration::from_hours(6);
 const FIRST_RETRY: SignedDuration = SignedDuration::from_secs(15);
 const MAX_RETRY: SignedDuration = SignedDuration::from_hours(6);
 
+/// The description status of each copy that has one.
 fn all(status: &DatasetStatus) -> impl Iterator<Item = &DescriptionStatus> {
     status.homes.iter().filter_map(|copy| copy.claim.description.as_deref())
 }
@@ -51,27 +52,26 @@ pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
     all(status).filter_map(DescriptionStatus::due).min()
 }
 
+/// Follows the running write of each copy's description, assigns the next write where one is needed, and reports failed
+/// writes in a condition.
 pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut problems = Vec::new();
-    for at in 0..next.status.homes.len() {
-        let copy = &next.status.homes[at];
-        let mut known = copy.claim.description.as_deref().cloned().unwrap_or_default();
+    for index in 0..next.status.homes.len() {
+        let copy = &next.status.homes[index];
+        let mut state = copy.claim.description.as_deref().cloned().unwrap_or_default();
         let storage = inputs.storages.get(&copy.storage).filter(|storage| may_describe(copy, storage));
         if let Some(storage) = storage {
-            follow(inputs, copy, storage, &mut known);
-            next.assignments.extend(begin(inputs, &next.status, copy, storage, &mut known));
+            follow(inputs, copy, storage, &mut state);
+            next.assignments.extend(begin(inputs, &next.status, copy, storage, &mut state));
         } else {
-            known.written = None;
-            known.writing = None;
-            known.failure = None;
+            state.written = None;
+            state.writing = None;
+            state.failure = None;
         }
-        problems.extend(
-            known
-                .failure
-                .as_ref()
-                .map(|failure| format!("{} cannot be adopted as it is now: {}", copy.uri, failure.message)),
-        );
-        next.status.homes[at].claim.description = (known != DescriptionStatus::default()).then(|| Box::new(known));
+        if let Some(failure) = &state.failure {
+            problems.push(format!("{} cannot be adopted as it is now: {}", copy.uri, failure.message));
+        }
+        next.status.homes[index].claim.description = (state != DescriptionStatus::default()).then(|| Box::new(state));
     }
     problems.truncate(5);
     if problems.is_empty() {
@@ -106,10 +106,12 @@ fn may_be_public(inputs: &Inputs<'_>, copy: &DatasetCopy) -> bool {
         || inputs.storages.get(&copy.storage).is_some_and(|storage| is_registered(&storage.metadata))
 }
 
+/// A hash of a write's circumstances. When it changes, a failed write is retried without waiting.
 fn attempt(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage) -> String {
     short_hash(&format!("{} {}", basis(inputs, copy), storage.metadata.generation), 16)
 }
 
+/// Whether a cluster is available and its agent can write descriptions.
 fn is_able(inputs: &Inputs<'_>, cluster: &str) -> bool {
     inputs
         .clusters
@@ -118,36 +120,36 @@ fn is_able(inputs: &Inputs<'_>, cluster: &str) -> bool {
 }
 
 /// Records the result of the running write, and ends the pause after a failure when a retry is due.
-fn follow(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage, known: &mut DescriptionStatus) {
-    if let Some(failure) = &mut known.failure {
+fn follow(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage, state: &mut DescriptionStatus) {
+    if let Some(failure) = &mut state.failure {
         let has_changed = failure.attempt != attempt(inputs, copy, storage);
         failure.retry_time.take_if(|time| has_changed || *time <= inputs.now);
     }
-    let Some(write) = known.writing.take() else { return };
+    let Some(write) = state.writing.take() else { return };
     let report = inputs.reports.get(&(write.cluster.clone(), write.assignment.clone())).map(|stored| &stored.report);
     let message = match report {
         Some(Report::Claim(report)) => match &report.problem {
             Some(problem) => format!("{}: {}", problem.reason, problem.message),
             // Entries of the series are gone from the Storage, so a new one begins.
-            None if report.is_behind && write.entry.number > 0 => return known.written = None,
+            None if report.is_behind && write.entry.number > 0 => return state.written = None,
             None if report.is_missing => "its claim and its files are gone".to_owned(),
-            None => return (known.written, known.failure) = (Some(write.entry), None),
+            None => return (state.written, state.failure) = (Some(write.entry), None),
         },
         _ if write.deadline <= inputs.now => {
             format!("cluster {} has not written it in {WRITE_TIMEOUT:#}", write.cluster)
         }
         _ if write.entry.basis == basis(inputs, copy) && is_able(inputs, &write.cluster) => {
-            return known.writing = Some(write);
+            return state.writing = Some(write);
         }
-        _ => return known.written = None,
+        _ => return state.written = None,
     };
-    let count = known.failure.as_ref().map_or(0, |failure| failure.count);
+    let count = state.failure.as_ref().map_or(0, |failure| failure.count);
     let pause = (FIRST_RETRY * (1 << count.min(16))).min(MAX_RETRY);
     let attempt = attempt(inputs, copy, storage);
     let retry_time = inputs.now.checked_add(pause).ok();
     let message = format!("its description was not written: {message}");
-    known.failure = Some(DescriptionFailure { message, count: count.saturating_add(1), attempt, retry_time });
-    known.written = None;
+    state.failure = Some(DescriptionFailure { message, count: count.saturating_add(1), attempt, retry_time });
+    state.written = None;
 }
 
 /// The work that writes the next entry, if one is needed and can be written now.
@@ -156,10 +158,10 @@ fn begin(
     status: &DatasetStatus,
     copy: &DatasetCopy,
     storage: &Storage,
-    known: &mut DescriptionStatus,
+    state: &mut DescriptionStatus,
 ) -> Option<(String, WorkById)> {
     let is_changing = copy.keeping.pass.is_some() || copy.keeping.maintenance.is_some();
-    if known.due().is_some() || is_changing || copy.outage.is_some() {
+    if state.due().is_some() || is_changing || copy.outage.is_some() {
         return None;
     }
     let claim = claims::wanted(inputs.dataset, status, copy, inputs.registry);
@@ -167,7 +169,7 @@ fn begin(
     let mut description = Description::of(inputs.dataset, status, copy, &token.claim.path, inputs.now);
     let hash = description.fingerprint(copy.claim.changed_at);
     let basis = basis(inputs, copy);
-    let last = known.written.as_ref().filter(|entry| entry.basis == basis);
+    let last = state.written.as_ref().filter(|entry| entry.basis == basis);
     if last.is_some_and(|entry| entry.hash == hash) {
         return None;
     }
@@ -177,7 +179,7 @@ fn begin(
     if last.is_none() {
         // A series is numbered by the time, so that it sorts after the earlier series even if the copy has left the
         // catalog and was adopted again.
-        known.series = (known.series + 1).max(inputs.now.as_millisecond().unsigned_abs());
+        state.series = (state.series + 1).max(inputs.now.as_millisecond().unsigned_abs());
     }
     description.versions.clone_from(&status.versions);
     if may_be_public(inputs, copy) {
@@ -185,14 +187,14 @@ fn begin(
     }
     let describe = DescribeWork {
         text: serde_json::to_string(&description).ok()?,
-        series: known.series,
+        series: state.series,
         number: last.map_or(0, |entry| entry.number + 1),
         roots: description.roots(),
         written_roots: last.map(|entry| entry.roots.clone()).unwrap_or_default(),
     };
     let entry =
         DescriptionEntry { hash, basis, number: describe.number, roots: describe.roots.clone(), time: inputs.now };
-    let request = format!("{} {} describe {} {}", inputs.dataset.metadata.uid, copy.id(), known.series, entry.number);
+    let request = format!("{} {} describe {} {}", inputs.dataset.metadata.uid, copy.id(), state.series, entry.number);
     // Passes and tags may raise the claim's counter during the write. Any counter is therefore accepted, and only a
     // claim with another owner stops the write.
     token.known = u64::MAX;
@@ -205,6 +207,6 @@ fn begin(
         describe: Some(Box::new(describe)),
     });
     let deadline = inputs.now.checked_add(WRITE_TIMEOUT).ok()?;
-    known.writing = Some(DescriptionWrite { entry, cluster: cluster.clone(), assignment: work.id(), deadline });
+    state.writing = Some(DescriptionWrite { entry, cluster: cluster.clone(), assignment: work.id(), deadline });
     Some((cluster, WorkById(work)))
 }

@@ -18,10 +18,12 @@ use crate::routing::route;
 /// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "CopiesOwned";
 
+/// Has each copy's claim compared with the hub's record or rewritten, as needed, and reports unconfirmed and lost
+/// claims in a condition.
 pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut problems = Vec::new();
-    for at in 0..next.status.homes.len() {
-        let mut copy = next.status.homes[at].clone();
+    for index in 0..next.status.homes.len() {
+        let mut copy = next.status.homes[index].clone();
         let waits_for = if copy.claim.unconfirmed {
             compare(inputs, next, &mut copy)
         } else if copy.claim.has_returned {
@@ -33,7 +35,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         };
         problems.extend(waits_for.map(|why| ("Unconfirmed", why)));
         problems.extend(copy.claim.conflict.clone().map(|why| (Reason::NotOwner.as_str(), why)));
-        next.status.homes[at] = copy;
+        next.status.homes[index] = copy;
     }
     problems.sort();
     match problems.first() {
@@ -45,6 +47,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     }
 }
 
+/// The claim that the copy should have in its Storage.
 fn wanted(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy) -> Claim {
     claims::wanted(inputs.dataset, status, copy, inputs.registry)
 }
@@ -63,6 +66,7 @@ pub(crate) fn preconditions(
     }
 }
 
+/// Whether a cluster's agent is new enough to read and write the claims of copies.
 pub(crate) fn knows_claims(inputs: &Inputs<'_>, cluster: &str) -> bool {
     inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CLAIMS))
 }
@@ -156,8 +160,8 @@ fn compare_after_return(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut Dataset
         copy.claim.has_returned = false;
         return;
     }
-    let returned = inputs.storages.get(&copy.storage).and_then(|storage| storage.status.as_ref()?.recovered_time);
-    let id = format!("return {returned:?}");
+    let recovered_time = inputs.storages.get(&copy.storage).and_then(|storage| storage.status.as_ref()?.recovered_time);
+    let id = format!("return {recovered_time:?}");
     let request = ClaimRequest { id: &id, checks_removal: false };
     let preconditions = preconditions(inputs, &next.status, copy, Preconditions::default());
     let Some(reported) = ask(inputs, next, &cluster, copy, request, preconditions) else { return };

@@ -39,7 +39,7 @@ fn preconditions(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy
     let meta = &inputs.dataset.metadata;
     let storage = inputs.storages.get(&copy.storage);
     let Some((storage, uri)) = storage.zip(Uri::parse(&copy.uri).ok()) else { return Ok(Preconditions::default()) };
-    let gone: Vec<String> = leaving(status).map(DatasetCopy::id).collect();
+    let leaving_ids: Vec<String> = leaving(status).map(DatasetCopy::id).collect();
     let own = overlaps::of_dataset(inputs.dataset, inputs.storages);
     let others = inputs.registry.occupants.iter().filter(|occupant| !occupant.is_of(&meta.namespace, &meta.name));
     let target = Target {
@@ -50,7 +50,7 @@ fn preconditions(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy
     };
     let preconditions = overlaps::preconditions(
         target,
-        own.iter().filter(|occupant| !gone.contains(&occupant.copy)).chain(others),
+        own.iter().filter(|occupant| !leaving_ids.contains(&occupant.copy)).chain(others),
         inputs.clusters,
     )?;
     Ok(ownership::preconditions(inputs, status, copy, preconditions))
@@ -148,6 +148,8 @@ enum Outcome {
     Waiting(Option<String>),
 }
 
+/// Assigns the removal of one copy's files, and returns how far it has come. A copy whose Storage is gone counts as
+/// removed.
 fn remove(inputs: &Inputs<'_>, next: &mut Plan, copy: &DatasetCopy) -> Outcome {
     let Some((storage, uri)) = inputs.storages.get(&copy.storage).zip(Uri::parse(&copy.uri).ok()) else {
         return Outcome::Removed;

@@ -16,6 +16,8 @@ use crate::protocol::report::{ContentsReport, Report};
 use crate::routing::route;
 use crate::text::count;
 
+/// Assigns the reading of the tables and README at the sources, if that is enabled for the dataset, and the computation
+/// of any requested digests.
 pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     if reads_contents(&inputs.dataset.metadata) {
         // If one version has just been described, a newer version may already be waiting for its description.
@@ -74,6 +76,8 @@ fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
     true
 }
 
+/// Answers a request for digests: has an agent compute those that the version at the sources lacks, and records the
+/// result.
 fn add_digests(inputs: &Inputs<'_>, next: &mut Plan) {
     let status = &next.status;
     let Some(request) = inputs.dataset.metadata.annotations.get(DIGESTS_REQUESTED) else { return };
@@ -84,11 +88,11 @@ fn add_digests(inputs: &Inputs<'_>, next: &mut Plan) {
     }
     let Some(version) = at_sources(inputs, status) else { return };
     let number = version.number;
-    let known = status.digests().filter(|_| number == status.version).unwrap_or_else(|| version.digests());
-    if known.missing == 0 {
+    let digests = status.digests().filter(|_| number == status.version).unwrap_or_else(|| version.digests());
+    if digests.missing == 0 {
         next.status.contents.digests_problem.clear();
     } else {
-        let work = work(inputs, ContentsTask::Digests, version, &known.root, request);
+        let work = work(inputs, ContentsTask::Digests, version, &digests.root, request);
         let Some(ContentsReport { result_root, missing, example, .. }) = run(inputs, next, work) else { return };
         for version in next.status.versions.iter_mut().filter(|version| version.number == number) {
             version.known_digests = result_root.clone().map(|root| KnownDigests { root, missing: *missing });
@@ -99,6 +103,8 @@ fn add_digests(inputs: &Inputs<'_>, next: &mut Plan) {
     next.status.contents.digests_handled.clone_from(request);
 }
 
+/// The assignment that reads the contents of a version from the dataset's sources, to describe them or to compute
+/// digests.
 fn work(inputs: &Inputs<'_>, task: ContentsTask, version: &Version, root: &str, request: &str) -> ContentsWork {
     let sources = route::mount_endpoints(inputs.dataset);
     let places: Vec<String> = sources.iter().map(|source| format!("{} {}", source.path, source.uri)).collect();

@@ -15,7 +15,7 @@ pub(crate) fn keep_granted(inputs: &Inputs<'_>, sources: &[Endpoint], order: &mu
         return Ok(());
     }
     let is_local = !sources.is_empty() && sources.iter().all(|source| source.uri.is_local());
-    let only = order
+    let sole_candidate = order
         .first()
         .filter(|first| order.iter().all(|name| name == *first) || (is_local && is_last_scanner(inputs, first)))
         .cloned();
@@ -31,7 +31,11 @@ pub(crate) fn keep_granted(inputs: &Inputs<'_>, sources: &[Endpoint], order: &mu
     };
     let first_refusal = order.first().and_then(refusal);
     order.retain(|name| refusal(name).is_none());
-    if order.is_empty() { Err(first_refusal.unwrap_or_else(|| scope.refusal(only.as_deref()))) } else { Ok(()) }
+    if order.is_empty() {
+        Err(first_refusal.unwrap_or_else(|| scope.refusal(sole_candidate.as_deref())))
+    } else {
+        Ok(())
+    }
 }
 
 /// Removes tainted and drained clusters from `order`, unless there are no others.

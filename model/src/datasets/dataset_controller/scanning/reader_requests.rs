@@ -7,7 +7,7 @@ use crate::kinds::DatasetStatus;
 use crate::protocol::report::Report;
 use crate::reason::Reason;
 
-/// How many requests are remembered. More at once would still cause only one scan.
+/// How many requests are remembered. More simultaneous requests would still cause only one scan.
 const MAX_REQUESTS: usize = 32;
 
 /// Records a change of the sources for each request that is new.

@@ -127,13 +127,13 @@ fn assign<'a>(inputs: &'a Inputs<'_>, next: &mut Plan, scan: &ScanWork, clusters
         };
         let work = Work::Scan(ScanWork { folders, ..scan.clone() });
         next.assignments.insert((cluster.clone(), WorkById(work.clone())));
-        let current = match report(inputs, &cluster, &work) {
+        let current_report = match report(inputs, &cluster, &work) {
             Some(Report::Scan(report)) if report.generation == scan.generation && report.request == scan.request => {
                 Some(report)
             }
             _ => None,
         };
-        match current {
+        match current_report {
             Some(report @ ScanReport { found: Some(version), .. }) => {
                 if version.totals.files == 0 && rescan::expects_files(dataset) && !accepts_any_source {
                     return Outcome::UnexpectedlyEmpty;
@@ -177,6 +177,7 @@ fn may_be_reachable_elsewhere(inputs: &Inputs<'_>, status: &DatasetStatus, scan:
     }
 }
 
+/// Writes a scan's outcome to the dataset's status, and withdraws the scan assignments if the scan has ended.
 fn record(inputs: &Inputs<'_>, next: &mut Plan, scan: &ScanWork, outcome: Outcome<'_>) {
     let dataset = inputs.dataset;
     let status = &mut next.status;
@@ -291,6 +292,7 @@ fn show_wait(inputs: &Inputs<'_>, status: &mut DatasetStatus, message: &str, is_
     }
 }
 
+/// Sets the `Scanned` condition to false.
 fn not_scanned(inputs: &Inputs<'_>, status: &mut DatasetStatus, reason: &str, message: &str) {
     condition(inputs, status, scanned::CONDITION, ConditionStatus::False, reason, message);
 }

@@ -16,6 +16,7 @@ const fn watchers<'a>(inputs: &Inputs<'a>, known: &'a DatasetStatus) -> Watchers
     Watchers { dataset: inputs.dataset, known, storages: inputs.storages, clusters: inputs.clusters }
 }
 
+/// Assigns work to a cluster, unless the cluster is unknown or leaving.
 fn assign(inputs: &Inputs<'_>, next: &mut Plan, cluster: String, work: Work) {
     if inputs.clusters.get(&cluster).is_some_and(|cluster| cluster.state() != ClusterState::Leaving) {
         next.assignments.insert((cluster, WorkById(work)));
@@ -31,21 +32,21 @@ pub(crate) fn read_queues(inputs: &Inputs<'_>, next: &mut Plan, scanner: impl Fn
         status.scan.queue_cursor.clear();
         return;
     };
-    let Some(last) = status.source_cluster.clone() else { return };
-    let cluster = scanner(&work.sources).unwrap_or(last);
+    let Some(last_scanner) = status.source_cluster.clone() else { return };
+    let cluster = scanner(&work.sources).unwrap_or(last_scanner);
     let work = Work::Watch(work);
     if let Some(Report::Watch(report)) = report(inputs, &cluster, &work) {
         let paths = report.read(&mut status.scan.queue_cursor);
         if !paths.is_empty() {
             changes::record_paths(status, &paths);
         }
-        let (is, reason, message) = match &report.problem {
+        let (condition_status, reason, message) = match &report.problem {
             None => (ConditionStatus::True, "Receiving", format!("{cluster} receives the notifications")),
             Some(problem) => {
                 (ConditionStatus::False, problem.reason.as_str(), format!("{cluster}: {}", problem.message))
             }
         };
-        condition(inputs, status, CONDITION, is, reason, &message);
+        condition(inputs, status, CONDITION, condition_status, reason, &message);
     }
     assign(inputs, next, cluster, work);
 }
