@@ -34,11 +34,13 @@ struct Given<'a> {
 }
 
 impl<'a> Given<'a> {
+    /// The request's plain options, followed by its secret ones.
     fn all(request: &'a LocationRequest) -> Vec<Self> {
         let plain = request.options.iter().map(|(key, value)| Self::new(key, value, false));
         plain.chain(request.secret_options.0.iter().map(|(key, value)| Self::new(key, value, true))).collect()
     }
 
+    /// Splits the prefix `source.` or `target.` off the key.
     fn new(key: &'a str, value: &'a str, is_secret: bool) -> Self {
         let (side, name) = match key.split_once('.') {
             Some(("source", name)) => (Some(Side::Source), name),
@@ -48,6 +50,7 @@ impl<'a> Given<'a> {
         Self { key, side, name, value, is_secret }
     }
 
+    /// Whether the option applies to a side. One without a prefix applies to both.
     fn is_for(&self, side: Side) -> bool {
         self.side.is_none_or(|chosen| chosen == side)
     }
@@ -62,14 +65,14 @@ impl<'a> Given<'a> {
         if self.name == ANONYMOUS && (self.is_secret || self.value.parse::<bool>().is_err()) {
             return Err(format!("option `{ANONYMOUS}` must be a plain option, and true or false"));
         }
-        let used = |end: &End| {
+        let native_option_for = |end: &End| {
             let native = self.native(end.uri.scheme());
             native.filter(|(name, _)| self.is_for(end.side) && usable(end).contains(&name.as_str()))
         };
-        if !ends.iter().any(|end| used(end).is_some()) {
+        if !ends.iter().any(|end| native_option_for(end).is_some()) {
             return Err(self.refusal(ends));
         }
-        let mut takers: Vec<_> = ends.iter_mut().filter_map(|end| Some((used(end)?, end))).collect();
+        let mut takers: Vec<_> = ends.iter_mut().filter_map(|end| Some((native_option_for(end)?, end))).collect();
         takers.retain(|((name, _), end)| !end.has(name));
         if takers.iter().any(|((name, value), end)| is_preferred(name, value, end)) {
             takers.retain(|((name, value), end)| is_preferred(name, value, end));
@@ -82,6 +85,7 @@ impl<'a> Given<'a> {
         Ok(())
     }
 
+    /// The error for an option that no end uses, with the likely cause or the options that the ends do take.
     fn refusal(&self, ends: &[End]) -> String {
         let ends: Vec<_> = ends.iter().filter(|end| self.is_for(end.side)).collect();
         let remedy = if ends.is_empty() {

@@ -12,6 +12,7 @@ use crate::copies::overlaps::{self, Target};
 use crate::kinds::{CopyState, DataMigrate, Dataset, DatasetCopy, Storage};
 use crate::routing::route;
 
+/// The known datasets except `dataset`.
 fn others<'a>(inputs: &Inputs<'a>, dataset: &Dataset) -> Vec<&'a Dataset> {
     inputs.known.datasets.values().filter(|other| other.metadata.name != dataset.metadata.name).collect()
 }
@@ -79,13 +80,13 @@ pub(super) fn copy_to_continue<'a>(
     let uri = &target.end.uri;
     let name = &owner.metadata.name;
     let differences = differences(owner);
-    let what = match &differences {
+    let owner_text = match &differences {
         Some(differences) => format!("dataset {name}, which has other settings than this command ({differences})"),
         // A command that only adds files can share the target with the copy of another source.
         None if inputs.only_adds() && !inputs.takes_over() => return Ok(None),
         None => source_text(inputs, owner),
     };
-    let instead = match &differences {
+    let advice = match &differences {
         Some(_) if inputs.request.rule.is_some() => {
             format!("to change those, add the new ones to {}", inputs.command(&format!("dataset set-source {name}")))
         }
@@ -103,10 +104,10 @@ pub(super) fn copy_to_continue<'a>(
     };
     if !is_changeable(owner) {
         let explained = explain_switch(inputs, owner, target, differences.is_some());
-        return Err(explained.unwrap_or_else(|| format!("{uri} overlaps the copy of {what}; {instead}")).into());
+        return Err(explained.unwrap_or_else(|| format!("{uri} overlaps the copy of {owner_text}; {advice}")).into());
     }
     if let Some(work) = other_work::on_copy(inputs, owner, copy) {
-        return Err(work.refuse(inputs, &format!("keeps {uri} a copy of {what}"), &instead));
+        return Err(work.refuse(inputs, &format!("keeps {uri} a copy of {owner_text}"), &advice));
     }
     let take_over = if inputs.sync.is_some() { "add --take-over" } else { "first sync to it with --take-over" };
     let is_empty =
@@ -116,14 +117,16 @@ pub(super) fn copy_to_continue<'a>(
     if inputs.takes_over() {
         Ok(Some((owner, copy)))
     } else if !copy.kept.is_empty() && (source_location(inputs).is_none() || !source::is_exclusive(inputs, owner)) {
-        Err(format!("{uri} keeps tagged versions of {what}; to give them up there, {take_over}").into())
+        Err(format!("{uri} keeps tagged versions of {owner_text}; to give them up there, {take_over}").into())
     } else if copy.kept.is_empty() && (differences.is_some() || is_empty) {
         Ok(Some((owner, copy)))
     } else {
         let can_share = inputs.sync.is_some() && copy.kept.is_empty();
         let or_add = if can_share { "; to keep those whose names this source lacks, add --no-delete" } else { "" };
-        Err(format!("{uri} is the copy of {what}; to replace that source and remove its files, {take_over}{or_add}")
-            .into())
+        Err(format!(
+            "{uri} is the copy of {owner_text}; to replace that source and remove its files, {take_over}{or_add}"
+        )
+        .into())
     }
 }
 
@@ -197,27 +200,28 @@ pub(super) fn check_other_work(
         let both_add =
             inputs.only_adds() && matches!(work, OtherWork::Operation(operation) if operation.spec.no_delete);
         if !work.is_standing() || (is_new && !both_add) {
-            let does = format!("writes a copy of dataset {} that overlaps {uri}", other.metadata.name);
-            return Err(work.refuse(inputs, &does, "choose another target"));
+            let activity = format!("writes a copy of dataset {} that overlaps {uri}", other.metadata.name);
+            return Err(work.refuse(inputs, &activity, "choose another target"));
         }
     }
     // A sync of the same source to the same target may just be starting, in a Storage that this command might not
     // choose.
-    let beginning = inputs.known.datasets.get(&dataset.metadata.name).filter(|_| is_new).and_then(|known| {
-        let writes_there = |operation: &&DataMigrate| {
-            other_work::targets_of(inputs, operation).into_iter().any(|(storage, copy)| {
-                copy.as_ref() == Some(uri)
-                    && Stored::storage(inputs, storage).is_some_and(|stored| {
-                        is_registered(&storage.metadata)
-                            && stored.is_on_server_of(inputs, target)
-                            && !stored.serves(inputs, target, inputs.may_register_storages)
-                            && !stored.difference(&target.end).is_empty()
-                    })
-            })
-        };
-        other_work::operations_of(inputs, known).into_iter().find(writes_there)
-    });
-    beginning.map_or(Ok(()), |operation| {
+    let starting_sync =
+        inputs.known.datasets.get(&dataset.metadata.name).filter(|_| is_new).and_then(|stored_dataset| {
+            let writes_there = |operation: &&DataMigrate| {
+                other_work::targets_of(inputs, operation).into_iter().any(|(storage, copy)| {
+                    copy.as_ref() == Some(uri)
+                        && Stored::storage(inputs, storage).is_some_and(|stored| {
+                            is_registered(&storage.metadata)
+                                && stored.is_on_server_of(inputs, target)
+                                && !stored.serves(inputs, target, inputs.may_register_storages)
+                                && !stored.difference(&target.end).is_empty()
+                        })
+                })
+            };
+            other_work::operations_of(inputs, stored_dataset).into_iter().find(writes_there)
+        });
+    starting_sync.map_or(Ok(()), |operation| {
         Err(OtherWork::Operation(operation).refuse(inputs, &format!("writes to {uri} with other settings"), ""))
     })
 }

@@ -168,7 +168,7 @@ pub(super) enum Topic {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     pub message: String,
-    /// An operation that will end by itself is in the way.
+    /// Whether the obstacle is an operation that will end by itself.
     pub is_temporary: bool,
 }
 

@@ -48,8 +48,8 @@ fn widened(pattern: &str) -> String {
         Some(directory) => format!("{directory}/"),
         None => with_deep_stars(pattern),
     };
-    let floats = pattern.starts_with('*') && !pattern.starts_with("**/") && is_anchored(&pattern);
-    if floats { format!("**/{pattern}") } else { pattern }
+    let needs_any_depth = pattern.starts_with('*') && !pattern.starts_with("**/") && is_anchored(&pattern);
+    if needs_any_depth { format!("**/{pattern}") } else { pattern }
 }
 
 /// A warning if a pattern begins with the path or URI of a source.

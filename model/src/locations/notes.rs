@@ -10,6 +10,8 @@ use super::other_work::{OtherWork, have_same_flags};
 use super::stored::server;
 use crate::uri::{Uri, redacted};
 
+/// The server of a bucket as shown to users: its `endpoint` option with secrets redacted, or else the server that the
+/// URI and options select.
 fn address(uri: &Uri, options: &BTreeMap<String, String>) -> String {
     options.get("endpoint").map_or_else(|| server(uri, options), |endpoint| redacted(endpoint))
 }
@@ -65,8 +67,8 @@ impl Plan {
         require_usable(inputs.request, location)?;
         let end = &location.end;
         self.note_server(&end.uri, &end.options, &end.identity());
-        let goes_on = inputs.sync.is_none_or(|spec| spec.follow.is_some() || !spec.common.schedule.is_empty());
-        if goes_on && end.has_expiring_keys() {
+        let is_recurring = inputs.sync.is_none_or(|spec| spec.follow.is_some() || !spec.common.schedule.is_empty());
+        if is_recurring && end.has_expiring_keys() {
             self.warnings.push(format!(
                 "the keys for {} are temporary, and copying stops when they expire: repeat this command with new keys \
                  before then, or use a profile that renews them",
@@ -80,14 +82,14 @@ impl Plan {
     /// command forbids deletions, or itself starts a follower or a schedule.
     pub(super) fn warn_of_other_work(&mut self, inputs: &Inputs<'_>, work: Option<OtherWork<'_>>, uri: &Uri) {
         let Some((spec, work)) = inputs.sync.zip(work.filter(|work| work.is_standing())) else { return };
-        let goes_on = spec.follow.is_some() || !spec.common.schedule.is_empty();
+        let is_recurring = spec.follow.is_some() || !spec.common.schedule.is_empty();
         match work {
-            OtherWork::Rule(name) if spec.no_delete || goes_on => {
+            OtherWork::Rule(name) if spec.no_delete || is_recurring => {
                 self.warnings.push(format!("rule {name} also syncs to {uri}, without the flags of this command"));
             }
             OtherWork::Operation(other) => {
                 let differs = !have_same_flags(spec, &other.spec);
-                if (goes_on && differs && !inputs.request.dry_run) || (spec.no_delete && !other.spec.no_delete) {
+                if (is_recurring && differs && !inputs.request.dry_run) || (spec.no_delete && !other.spec.no_delete) {
                     let name = &other.metadata.name;
                     let cancel = inputs.command(&format!("op cancel {name}"));
                     self.warnings.push(format!(
@@ -112,6 +114,7 @@ impl Plan {
         self.notes.iter().filter(|(topic, _)| *topic == minor).map(|(_, text)| text.clone()).collect()
     }
 
+    /// Adds a note that `object` has been given a new `what`, or would be in a dry run.
     pub(super) fn note_changed(&mut self, inputs: &Inputs<'_>, object: &str, what: &str) {
         let verb = if inputs.request.dry_run { "would give" } else { "gave" };
         self.note(Topic::Effect, format!("{verb} {object} the new {what}"));

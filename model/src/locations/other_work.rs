@@ -13,7 +13,7 @@ pub(super) enum OtherWork<'a> {
 }
 
 impl OtherWork<'_> {
-    /// Whether it goes on until somebody stops it.
+    /// Whether the work continues until somebody stops it: a rule, a follower or a schedule.
     pub(super) fn is_standing(self) -> bool {
         match self {
             Self::Operation(operation) => {

@@ -36,7 +36,8 @@ pub fn first_name(uri: &Uri) -> String {
     format!("{:.LONGEST$}", last.unwrap_or_else(|| "data".to_owned())).trim_end_matches('-').to_owned()
 }
 
-/// The best name that is not taken. Two hubs that register a location at once choose the same one, so one of them fails.
+/// The best name that is not taken. Two hubs that register a location concurrently choose the same one, so one of them
+/// fails.
 pub(super) fn free_name(uri: &Uri, is_taken: impl Fn(&str) -> bool) -> String {
     let first = first_name(uri);
     let hashed = format!("{first}-{}", short_hash(&uri.to_string(), 5));

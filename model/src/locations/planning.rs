@@ -123,12 +123,14 @@ pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
     Ok(plan)
 }
 
+/// Looks up a dataset or Storage by name. The refusal explains how to name a folder instead.
 fn named<R: Clone>(known: &BTreeMap<String, R>, kind: &str, name: &str) -> Result<R, Refusal> {
     let shown = printable(name);
     let missing = || format!("there is no {kind} \"{shown}\" that you may use: for a folder, write ./{shown}").into();
     known.get(name).cloned().ok_or_else(missing)
 }
 
+/// Adds the targets that are given as the names of Storages to the plan, each with the request's `--path`.
 fn add_named_storages(inputs: &Inputs<'_>, plan: &mut Plan) -> Result<(), Refusal> {
     for argument in inputs.targets {
         if let Argument::Name(name) = argument {
@@ -187,6 +189,7 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
     Ok(())
 }
 
+/// Plans to move an existing copy's record to the command's dataset and to `storage`, unless it is there already.
 fn add_handover(owner: &Dataset, copy: &DatasetCopy, storage: &Storage, plan: &mut Plan) {
     let dataset = &mut plan.resolved.datasets[0];
     let is_own = owner.metadata.name == dataset.metadata.name;
@@ -208,10 +211,10 @@ fn add_handover(owner: &Dataset, copy: &DatasetCopy, storage: &Storage, plan: &m
 pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Dataset, storage: &Storage) -> bool {
     let changes_dataset = from.is_some();
     let homes = &mut from.unwrap_or(&mut *to).status.get_or_insert_default().homes;
-    let Some(at) = homes.iter().position(|copy| copy.id() == handover.copy && copy.keeping.pass.is_none()) else {
+    let Some(index) = homes.iter().position(|copy| copy.id() == handover.copy && copy.keeping.pass.is_none()) else {
         return false;
     };
-    let mut copy = homes.remove(at);
+    let mut copy = homes.remove(index);
     if handover.is_absorbed {
         return true;
     }
@@ -235,24 +238,24 @@ pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Datas
 /// Decides what `verify LOCATION` checks: the copies of the source at that location, or the copy that lies there. A
 /// location that was synced in both directions is both, and then the latest sync decides.
 fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusal> {
-    let mut found = Vec::new();
+    let mut matches = Vec::new();
     for dataset in inputs.known.datasets.values() {
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
         let synced = source_at(inputs, dataset, location)
             .and_then(|_| homes.map(|dataset_copy| dataset_copy.verified_time).max());
-        found.extend(synced.map(|time| (time, dataset, None)));
+        matches.extend(synced.map(|time| (time, dataset, None)));
         let copy = mirror_at(inputs, dataset, location).or_else(|| mirror_of_file(inputs, dataset, location));
-        found.extend(copy.map(|dataset_copy| (dataset_copy.verified_time, dataset, Some(dataset_copy))));
+        matches.extend(copy.map(|dataset_copy| (dataset_copy.verified_time, dataset, Some(dataset_copy))));
     }
-    found.sort_by_key(|(time, ..)| *time);
+    matches.sort_by_key(|(time, ..)| *time);
     let uri = &location.end.uri;
-    let Some((_, dataset, copy)) = found.pop() else {
+    let Some((_, dataset, copy)) = matches.pop() else {
         return Err(Refusal::from(format!(
             "nothing has been synced from or to {uri}; to compare two locations, name both: fluvial verify SOURCE TARGET"
         )));
     };
     let mut plan = Plan::default();
-    for (_, other, other_copy) in &found {
+    for (_, other, other_copy) in &matches {
         let name = &other.metadata.name;
         let command = inputs.command(&format!("verify {name}"));
         if other_copy.is_some() == copy.is_some() {

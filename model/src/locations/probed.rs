@@ -33,7 +33,7 @@ pub struct Probed {
     pub cannot_delete: bool,
     /// The URI names one file or object.
     pub is_file: bool,
-    /// The target is no directory, and has nothing below it.
+    /// The target is not a directory, and has nothing below it.
     pub may_be_file: bool,
     /// The source has `.fluvial-versions` at its top.
     pub has_versions_directory: bool,

@@ -12,8 +12,8 @@ pub fn may_be_repeat(inputs: &Inputs<'_>, ends: &[End]) -> bool {
     // Only an ordinary sync is worth this shortcut. Followers, schedules and take-overs are started once, and
     // `deleteForeign` depends on whether the source is one file, which only a probe can tell.
     let is_plain_sync = inputs.sync.is_some_and(|spec| {
-        let goes_on = spec.follow.is_some() || !spec.common.schedule.is_empty();
-        spec.mode == MigrateMode::Sync && !goes_on && !spec.take_over && !spec.delete_foreign
+        let is_recurring = spec.follow.is_some() || !spec.common.schedule.is_empty();
+        spec.mode == MigrateMode::Sync && !is_recurring && !spec.take_over && !spec.delete_foreign
     });
     let homes = || inputs.known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
     let is_known = |end: &End| end.side == Side::Source || homes().any(|copy| copy.uri == end.uri.to_string());
@@ -35,6 +35,8 @@ pub fn is_repeat(inputs: &Inputs<'_>) -> bool {
         && inputs.target_locations().all(|target| has_unchanged_copy(inputs, dataset, target))
 }
 
+/// The dataset that the command's only source names, or that was registered for that location with exactly the same
+/// filter, options and keys.
 fn unchanged_dataset<'a>(inputs: &Inputs<'a>) -> Option<&'a Dataset> {
     match inputs.sources {
         [Argument::Name(name)] => inputs.known.datasets.get(name),
@@ -47,6 +49,7 @@ fn unchanged_dataset<'a>(inputs: &Inputs<'a>) -> Option<&'a Dataset> {
     }
 }
 
+/// Whether the dataset has a Ready, reachable copy at the target, in a Storage with the command's options and keys.
 fn has_unchanged_copy(inputs: &Inputs<'_>, dataset: &Dataset, target: &Location) -> bool {
     let copy = mirror_at(inputs, dataset, target)
         .filter(|dataset_copy| dataset_copy.state == CopyState::Ready && dataset_copy.outage.is_none());

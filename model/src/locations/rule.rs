@@ -41,6 +41,7 @@ pub fn complete(mut change: RuleChange, request: &LocationRequest, resolved: &Re
     Ok(change)
 }
 
+/// Whether one of the command's datasets already has a copy at `uri` in this Storage.
 fn has_copy(resolved: &Resolved, storage: &Storage, uri: &str) -> bool {
     let mut homes = resolved.datasets.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
     homes.any(|copy| copy.storage == storage.metadata.name && copy.uri.trim_end_matches('/') == uri)
@@ -86,6 +87,8 @@ pub struct NewCopy {
     pub sync: DataMigrateSpec,
 }
 
+/// The paths that the command names in Storages and at which the dataset has no copy yet, each with the first sync that
+/// a rule would run there.
 pub fn new_copies(resolved: &Resolved) -> Vec<NewCopy> {
     let new_copy = |(storage, path): &(Storage, String)| {
         let uri = Uri::parse(&storage.spec.uri).ok()?.join(path).ok()?.to_string();

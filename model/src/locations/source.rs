@@ -57,6 +57,7 @@ fn keeps_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
         && rules.any(|rule| is_meant(&rule.metadata.name) && rule.spec.datasets.names.contains(&dataset.metadata.name))
 }
 
+/// Whether a dataset already has the filter that the command asks for, or keeps its own.
 fn has_wanted_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     let stored = filter_of(dataset);
     let mut asked = asked_filter(inputs.request);
@@ -109,6 +110,7 @@ pub(super) fn difference(
     difference
 }
 
+/// How many of a dataset's mirrors are at the command's targets, whether these are locations or named Storages.
 fn copies_at_targets(inputs: &Inputs<'_>, dataset: &Dataset) -> usize {
     let located = inputs.target_locations().filter(|target| mirror_at(inputs, dataset, target).is_some());
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
@@ -140,6 +142,7 @@ pub(super) fn candidates<'a>(inputs: &Inputs<'a>, location: &Location) -> Vec<(&
     found
 }
 
+/// Whether the command can read a location through this dataset as it is, with the dataset's filter and stored keys.
 fn serves(inputs: &Inputs<'_>, dataset: &Dataset, source: &Stored<'_>, location: &Location) -> bool {
     has_wanted_filter(inputs, dataset) && source.serves(inputs, location, is_changeable(dataset))
 }
@@ -149,6 +152,8 @@ pub(super) fn is_served(inputs: &Inputs<'_>, location: &Location) -> bool {
     candidates(inputs, location).first().is_some_and(|(dataset, source)| serves(inputs, dataset, source, location))
 }
 
+/// Returns the dataset for a source location: an existing one that fits as it is, an existing one that is changed to
+/// match the command, or a new one.
 pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result<Dataset, Refusal> {
     let candidates = candidates(inputs, location);
     if let Some((filtered, _)) = candidates.iter().find(|(dataset, _)| bypasses_filter(inputs, dataset)) {
@@ -205,6 +210,7 @@ pub(super) fn selects_all(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     filter.is_empty() || filter == asked_filter(inputs.request)
 }
 
+/// Whether a dataset has filter patterns while the command gives none.
 fn bypasses_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     has_patterns(&filter_of(dataset)) && !has_patterns(&asked_filter(inputs.request))
 }
@@ -219,12 +225,14 @@ fn contains_storage(inputs: &Inputs<'_>, location: &Location) -> bool {
         || storages.any(|storage| uri.contains(&storage.uri) && storage.is_on_server_of(inputs, location))
 }
 
+/// Excludes Fluvial's directory of claims and kept versions from a source, unless it is excluded already.
 fn leave_out_own_files(mount: &mut Mount) {
     if !mount.exclude.contains(&own_files()) {
         mount.exclude.push(own_files());
     }
 }
 
+/// The Secret that stores a location's secret options for its dataset.
 fn secret(dataset: &Dataset, location: &Location) -> PlannedSecret {
     let ObjectMeta { namespace, name, .. } = &dataset.metadata;
     PlannedSecret {
@@ -235,6 +243,7 @@ fn secret(dataset: &Dataset, location: &Location) -> PlannedSecret {
     }
 }
 
+/// Plans a new dataset for a source location under a free name, with its Secret and the notes for the user.
 fn register(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Dataset {
     let is_taken = |name: &str| {
         inputs.known.datasets.contains_key(name)
@@ -257,26 +266,31 @@ fn register(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Datase
     dataset
 }
 
-fn change(inputs: &Inputs<'_>, known: &Dataset, location: &Location, plan: &mut Plan) -> Dataset {
-    let name = &known.metadata.name;
+/// Returns an existing dataset with the command's source, filter and keys. Adds a note on what changes, and the new
+/// Secret, to the plan.
+fn change(inputs: &Inputs<'_>, existing: &Dataset, location: &Location, plan: &mut Plan) -> Dataset {
+    let name = &existing.metadata.name;
     let mut wanted = new_dataset(inputs.request, inputs.caller, name, location);
     let Mount { mount_point, options, encrypt_options, include, exclude, follow_links, .. } =
         wanted.spec.mounts.remove(0);
-    let old = &known.spec.mounts[0];
+    let old = &existing.spec.mounts[0];
     let mut mount = Mount { mount_point, options, encrypt_options, include, exclude, follow_links, ..old.clone() };
-    if keeps_filter(inputs, known) {
+    if keeps_filter(inputs, existing) {
         mount.include.clone_from(&old.include);
         mount.exclude.clone_from(&old.exclude);
         mount.follow_links = old.follow_links;
     }
-    if old.exclude.contains(&own_files()) || (contains_storage(inputs, location) && !other_work::reads(inputs, known)) {
+    if old.exclude.contains(&own_files())
+        || (contains_storage(inputs, location) && !other_work::reads(inputs, existing))
+    {
         leave_out_own_files(&mut mount);
     }
-    let mut dataset = known.clone();
+    let mut dataset = existing.clone();
     dataset.metadata.generation += i64::from(mount != *old);
     dataset.spec.mounts = vec![mount];
     let object = format!("dataset {name}");
-    let difference = source_at(inputs, known, location).map(|source| difference(inputs, known, &source, location));
+    let difference =
+        source_at(inputs, existing, location).map(|source| difference(inputs, existing, &source, location));
     match &difference {
         None => {
             let clusters = wanted.metadata.annotations.remove_entry(annotations::SOURCE_CLUSTERS);

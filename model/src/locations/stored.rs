@@ -114,6 +114,8 @@ pub(super) fn source_at<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location:
 }
 
 impl<'a> Stored<'a> {
+    /// Parses a stored location, and translates its options and secrets to their native names. `None` if the URI is
+    /// invalid.
     fn new(
         inputs: &Inputs<'a>,
         meta: &'a ObjectMeta,
@@ -150,6 +152,7 @@ impl<'a> Stored<'a> {
         &self.options
     }
 
+    /// Whether this object is on the same server as `location`, or for a folder on the same machine.
     pub(super) fn is_on_server_of(&self, inputs: &Inputs<'_>, location: &Location) -> bool {
         let end = &location.end;
         if end.uri.is_folder() {
@@ -192,6 +195,8 @@ impl<'a> Stored<'a> {
         end.has_expiring_keys() && !["session_token", "sas_token"].iter().any(|name| self.secrets.contains_key(*name))
     }
 
+    /// The options, including secret ones, in which `end` differs from this object, split by whether they affect only
+    /// access or also behaviour.
     pub(super) fn difference(&self, end: &End) -> Difference {
         let stored = self.options.keys().chain(self.secrets.keys());
         let names: BTreeSet<&String> = stored.chain(end.options.keys()).chain(end.secrets.0.keys()).collect();

@@ -29,6 +29,7 @@ pub fn new_storage(name: &str, root: &Uri, location: &Location) -> Storage {
     storage
 }
 
+/// The Secret that stores a location's secret options for the Storage of this name.
 fn secret(storage: &str, location: &Location) -> PlannedSecret {
     PlannedSecret {
         namespace: SYSTEM_NAMESPACE.to_owned(),
@@ -38,6 +39,7 @@ fn secret(storage: &str, location: &Location) -> PlannedSecret {
     }
 }
 
+/// Whether the command may edit a Storage: it was registered for a location, and the caller may register Storages.
 fn is_changeable(inputs: &Inputs<'_>, storage: &Storage) -> bool {
     is_registered(&storage.metadata) && inputs.may_register_storages
 }
@@ -54,13 +56,13 @@ fn around<'a>(inputs: &Inputs<'a>, location: &Location, plan: &Plan) -> Vec<(&'a
     let all = inputs.known.storages.values();
     let free =
         all.filter(|storage| storage.metadata.deletion_timestamp.is_none() && is_free(plan, &storage.metadata.name));
-    let mut found: Vec<_> = free
+    let mut containing: Vec<_> = free
         .filter_map(|storage| Some((storage, Stored::storage(inputs, storage)?)))
         .filter(|(_, stored)| if inputs.is_single() { stored.uri.contains(uri) } else { stored.uri == *uri })
         .filter(|(_, stored)| stored.is_on_server_of(inputs, location))
         .collect();
-    found.sort_by_key(|(_, stored)| (stored.uri == *uri, std::cmp::Reverse(stored.uri.path().len())));
-    found
+    containing.sort_by_key(|(_, stored)| (stored.uri == *uri, std::cmp::Reverse(stored.uri.path().len())));
+    containing
 }
 
 /// Whether the location is written through a Storage that has its own keys.
@@ -87,10 +89,11 @@ pub(super) fn for_new_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut 
         Some((storage, stored)) => use_as_it_is(inputs, storage, stored, location, plan),
         None => {
             let storages = inputs.known.storages.iter().map(|(name, storage)| format!("{name} ({})", storage.spec.uri));
-            let own = storages.collect::<Vec<_>>().join(", ");
-            let own = if own.is_empty() { "you have none".to_owned() } else { format!("choose one of {own}") };
+            let choices = storages.collect::<Vec<_>>().join(", ");
+            let choices =
+                if choices.is_empty() { "you have none".to_owned() } else { format!("choose one of {choices}") };
             Err(Refusal::from(format!(
-                "{uri} lies in no Storage that you may use: {own}. An administrator adds one with `fluvial storage \
+                "{uri} lies in no Storage that you may use: {choices}. An administrator adds one with `fluvial storage \
                  create NAME --uri {uri}` and `fluvial namespace allow {} --storage NAME`",
                 inputs.caller.namespace
             )))
@@ -121,7 +124,7 @@ pub(super) fn for_copy<'a>(
     // A user gives a follower or a rule new keys by repeating the command. The Storage's other copies get these keys
     // too, so the keys must reach those copies and must not expire sooner.
     let reaches_all = location.probed.may_use_parent || inputs.known.copies.get(&copy.storage).is_none_or(|n| *n <= 1);
-    let renews = (work.is_some_and(other_work::OtherWork::is_standing)
+    let may_renew_keys = (work.is_some_and(other_work::OtherWork::is_standing)
         || (stored.has_agents_profile(inputs, end) && stored.is_on_server_of(inputs, location))
         || !difference.access.iter().any(|name| is_identity_option(name)))
         && difference.behaviour.is_empty()
@@ -134,7 +137,7 @@ pub(super) fn for_copy<'a>(
             difference.behaviour.join(", ")
         ));
     }
-    if is_free(plan, &copy.storage) && (difference.is_empty() || is_exclusive || renews) {
+    if is_free(plan, &copy.storage) && (difference.is_empty() || is_exclusive || may_renew_keys) {
         plan.use_identity(inputs, location)?;
         return Ok(change(inputs, storage, &stored, location, plan));
     }
@@ -146,9 +149,9 @@ pub(super) fn for_copy<'a>(
         } else {
             format!("settings than this command ({})", difference.behaviour.join(", "))
         };
-        let does = format!("writes to {} with other {differing}", end.uri);
-        let named = inputs.command(&format!("sync {} --to {} --wait", owner.metadata.name, copy.storage));
-        return Err(work.refuse(inputs, &does, &format!("to sync with its settings, run {named}")));
+        let activity = format!("writes to {} with other {differing}", end.uri);
+        let sync_by_name = inputs.command(&format!("sync {} --to {} --wait", owner.metadata.name, copy.storage));
+        return Err(work.refuse(inputs, &activity, &format!("to sync with its settings, run {sync_by_name}")));
     }
     at_root(inputs, &stored.uri, location, plan)
 }
@@ -210,9 +213,17 @@ fn at_root(inputs: &Inputs<'_>, root: &Uri, location: &Location, plan: &mut Plan
     Ok(storage)
 }
 
-fn change(inputs: &Inputs<'_>, known: &Storage, stored: &Stored<'_>, location: &Location, plan: &mut Plan) -> Storage {
-    let name = &known.metadata.name;
-    let mut storage = known.clone();
+/// Returns an existing Storage with the command's options and keys. If these differ from the stored ones, adds the new
+/// Secret and a note to the plan.
+fn change(
+    inputs: &Inputs<'_>,
+    existing: &Storage,
+    stored: &Stored<'_>,
+    location: &Location,
+    plan: &mut Plan,
+) -> Storage {
+    let name = &existing.metadata.name;
+    let mut storage = existing.clone();
     let difference = stored.difference(&location.end);
     if difference.is_empty() {
         return storage;
@@ -220,7 +231,7 @@ fn change(inputs: &Inputs<'_>, known: &Storage, stored: &Stored<'_>, location: &
     let wanted = new_storage(name, &stored.uri, location).spec;
     storage.spec.options = wanted.options;
     storage.spec.encrypt_options = wanted.encrypt_options;
-    storage.metadata.generation += i64::from(storage.spec != known.spec);
+    storage.metadata.generation += i64::from(storage.spec != existing.spec);
     plan.resolved.secrets.push(secret(name, location));
     if !difference.behaviour.is_empty() {
         plan.note_changed(inputs, &format!("Storage {name}"), "options");

@@ -77,10 +77,13 @@ pub fn is_identity_option(name: &str) -> bool {
         || [command_environment::OPTION, command_environment::DIGEST_OPTION].contains(&name)
 }
 
+/// Whether an option decides who signs requests: a credential, or a setting such as a role.
 pub(super) fn chooses_signer(name: &str) -> bool {
     is_key(name) || SIGNERS.contains(&name)
 }
 
+/// Whether an option is a credential. The key for server-side encryption and the command's variables are secret too,
+/// but do not count.
 fn is_key(name: &str) -> bool {
     backends::secrecy(name) != Secrecy::None && !["sse_customer_key", command_environment::OPTION].contains(&name)
 }

@@ -22,6 +22,8 @@ const KEYS: [(&str, &str); 3] = [
 const PATH_ENDINGS: [&str; 6] =
     ["_FILE", "_CONFIG_DIR", "_CERTIFICATE_PATH", "_CA_BUNDLE", "_APPLICATION_CREDENTIALS", "CLOUDSDK_CONFIG"];
 
+/// Adds the server, region and credentials that an end's options leave open, from the command's environment variables
+/// `all`. Keys and files are taken from them only if `is_own_fleet`.
 pub(super) fn complete(end: &mut End, all: &Variables, is_own_fleet: bool) -> Result<(), String> {
     if is_own_fleet && let Some(path) = end.options.get_mut("ca_file") {
         *path = absolute(path, all);
@@ -70,6 +72,7 @@ pub(super) fn complete(end: &mut End, all: &Variables, is_own_fleet: bool) -> Re
     Ok(())
 }
 
+/// Takes the endpoint and the region from AWS's variables, unless the end already has these options.
 fn add_settings(end: &mut End, variables: &Variables) {
     let ignores_endpoints =
         variables.get("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS").is_some_and(|value| value.eq_ignore_ascii_case("true"));
@@ -81,6 +84,7 @@ fn add_settings(end: &mut End, variables: &Variables) {
     }
 }
 
+/// Copies AWS's access key, secret key and session token from the variables to the end's secret options.
 fn add_keys(end: &mut End, variables: &Variables) -> Result<(), String> {
     if !variables.contains_key("AWS_SECRET_ACCESS_KEY") {
         return Err("AWS_ACCESS_KEY_ID is set without AWS_SECRET_ACCESS_KEY: set both or neither".to_owned());
