@@ -77,8 +77,8 @@ fn retention_paused(repository: &BackupRepository) -> String {
 }
 
 /// The repository endpoint of a running operation, updated with the repository's current options and Secrets.
-fn refreshed_repository(known: &Endpoint, repository: Option<&BackupRepository>) -> Endpoint {
-    repository.and_then(endpoint).filter(|current| current.uri == known.uri).unwrap_or_else(|| known.clone())
+fn refreshed_repository(assigned: &Endpoint, repository: Option<&BackupRepository>) -> Endpoint {
+    repository.and_then(endpoint).filter(|current| current.uri == assigned.uri).unwrap_or_else(|| assigned.clone())
 }
 
 /// Represents a repository as a Storage for routing, in the repository's cluster or else in `cluster`.
@@ -168,6 +168,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     }
 }
 
+/// Ends the backup with a final phase, and withdraws its assignment.
 fn finish(
     inputs: &Inputs<'_>,
     mut status: DataBackupStatus,
@@ -179,6 +180,8 @@ fn finish(
     Plan { status, assignment: None, dataset: None }
 }
 
+/// Handles a backup that is not assigned yet: waits for its dependency and any needed scan, chooses the version and the
+/// agent, and assigns the work.
 fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     let spec = &inputs.operation.spec;
     let earlier_problem = status.operation.problem.take();
@@ -199,10 +202,12 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     else {
         return fail(status, Reason::RepositoryNotFound, format!("there is no BackupRepository {}", spec.repository));
     };
-    let mut known = dataset.status.clone().unwrap_or_default();
-    let reads_sources = spec.version.is_empty() && known.rollback.is_none();
-    if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() {
-        status.operation.wait(unlisted::waiting_message(&known));
+    let mut dataset_status = dataset.status.clone().unwrap_or_default();
+    let reads_sources = spec.version.is_empty() && dataset_status.rollback.is_none();
+    if (reads_sources && dataset_status.observed_generation != dataset.metadata.generation)
+        || dataset_status.root.is_none()
+    {
+        status.operation.wait(unlisted::waiting_message(&dataset_status));
         return Plan { status, assignment: None, dataset: None };
     }
     let chosen = match chosen_version::choose(dataset, inputs.storages, &spec.version, status.version, inputs.now) {
@@ -213,29 +218,29 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     // If a copy may be read, a scan must first confirm that it is current. Without a copy, the backup reads the sources
     // directly and needs no scan.
     if reads_sources
-        && kept::has_current_copy(&known)
-        && let Some(why) = rescan::scan_first(&mut status.operation, &mut known, inputs.clusters, inputs.now)
+        && kept::has_current_copy(&dataset_status)
+        && let Some(why) = rescan::scan_first(&mut status.operation, &mut dataset_status, inputs.clusters, inputs.now)
     {
         status.operation.wait(why);
         return Plan {
             status,
             assignment: None,
-            dataset: Some(known).filter(|known| dataset.status.as_ref() != Some(known)),
+            dataset: Some(dataset_status).filter(|next| dataset.status.as_ref() != Some(next)),
         };
     }
     let (bytes_total, files_total, sources) = match chosen {
         Some(chosen) => (chosen.version.bytes, chosen.version.files, chosen.sources),
-        None => (known.total_bytes, known.files, sources_to_save(dataset, inputs.storages)),
+        None => (dataset_status.total_bytes, dataset_status.files, sources_to_save(dataset, inputs.storages)),
     };
     let route = match route(&sources, repository, inputs.clusters, Scope::of(inputs.grants, &inputs.operation.metadata))
     {
         Ok(route) => route,
-        Err(none) if none.may_change => {
+        Err(no_route) if no_route.may_change => {
             status.operation.problem = earlier_problem;
-            hold_up::wait_for_agent(&mut status.operation, &none.reasons, inputs.now);
+            hold_up::wait_for_agent(&mut status.operation, &no_route.reasons, inputs.now);
             return Plan { status, assignment: None, dataset: None };
         }
-        Err(none) => return fail(status, Reason::NoRoute, none.reasons.join("; ")),
+        Err(no_route) => return fail(status, Reason::NoRoute, no_route.reasons.join("; ")),
     };
     if !reads_sources && let Some(why) = chosen_version::too_old(&route.executor, inputs.clusters) {
         status.operation.wait(why);
@@ -245,7 +250,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         status.operation.wait(format!("waiting until repository {} has been created", spec.repository));
         return Plan { status, assignment: None, dataset: None };
     }
-    status.operation.report = if reads_sources { known.report.clone() } else { None };
+    status.operation.report = if reads_sources { dataset_status.report.clone() } else { None };
     status.reasons.clone_from(&route.reasons);
     status.infos = BackupInfos { path: endpoint.uri.to_string(), node: route.executor.clone() };
     status.operation.progress = Progress { bytes_total, files_total, ..Progress::default() };
@@ -312,8 +317,10 @@ fn with_all_links(sources: &[Endpoint], is_version: bool) -> Vec<Endpoint> {
 /// Secrets appear by reference only.
 fn catalog(dataset: &Dataset, placements: &[&Placement]) -> String {
     let metadata = &dataset.metadata;
-    let placed: Vec<_> =
-        placements.iter().map(|p| serde_json::json!({"name": p.metadata.name, "spec": p.spec})).collect();
+    let placed: Vec<_> = placements
+        .iter()
+        .map(|placement| serde_json::json!({"name": placement.metadata.name, "spec": placement.spec}))
+        .collect();
     serde_json::json!({
         "apiVersion": dataset.api_version,
         "kind": dataset.kind,
@@ -338,16 +345,18 @@ fn with_snapshot(dataset: &Dataset, written: &WrittenSnapshot) -> Option<Dataset
 
 /// Whether the copy or the sources that a backup reads currently have an outage.
 fn reads_place_with_outage(dataset: &Dataset, work: &BackupWork, storages: &BTreeMap<String, Storage>) -> bool {
-    let Some(known) = &dataset.status else { return false };
+    let Some(status) = &dataset.status else { return false };
     if work.root.is_none() {
-        return known.source_outage.is_some();
+        return status.source_outage.is_some();
     }
-    let unavailable = known.homes.iter().filter(|copy| copy.outage.is_some());
+    let unavailable = status.homes.iter().filter(|copy| copy.outage.is_some());
     let mut endpoints =
         unavailable.filter_map(|copy| route::copy_source(copy, storages)).flat_map(|source| source.endpoints);
     endpoints.any(|lost| work.sources.iter().any(|read| read.uri == lost.uri && read.server() == lost.server()))
 }
 
+/// Handles an assigned backup: switches to another source during an outage, records the agent's progress, and ends the
+/// backup when the agent reports a snapshot or a permanent failure.
 fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, work: &BackupWork) -> Plan {
     let dataset = inputs.dataset.filter(|dataset| dataset.metadata.uid == work.dataset.uid);
     let has_snapshot = inputs.report.is_some_and(|report| report.written.is_some() || report.incomplete.is_some());
@@ -356,15 +365,19 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
     {
         // Try to continue from another source. Little work is lost, because the repository keeps the data written so
         // far.
-        let mut again = status.clone();
-        if let Some(scan) = &mut again.operation.scan {
+        let mut restarted = status.clone();
+        if let Some(scan) = &mut restarted.operation.scan {
             // Mark the earlier scan as fresh. Otherwise `begin` would discard an old scan and request a new one, and
             // the backup could switch to a newer version.
             scan.answered_time = Some(inputs.now);
         }
-        let again = begin(inputs, again);
-        if again.assignment.as_ref().is_some_and(|(_, work)| !reads_place_with_outage(dataset, work, inputs.storages)) {
-            return again;
+        let restarted = begin(inputs, restarted);
+        if restarted
+            .assignment
+            .as_ref()
+            .is_some_and(|(_, work)| !reads_place_with_outage(dataset, work, inputs.storages))
+        {
+            return restarted;
         }
     }
     let Some(executor) = inputs.clusters.get(cluster) else {
@@ -383,10 +396,10 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         sources: with_all_links(sources.as_ref().unwrap_or(&work.sources), work.root.is_some()),
         ..work.clone()
     };
-    let keep = |status| Plan { status, assignment: Some((cluster.to_owned(), work.clone())), dataset: None };
+    let keep_assigned = |status| Plan { status, assignment: Some((cluster.to_owned(), work.clone())), dataset: None };
     let Some(report) = inputs.report else {
         status.operation.message = format!("waiting for the agent of {cluster}");
-        return keep(status);
+        return keep_assigned(status);
     };
     let problem = report.problem.as_ref();
     status.operation.record_progress(Reason::BackingUp, &report.progress, problem);
@@ -427,7 +440,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
     }
     match problem.filter(|problem| !problem.retrying) {
         Some(problem) => finish(inputs, status, OperationPhase::Failed, problem.reason.clone(), &problem.message),
-        None => keep(status),
+        None => keep_assigned(status),
     }
 }
 

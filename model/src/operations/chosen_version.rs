@@ -49,6 +49,7 @@ pub(crate) fn choose(
     Ok(Some(Chosen { version, sources }))
 }
 
+/// Whether only caches have the current version, and no source or copy does.
 fn is_only_cached(status: &DatasetStatus) -> bool {
     status.version_numbered(status.version).is_some_and(|version| version.only_cached)
 }

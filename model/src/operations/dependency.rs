@@ -81,7 +81,7 @@ pub fn dependency_state(
         // The predecessor was seen complete, and may have been deleted since.
         return DependencyState::Satisfied;
     }
-    let Some(before) = find(after.kind, name) else {
+    let Some(predecessor) = find(after.kind, name) else {
         if waiting == Some(true) {
             return unsatisfiable(
                 Reason::PredecessorDeleted,
@@ -93,11 +93,11 @@ pub fn dependency_state(
             known: false,
         };
     };
-    match before.phase {
+    match predecessor.phase {
         OperationPhase::Complete => DependencyState::Satisfied,
         OperationPhase::Failed => unsatisfiable(
             Reason::PredecessorFailed,
-            format!("{kind} {name}, which it runs after, failed: {}", before.message),
+            format!("{kind} {name}, which it runs after, failed: {}", predecessor.message),
         ),
         OperationPhase::Cancelled => {
             unsatisfiable(Reason::PredecessorCancelled, format!("{kind} {name}, which it runs after, was cancelled"))
@@ -120,12 +120,12 @@ fn has_cycle(
     find: &impl Fn(OperationKind, &str) -> Option<Predecessor>,
 ) -> bool {
     let mut seen = BTreeSet::new();
-    let mut at = Some(after.clone());
-    while let Some(RunAfter { kind, name, .. }) = at {
+    let mut next = Some(after.clone());
+    while let Some(RunAfter { kind, name, .. }) = next {
         if (kind, name.as_str()) == own {
             return true;
         }
-        at = find(kind, &name).and_then(|before| before.run_after);
+        next = find(kind, &name).and_then(|predecessor| predecessor.run_after);
         if !seen.insert((kind, name)) {
             return false;
         }

@@ -93,51 +93,53 @@ fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) -> bool {
     if flow.spec.attempt <= status.attempt {
         return false;
     }
-    let mut again: Vec<bool> = status
+    let mut needs_rerun: Vec<bool> = status
         .steps
         .iter()
         .map(|step| matches!(step.phase, StepPhase::Failed | StepPhase::Cancelled | StepPhase::Omitted))
         .collect();
-    for _ in 0..again.len() {
+    // Spread the mark to all dependents. No chain of dependencies is longer than the number of steps.
+    for _ in 0..needs_rerun.len() {
         for (number, step) in flow.spec.steps.iter().enumerate() {
-            let depends = |name: &String| flow.spec.steps.iter().position(|other| other.name == *name);
-            again[number] |= step.depends_on.iter().filter_map(depends).any(|before| again[before]);
+            let index_of = |name: &String| flow.spec.steps.iter().position(|other| other.name == *name);
+            needs_rerun[number] |= step.depends_on.iter().filter_map(index_of).any(|before| needs_rerun[before]);
         }
     }
-    if status.steps.iter().zip(&again).any(|(step, again)| *again && step.phase == StepPhase::Running) {
+    if status.steps.iter().zip(&needs_rerun).any(|(step, rerun)| *rerun && step.phase == StepPhase::Running) {
         return false;
     }
     status.attempt = flow.spec.attempt;
-    for (step, _) in status.steps.iter_mut().zip(&again).filter(|(_, again)| **again) {
+    for (step, _) in status.steps.iter_mut().zip(&needs_rerun).filter(|(_, rerun)| **rerun) {
         *step = StepStatus { name: step.name.clone(), runs: step.runs, ..StepStatus::default() };
     }
-    if again.contains(&true) {
+    if needs_rerun.contains(&true) {
         let progress = std::mem::take(&mut status.operation.progress);
         let observed_generation = status.operation.observed_generation;
         let runs = status.operation.runs.take();
         status.operation = OperationStatus { progress, observed_generation, runs, ..OperationStatus::default() };
     }
-    again.contains(&true)
+    needs_rerun.contains(&true)
 }
 
 /// Advances one step if possible. Returns whether its phase changed.
 fn advance(inputs: &Inputs<'_>, next: &mut Plan, number: usize) -> bool {
     let flow = inputs.flow;
     let now = inputs.now;
-    let Some(known) = next.status.steps.get(number).cloned() else { return false };
-    let mut after = match known.phase {
-        StepPhase::Pending => pending(inputs, next, number, known.clone()),
-        StepPhase::Running => running(inputs, next, &flow.spec.steps[number], known.clone()),
+    let Some(before) = next.status.steps.get(number).cloned() else { return false };
+    let mut after = match before.phase {
+        StepPhase::Pending => pending(inputs, next, number, before.clone()),
+        StepPhase::Running => running(inputs, next, &flow.spec.steps[number], before.clone()),
         _ => return false,
     };
     if after.phase.has_ended() && after.finished_time.is_none() {
         after.finished_time = Some(now);
     }
-    let changed = after.phase != known.phase;
+    let changed = after.phase != before.phase;
     next.status.steps[number] = after;
     changed
 }
 
+/// Returns the step with a new phase and message.
 fn ended(mut step: StepStatus, phase: StepPhase, message: impl Into<String>) -> StepStatus {
     step.phase = phase;
     step.message = message.into();
@@ -148,64 +150,70 @@ fn is_stopped(flow: &DataFlow) -> bool {
     flow.spec.common.cancel || flow.metadata.deletion_timestamp.is_some()
 }
 
-fn running(inputs: &Inputs<'_>, next: &mut Plan, step: &FlowStep, mut known: StepStatus) -> StepStatus {
-    let key = (step.kind, known.operation.clone());
-    if next.begin.as_ref().is_some_and(|begin| begin.name == known.operation) {
-        return known;
+/// The next status of a running step, from its operation's status. Has the operation cancelled if it times out or the
+/// flow is stopped. A failed step with retries left becomes Pending.
+fn running(inputs: &Inputs<'_>, next: &mut Plan, step: &FlowStep, mut current: StepStatus) -> StepStatus {
+    let key = (step.kind, current.operation.clone());
+    // The operation is only being created by this reconcile, so it has no status yet.
+    if next.begin.as_ref().is_some_and(|begin| begin.name == current.operation) {
+        return current;
     }
     let Some(status) = inputs.operations.get(&key) else {
-        return ended(known, StepPhase::Failed, "its operation was deleted");
+        return ended(current, StepPhase::Failed, "its operation was deleted");
     };
     let status: OperationStatus = serde_json::from_value(status.clone()).unwrap_or_default();
-    known.message.clone_from(&status.message);
-    let limit = step.timeout_seconds.zip(known.started_time);
+    current.message.clone_from(&status.message);
+    let limit = step.timeout_seconds.zip(current.started_time);
     let is_late =
         limit.is_some_and(|(seconds, started)| inputs.now.duration_since(started).as_secs() >= i64::from(seconds));
     match status.phase {
-        OperationPhase::Complete => ended(known, StepPhase::Complete, status.message),
-        OperationPhase::Cancelled if is_stopped(inputs.flow) => ended(known, StepPhase::Cancelled, status.message),
+        OperationPhase::Complete => ended(current, StepPhase::Complete, status.message),
+        OperationPhase::Cancelled if is_stopped(inputs.flow) => ended(current, StepPhase::Cancelled, status.message),
         OperationPhase::Failed | OperationPhase::Cancelled => {
-            known.failures += 1;
+            current.failures += 1;
             let why = match status.phase {
                 OperationPhase::Cancelled if is_late => "it took too long, and was stopped".to_owned(),
                 OperationPhase::Cancelled => "its operation was cancelled".to_owned(),
                 _ => format!("{}: {}", status.reason, status.full_message()),
             };
-            let again = known.failures <= step.retries.unwrap_or(0) && !is_stopped(inputs.flow);
-            ended(known, if again { StepPhase::Pending } else { StepPhase::Failed }, why)
+            let will_retry = current.failures <= step.retries.unwrap_or(0) && !is_stopped(inputs.flow);
+            ended(current, if will_retry { StepPhase::Pending } else { StepPhase::Failed }, why)
         }
         OperationPhase::Pending | OperationPhase::Executing | OperationPhase::Paused => {
             if (is_late || is_stopped(inputs.flow)) && !next.cancel.contains(&key) {
                 next.cancel.push(key);
             }
-            known
+            current
         }
     }
 }
 
-fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, known: StepStatus) -> StepStatus {
+/// The next status of a pending step. Once its dependencies have ended, the step is omitted, skipped, or launched with
+/// the references in its spec substituted.
+fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, current: StepStatus) -> StepStatus {
     let flow = inputs.flow;
     let step = &inputs.flow.spec.steps[number];
     if is_stopped(flow) {
-        return ended(known, StepPhase::Cancelled, "stopped before it began");
+        return ended(current, StepPhase::Cancelled, "stopped before it began");
     }
     let phase = |name: &String| next.status.steps.iter().find(|other| other.name == *name).map(|other| other.phase);
-    let before: Vec<StepPhase> = step.depends_on.iter().filter_map(phase).collect();
-    if before.iter().any(|phase| !phase.has_ended()) {
-        return known;
+    let dependencies: Vec<StepPhase> = step.depends_on.iter().filter_map(phase).collect();
+    if dependencies.iter().any(|phase| !phase.has_ended()) {
+        return current;
     }
-    let went_well = before.iter().all(|phase| matches!(phase, StepPhase::Complete | StepPhase::Skipped));
+    let went_well = dependencies.iter().all(|phase| matches!(phase, StepPhase::Complete | StepPhase::Skipped));
     match step.run_when.unwrap_or_default() {
         RunWhen::Complete if !went_well => {
-            return ended(known, StepPhase::Omitted, "a step that it depends on did not succeed");
+            return ended(current, StepPhase::Omitted, "a step that it depends on did not succeed");
         }
         RunWhen::Failed if went_well => {
-            return ended(known, StepPhase::Skipped, "nothing has failed");
+            return ended(current, StepPhase::Skipped, "nothing has failed");
         }
         _ => {}
     }
+    // One reconcile starts at most one operation.
     if next.begin.is_some() {
-        return known;
+        return current;
     }
     let steps = &next.status.steps;
     let lookup = |reference: &str| look_up(inputs, steps, reference);
@@ -214,19 +222,19 @@ fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, known: StepStatu
             Ok(true) => {}
             Ok(false) => {
                 let message = format!("its condition on {} does not hold", condition.value);
-                return ended(known, StepPhase::Skipped, message);
+                return ended(current, StepPhase::Skipped, message);
             }
-            Err(error) => return unfilled(known, &error),
+            Err(error) => return unfilled(current, &error),
         }
     }
     let mut spec = match fill(&Value::Object(step.spec.0.clone()), &lookup) {
         Ok(spec) => spec,
-        Err(error) => return unfilled(known, &error),
+        Err(error) => return unfilled(current, &error),
     };
     if flow.spec.common.dry_run {
         spec["dryRun"] = json!(true);
     }
-    let runs = known.runs + 1;
+    let runs = current.runs + 1;
     let name = flow.operation_name(&step.name, runs);
     next.begin = Some(StepLaunch { step: number, kind: step.kind, name: name.clone(), spec });
     StepStatus {
@@ -235,7 +243,7 @@ fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, known: StepStatu
         runs,
         started_time: Some(inputs.now),
         message: String::new(),
-        ..known
+        ..current
     }
 }
 
@@ -248,6 +256,7 @@ fn unfilled(step: StepStatus, error: &FillError) -> StepStatus {
     ended(step, StepPhase::Failed, message)
 }
 
+/// Evaluates a step's condition, after substituting the references in its value.
 fn holds(condition: &StepCondition, lookup: &impl Fn(&str) -> Option<String>) -> Result<bool, FillError> {
     let value = fill_text(&condition.value, lookup)?;
     let is_in = condition.values.contains(&value);
@@ -281,29 +290,32 @@ fn look_up(inputs: &Inputs<'_>, steps: &[StepStatus], reference: &str) -> Option
 /// Computes the overall status from the steps.
 fn sum_up(inputs: &Inputs<'_>, status: &mut DataFlowStatus) {
     let mut progress = Progress::default();
-    for (step, of) in status.steps.iter().zip(&inputs.flow.spec.steps) {
-        let reported =
-            inputs.operations.get(&(of.kind, step.operation.clone())).and_then(|reported| reported.get("progress"));
-        let one: Progress =
+    for (step, step_spec) in status.steps.iter().zip(&inputs.flow.spec.steps) {
+        let reported = inputs
+            .operations
+            .get(&(step_spec.kind, step.operation.clone()))
+            .and_then(|reported| reported.get("progress"));
+        let step_progress: Progress =
             reported.and_then(|reported| serde_json::from_value(reported.clone()).ok()).unwrap_or_default();
         // A job's totals are the size of its input, but a job reports no progress, so its totals are not counted.
-        if of.kind != StepKind::DataProcess {
-            progress.files_total += one.files_total;
-            progress.bytes_total += one.bytes_total;
+        if step_spec.kind != StepKind::DataProcess {
+            progress.files_total += step_progress.files_total;
+            progress.bytes_total += step_progress.bytes_total;
         }
-        progress.files_done += one.files_done;
-        progress.bytes_done += one.bytes_done;
-        progress.bytes_per_second += if step.phase == StepPhase::Running { one.bytes_per_second } else { 0.0 };
+        progress.files_done += step_progress.files_done;
+        progress.bytes_done += step_progress.bytes_done;
+        progress.bytes_per_second +=
+            if step.phase == StepPhase::Running { step_progress.bytes_per_second } else { 0.0 };
     }
     status.operation.progress = progress;
-    let named = |phase: StepPhase| {
-        let of_it = status.steps.iter().filter(|step| step.phase == phase);
-        of_it.map(|step| step.name.as_str()).collect::<Vec<_>>()
+    let names_in = |phase: StepPhase| {
+        let in_phase = status.steps.iter().filter(|step| step.phase == phase);
+        in_phase.map(|step| step.name.as_str()).collect::<Vec<_>>()
     };
     let done = status.steps.iter().filter(|step| step.phase.has_ended()).count();
     let all = status.steps.len();
     if done < all {
-        let running = named(StepPhase::Running).join(", ");
+        let running = names_in(StepPhase::Running).join(", ");
         let what = if running.is_empty() { String::new() } else { format!("; {running} is still running") };
         status.operation.reason = Reason::Running;
         status.operation.message = format!("{done} of {all} steps have ended{what}");
@@ -312,10 +324,10 @@ fn sum_up(inputs: &Inputs<'_>, status: &mut DataFlowStatus) {
     let failed = status.steps.iter().find(|step| step.phase == StepPhase::Failed);
     let (phase, reason, message) = match failed {
         Some(step) => (OperationPhase::Failed, Reason::StepFailed, format!("step {}: {}", step.name, step.message)),
-        None if !named(StepPhase::Cancelled).is_empty() => (
+        None if !names_in(StepPhase::Cancelled).is_empty() => (
             OperationPhase::Cancelled,
             Reason::Cancelled,
-            format!("stopped before {}", named(StepPhase::Cancelled).join(", ")),
+            format!("stopped before {}", names_in(StepPhase::Cancelled).join(", ")),
         ),
         None => (OperationPhase::Complete, Reason::Succeeded, format!("all {all} steps have succeeded")),
     };

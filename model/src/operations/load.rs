@@ -67,14 +67,17 @@ pub struct Plan {
 ///
 /// # Errors
 /// If the dataset has no such version.
-pub fn pinned_version<'a>(load: &DataLoad, known: &'a DatasetStatus) -> Result<Option<&'a Version>, UnknownVersion> {
+pub fn pinned_version<'a>(
+    load: &DataLoad,
+    dataset_status: &'a DatasetStatus,
+) -> Result<Option<&'a Version>, UnknownVersion> {
     if load.spec.version.is_empty() {
         return Ok(None);
     }
     let number = load.status.as_ref().and_then(|status| status.version).map(|number| number.to_string());
     let reference = number.as_ref().unwrap_or(&load.spec.version);
     let created = load.metadata.creation_timestamp;
-    known.resolve_at(reference, created.unwrap_or_default()).map(Some)
+    dataset_status.resolve_at(reference, created.unwrap_or_default()).map(Some)
 }
 
 /// The name of the external cache that serves the dataset in a cluster, if any. Such a cache always loads the newest
@@ -119,6 +122,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     plan
 }
 
+/// Ends the load with a final phase and its average rate, and withdraws all its assignments.
 fn finish(
     inputs: &Inputs<'_>,
     mut status: DataLoadStatus,
@@ -132,6 +136,7 @@ fn finish(
     Plan { status, assignments: BTreeMap::new(), rescan: None }
 }
 
+/// Keeps the load Pending with this message. `rescan` is the ID of a scan to request, if any.
 fn wait(mut status: DataLoadStatus, message: &str, rescan: Option<String>) -> Plan {
     status.operation.wait(message.to_owned());
     Plan { status, assignments: BTreeMap::new(), rescan }
@@ -150,21 +155,25 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     if !spec.cluster.is_empty() && !inputs.clusters.contains(&spec.cluster) {
         return fail(status, Reason::ClusterNotFound, &format!("there is no cluster {}", spec.cluster));
     }
-    let known = dataset.status.clone().unwrap_or_default();
-    if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
-        return wait(status, &unlisted::waiting_message(&known), None);
+    let dataset_status = dataset.status.clone().unwrap_or_default();
+    if dataset_status.observed_generation != dataset.metadata.generation || dataset_status.root.is_none() {
+        return wait(status, &unlisted::waiting_message(&dataset_status), None);
     }
     // The request's id contains the load's uid, so the sources are listed once for this load, however often it is
     // reconciled.
     if spec.load_metadata && !spec.common.dry_run {
         let request = format!("{}{}", rescan::BY_LOAD, inputs.operation.metadata.uid);
-        if known.scan.rescan_handled != request {
-            let sent = rescan::requested(dataset) == request;
-            return wait(status, "waiting until the dataset's sources are listed again", (!sent).then_some(request));
+        if dataset_status.scan.rescan_handled != request {
+            let is_requested = rescan::requested(dataset) == request;
+            return wait(
+                status,
+                "waiting until the dataset's sources are listed again",
+                (!is_requested).then_some(request),
+            );
         }
     }
     let name = &dataset.metadata.name;
-    let pinned = match pinned_version(inputs.operation, &known) {
+    let pinned = match pinned_version(inputs.operation, &dataset_status) {
         Ok(version) => version,
         Err(unknown) => return fail(status, Reason::NoSuchVersion, &format!("dataset \"{name}\" {unknown}")),
     };
@@ -180,7 +189,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     if let Some(why) = inputs.pending_scan
         && !spec.common.dry_run
         && spec.version.is_empty()
-        && known.scan.listed_changes < *status.awaited_changes.get_or_insert(known.scan.source_changes)
+        && dataset_status.scan.listed_changes
+            < *status.awaited_changes.get_or_insert(dataset_status.scan.source_changes)
     {
         return wait(status, why, None);
     }
@@ -254,12 +264,10 @@ fn assign(
 
 /// The dry-run result for a cluster, from its cache report. The numbers cover the whole dataset.
 fn planned(inputs: &Inputs<'_>, cluster: &str) -> ClusterLoad {
-    let (files_done, bytes_done) = inputs
-        .cache_reports
-        .get(cluster)
-        .map_or((0, 0), |cache_reports| (cache_reports.cached_files, cache_reports.cached_bytes));
-    let known = inputs.dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
-    let pinned = pinned_version(inputs.operation, &known).ok().flatten();
+    let (files_done, bytes_done) =
+        inputs.cache_reports.get(cluster).map_or((0, 0), |report| (report.cached_files, report.cached_bytes));
+    let dataset_status = inputs.dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
+    let pinned = pinned_version(inputs.operation, &dataset_status).ok().flatten();
     ClusterLoad {
         cluster: cluster.to_owned(),
         phase: OperationPhase::Pending,
@@ -270,9 +278,9 @@ fn planned(inputs: &Inputs<'_>, cluster: &str) -> ClusterLoad {
         },
         progress: Progress {
             files_done,
-            files_total: pinned.map_or(known.files, |version| version.files),
+            files_total: pinned.map_or(dataset_status.files, |version| version.files),
             bytes_done,
-            bytes_total: pinned.map_or(known.total_bytes, |version| version.bytes),
+            bytes_total: pinned.map_or(dataset_status.total_bytes, |version| version.bytes),
             ..Progress::default()
         },
         ..ClusterLoad::default()
@@ -303,15 +311,15 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         apply_report(load, report);
     }
     let before = std::mem::replace(&mut status.operation.progress, sum(&status.clusters));
-    let open: Vec<&ClusterLoad> = status.clusters.iter().filter(|load| !load.phase.is_final()).collect();
-    record_problem(inputs, &mut status.operation, &open, &before);
+    let unfinished: Vec<&ClusterLoad> = status.clusters.iter().filter(|load| !load.phase.is_final()).collect();
+    record_problem(inputs, &mut status.operation, &unfinished, &before);
     let describe = |loads: &[&ClusterLoad]| {
-        let words = loads.iter().filter(|load| !load.message.is_empty());
-        words.map(|load| format!("{}: {}", load.cluster, load.message)).collect::<Vec<_>>().join("; ")
+        let with_message = loads.iter().filter(|load| !load.message.is_empty());
+        with_message.map(|load| format!("{}: {}", load.cluster, load.message)).collect::<Vec<_>>().join("; ")
     };
-    if !open.is_empty() {
-        let names: Vec<&str> = open.iter().map(|load| load.cluster.as_str()).collect();
-        let problems = describe(&open);
+    if !unfinished.is_empty() {
+        let names: Vec<&str> = unfinished.iter().map(|load| load.cluster.as_str()).collect();
+        let problems = describe(&unfinished);
         // An agent reports no problem between two attempts. Show the earlier one then, so the message does not flicker.
         let earlier = status.operation.problem.as_ref().map(|problem| problem.message.clone());
         status.operation.message =
@@ -360,7 +368,7 @@ fn finish_cluster(load: &mut ClusterLoad, phase: OperationPhase, reason: Reason,
 /// Records the problem of the first unfinished (`open`) cluster that has one. An agent that retries reports no problem
 /// at first, so the previous problem stays until the progress exceeds `before`.
 fn record_problem(inputs: &Inputs<'_>, status: &mut OperationStatus, open: &[&ClusterLoad], before: &Progress) {
-    let of = |load: &&ClusterLoad| {
+    let problem_of = |load: &&ClusterLoad| {
         if inputs.unreachable.contains(&load.cluster) {
             return Some((Reason::AgentUnreachable, hold_up::silent_agent(&load.cluster)));
         }
@@ -369,7 +377,7 @@ fn record_problem(inputs: &Inputs<'_>, status: &mut OperationStatus, open: &[&Cl
     };
     let has_advanced = status.progress.bytes_done > before.bytes_done || status.progress.files_done > before.files_done;
     let was_silent = status.problem.as_ref().is_some_and(|problem| problem.reason == Reason::AgentUnreachable);
-    match open.iter().find_map(of) {
+    match open.iter().find_map(problem_of) {
         Some((reason, message)) => status.set_problem(Some((reason, &message)), inputs.now),
         None if has_advanced || was_silent => status.set_problem(None, inputs.now),
         None => {}
@@ -382,20 +390,20 @@ fn record_version(inputs: &Inputs<'_>, status: &mut DataLoadStatus) -> String {
     if let Some(number) = status.version {
         return format!("loaded version {number}");
     }
-    let known = inputs.dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
+    let dataset_status = inputs.dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
     let roots: BTreeSet<&String> = inputs.assigned.values().map(|work| &work.root).collect();
     let describe = |root: &String| {
-        if [&known.root, &known.scanned_root].iter().any(|current| current.as_ref() == Some(root)) {
-            format!("version {root:.12} of {}", rescan::version_time(&known))
+        if [&dataset_status.root, &dataset_status.scanned_root].iter().any(|current| current.as_ref() == Some(root)) {
+            format!("version {root:.12} of {}", rescan::version_time(&dataset_status))
         } else {
             format!("version {root:.12}, which has been replaced since")
         }
     };
     let mut message = format!("loaded {}", roots.into_iter().map(describe).collect::<Vec<_>>().join(" and "));
-    if let Some(report) = &known.report {
+    if let Some(report) = &dataset_status.report {
         message += &report.remark();
     }
-    status.operation.report = known.report;
+    status.operation.report = dataset_status.report;
     message
 }
 

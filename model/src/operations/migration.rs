@@ -96,8 +96,8 @@ fn begin(state: &mut State<'_>) -> Next {
     if let Some(missing) = operation.target().filter(|name| !state.inputs.storages.contains_key(*name)) {
         return state.fail(Reason::StorageNotFound, &format!("there is no Storage {missing}"));
     }
-    let known = &state.known;
-    let reads_sources = operation.spec.version.is_empty() && known.rollback.is_none();
+    let dataset_status = &state.known;
+    let reads_sources = operation.spec.version.is_empty() && dataset_status.rollback.is_none();
     let needs_sources = state.action.sync().follow.is_some() || operation.spec.mode == MigrateMode::Cutover;
     // The first arm that applies decides. The first four actions make their own checks. The others must pass the
     // refusals and waits that follow before they begin to copy.
@@ -116,7 +116,7 @@ fn begin(state: &mut State<'_>) -> Next {
             state.fail(Reason::NotWritable, &why)
         }
         _ if let Err(why) = external::place(operation, &dataset) => state.fail(Reason::NotWritable, &why),
-        _ if needs_sources && let Some(rollback) = &known.rollback => {
+        _ if needs_sources && let Some(rollback) = &dataset_status.rollback => {
             state.wait(format!("waiting until the dataset's rollback to version {} is released", rollback.version))
         }
         // The first scan is waiting for this sync to read the objects' metadata, so the pass creates the first version.
@@ -133,7 +133,9 @@ fn begin(state: &mut State<'_>) -> Next {
             begin_copy(state, &dataset)
         }
         // The dataset has no version yet, or its spec has changed since the last scan.
-        _ if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() => {
+        _ if (reads_sources && dataset_status.observed_generation != dataset.metadata.generation)
+            || dataset_status.root.is_none() =>
+        {
             state.awaits_listing = reads_sources;
             location_sync::await_listing(state)
         }

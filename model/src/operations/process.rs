@@ -84,6 +84,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     }
 }
 
+/// Ends the process with a final phase. Its work stays assigned, because the agent keeps the log only for that long.
 fn finish(
     inputs: &Inputs<'_>,
     mut status: DataProcessStatus,
@@ -120,25 +121,30 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if !spec.cluster.is_empty() && !inputs.clusters.contains_key(&spec.cluster) {
         return fail(status, Reason::ClusterNotFound, &format!("there is no cluster {}", spec.cluster));
     }
-    let known = dataset.status.clone().unwrap_or_default();
-    if known.root.is_none() {
-        return wait(status, unlisted::waiting_message(&known));
+    let dataset_status = dataset.status.clone().unwrap_or_default();
+    if dataset_status.root.is_none() {
+        return wait(status, unlisted::waiting_message(&dataset_status));
     }
-    // Fail at once if the named cluster can never run the job. Either the job mounts another namespace's dataset, which
-    // pods cannot do, or it needs to write with a Secret that never leaves another cluster.
-    let lasting = |named| shared::pods_refusal(inputs, named).or_else(|| read_only_refusal(inputs, named));
-    if let Some(why) = inputs.clusters.get(&spec.cluster).and_then(lasting) {
+    // Fail immediately if the named cluster can never run the job. Either the job mounts another namespace's dataset,
+    // which pods cannot do, or it needs to write with a Secret that never leaves another cluster.
+    let permanent_refusal = |named_cluster| {
+        shared::pods_refusal(inputs, named_cluster).or_else(|| read_only_refusal(inputs, named_cluster))
+    };
+    if let Some(why) = inputs.clusters.get(&spec.cluster).and_then(permanent_refusal) {
         return fail(status, Reason::Invalid, &why);
     }
     let mut refused = Vec::new();
-    let eligible = inputs.ranked.iter().filter(|at| spec.cluster.is_empty() || at.cluster == spec.cluster);
+    let eligible =
+        inputs.ranked.iter().filter(|candidate| spec.cluster.is_empty() || candidate.cluster == spec.cluster);
     let scope = Scope::of(inputs.grants, &inputs.operation.metadata);
-    let mut eligible = eligible.filter(|at| scope.may_use(&at.cluster, at.cluster == spec.cluster)).peekable();
+    let mut eligible =
+        eligible.filter(|candidate| scope.may_use(&candidate.cluster, candidate.cluster == spec.cluster)).peekable();
     if eligible.peek().is_none() && !inputs.grants.is_open() {
         refused.push(scope.refusal(Some(spec.cluster.as_str()).filter(|name| !name.is_empty())));
     }
     // Clusters that reach the versions which the job names are tried first. Within each group, the ranking decides.
-    let (near, far): (Vec<_>, Vec<_>) = eligible.partition(|at| volumes::reaches_named_versions(inputs, &at.cluster));
+    let (near, far): (Vec<_>, Vec<_>) =
+        eligible.partition(|candidate| volumes::reaches_named_versions(inputs, &candidate.cluster));
     let chosen = near.into_iter().chain(far).find(|candidate| match refusal(inputs, candidate) {
         Some(why) => {
             refused.push(format!("{}: {why}", candidate.cluster));
@@ -162,7 +168,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     let why = if chosen.reasons.is_empty() { String::new() } else { format!(", which {}", chosen.reasons.join("; ")) };
     status.operation.begin(cluster, format!("by {cluster}{why}"), inputs.now);
     status.operation.progress =
-        Progress { bytes_total: known.total_bytes, files_total: known.files, ..Progress::default() };
+        Progress { bytes_total: dataset_status.total_bytes, files_total: dataset_status.files, ..Progress::default() };
     if spec.common.dry_run {
         let message = format!("planned only: it would run in {cluster}{why}");
         return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, &message);
@@ -219,7 +225,7 @@ fn identity_refusal(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
 }
 
 /// Handles a process whose cluster has been chosen. On a host, requests the mounts first. On Kubernetes, assigns the
-/// work at once.
+/// work immediately.
 fn place(inputs: &Inputs<'_>, status: DataProcessStatus) -> Plan {
     let cluster = status.operation.executor.clone();
     if inputs.clusters.get(&cluster).is_none_or(runs_jobs_on_hosts) {
@@ -279,7 +285,7 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         versions: volumes::pinned_claims(claimed),
         datasets: claimed.iter().map(|volume| (volume.start.dataset.clone(), volume.start.uid.clone())).collect(),
         directory: mounts.first().map(|mount| mount.spec.directory.clone()).unwrap_or_default(),
-        others: inputs.operation.claims().into_iter().zip(mounts.iter().skip(1)).map(shown).collect(),
+        others: inputs.operation.claims().into_iter().zip(mounts.iter().skip(1)).map(process_mount).collect(),
     };
     for volume in status.volumes.iter_mut().filter(|volume| volume.start.namespace.is_empty()) {
         volume.write_token = inputs.write_tokens.get(&volume.start.dataset).cloned();
@@ -288,7 +294,8 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
     Plan { status, mounts: mounts.to_vec(), assignment: Some((cluster, work)), ..Plan::default() }
 }
 
-fn shown((claim, mount): (ClaimedDataset, &JobMount)) -> ProcessMount {
+/// Pairs the host directory of an additional dataset's mount with the path at which the job sees it.
+fn process_mount((claim, mount): (ClaimedDataset, &JobMount)) -> ProcessMount {
     let ClaimedDataset { mount_path, sub_path, .. } = claim;
     ProcessMount { directory: mount.spec.directory.clone(), mount_path, sub_path }
 }
@@ -314,7 +321,7 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         let mount = inputs.mounts.iter().find(|mount| mount.spec.directory == spec.directory);
         mount.and_then(|mount| mount.status.clone()).unwrap_or_default()
     };
-    let all: Vec<_> = inputs
+    let mount_statuses: Vec<_> = inputs
         .operation
         .all_claims()
         .into_iter()
@@ -325,16 +332,18 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     let has_failed = |mount: &DatasetMountStatus| {
         mount.phase == DatasetMountPhase::Failed || (is_overdue && mount.effective_reason() == Reason::DatasetNotFound)
     };
-    if let Some((dataset, failed)) = all.iter().find(|(_, current)| has_failed(current)) {
+    if let Some((dataset, failed)) = mount_statuses.iter().find(|(_, current)| has_failed(current)) {
         let message = format!("dataset {dataset} cannot be mounted: {}", failed.message);
         return finish(inputs, status, OperationPhase::Failed, Reason::NotMounted, &message);
     }
-    let Some((dataset, waits)) = all.iter().find(|(_, current)| current.phase != DatasetMountPhase::Mounted) else {
+    let Some((dataset, unmounted)) =
+        mount_statuses.iter().find(|(_, current)| current.phase != DatasetMountPhase::Mounted)
+    else {
         return assign(inputs, status, cluster, &wanted);
     };
     status.operation.reason = Reason::Mounting;
-    if !waits.message.is_empty() {
-        status.operation.message = format!("dataset {dataset} is being mounted: {}", waits.message);
+    if !unmounted.message.is_empty() {
+        status.operation.message = format!("dataset {dataset} is being mounted: {}", unmounted.message);
     }
     place(inputs, status)
 }

@@ -145,7 +145,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
 /// shows only what blocks a run.
 fn problem(inputs: &Inputs<'_>) -> Option<Box<OperationProblem>> {
     let mut newest_first = inputs.runs.iter().rev().filter_map(|run| Some((run.name, run.status?)));
-    let held_up = newest_first.clone().find_map(|(_, run)| run.problem.clone());
+    let blocking_problem = newest_first.clone().find_map(|(_, run)| run.problem.clone());
     let earlier = inputs.status.problem.as_ref().filter(|problem| problem.reason == Reason::LastRunFailed);
     let failed =
         match newest_first.find(|(_, run)| matches!(run.phase, OperationPhase::Complete | OperationPhase::Failed)) {
@@ -158,7 +158,7 @@ fn problem(inputs: &Inputs<'_>) -> Option<Box<OperationProblem>> {
             // No remaining run has a result, for example because of the history limit, so keep the earlier failure.
             None => earlier.cloned(),
         };
-    if inputs.repetition.trigger.suspend { held_up } else { failed.or(held_up) }
+    if inputs.repetition.trigger.suspend { blocking_problem } else { failed.or(blocking_problem) }
 }
 
 /// The status of a recurring operation whose dataset was deleted. It is no longer scheduled.
@@ -197,6 +197,7 @@ fn copy_run_status(status: &mut OperationStatus, newest: &Run<'_>) {
     };
 }
 
+/// The status message of a recurring operation that has had no run yet.
 fn idle(inputs: &Inputs<'_>, runs: &RunsStatus) -> String {
     match (inputs.repetition.trigger.suspend, runs.next_schedule_time) {
         (true, _) => "suspended".to_owned(),
@@ -205,7 +206,8 @@ fn idle(inputs: &Inputs<'_>, runs: &RunsStatus) -> String {
     }
 }
 
-/// The scheduled time that is due and not yet handled, if any.
+/// Returns the scheduled time that is due and not yet handled, if any, and updates the next schedule time. A time that
+/// is past its starting deadline is skipped.
 fn by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Option<Timestamp> {
     let trigger = &inputs.repetition.trigger;
     // Drop runs that were due under a previous schedule or while suspended.
@@ -222,11 +224,11 @@ fn by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Optio
     if trigger.suspend || runs.next_schedule_time.is_some_and(|next| inputs.now < next) {
         return None;
     }
-    let clockwork = CronSchedule::read(schedule, &trigger.time_zone).ok()?;
-    let due = clockwork.last(inputs.now).filter(|due| *due > decided);
+    let cron = CronSchedule::read(schedule, &trigger.time_zone).ok()?;
+    let due = cron.last(inputs.now).filter(|due| *due > decided);
     let deadline = trigger.starting_deadline_seconds.map(i64::from);
     let late = due.filter(|due| deadline.is_some_and(|max| inputs.now.duration_since(*due).as_secs() > max));
-    runs.next_schedule_time = clockwork.next(inputs.now);
+    runs.next_schedule_time = cron.next(inputs.now);
     if late.is_some() {
         runs.decided_time = late;
         return None;

@@ -30,6 +30,7 @@ pub(super) fn record_check(status: &mut BackupRepositoryStatus, check: CheckResu
     status.last_check = Some(check);
 }
 
+/// The condition that records damage found by an earlier check, unless a later check has proved the repair.
 pub(super) fn known(status: &BackupRepositoryStatus) -> Option<&Condition> {
     status.conditions.iter().find(|condition| condition.kind == INTACT)
 }

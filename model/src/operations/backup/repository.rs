@@ -57,13 +57,16 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     let Some((request, task)) = next_task(inputs, &status) else { return Plan { status, assignment: None } };
     let chosen = match repository.spec.cluster.as_str() {
         "" => {
-            let mut able = maintenance_clusters(
+            let mut candidates = maintenance_clusters(
                 &inputs.registry.grants,
                 &Need::Repository(repository.metadata.name.clone()),
                 inputs.clusters,
             );
-            able.retain(|name| inputs.clusters.get(name).is_some_and(answers));
-            inputs.assigned.and_then(|(kept, _)| able.take(kept)).or_else(|| able.pop_first())
+            candidates.retain(|name| inputs.clusters.get(name).is_some_and(answers));
+            inputs
+                .assigned
+                .and_then(|(assigned_cluster, _)| candidates.take(assigned_cluster))
+                .or_else(|| candidates.pop_first())
         }
         named => inputs.clusters.contains_key(named).then(|| named.to_owned()),
     };
@@ -114,6 +117,8 @@ fn outside(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> BTreeMap<Str
     refused.collect()
 }
 
+/// Sets the condition that says that the retention is paused after a hub restore, or removes it once the pause has
+/// ended.
 fn show_retention(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus) {
     const CONDITION: &str = "RetentionApplied";
     let repository = inputs.repository;
@@ -164,6 +169,8 @@ fn next_task(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> Option<(St
     (!was_opened).then_some((list, RepositoryTask::List { create: repository.spec.create }))
 }
 
+/// The request ID of the listing. It changes with the spec, after each backup and on a user's request, and each change
+/// causes a new listing.
 fn list_request(inputs: &Inputs<'_>) -> String {
     let repository = inputs.repository;
     let backup = inputs.last_backup.map(|time| time.to_string()).unwrap_or_default();
@@ -218,6 +225,7 @@ fn handled(request: &str) -> String {
     request.split_once('/').map_or(request, |(_, text)| text).to_owned()
 }
 
+/// Sets the repository's `Ready` condition.
 fn ready(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, is: ConditionStatus, reason: &str, message: &str) {
     let condition = Condition {
         kind: "Ready".to_owned(),

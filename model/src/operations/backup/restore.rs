@@ -92,6 +92,7 @@ pub fn over_quota(inputs: &Inputs<'_>, message: String) -> Plan {
     Plan { status, assignment: Some((cluster.to_owned(), work)), dataset: None, remove_finalizer: false }
 }
 
+/// Ends the restore with a final phase, withdraws its assignment, and allows its deletion.
 fn finish(
     inputs: &Inputs<'_>,
     mut status: DataRestoreStatus,
@@ -103,6 +104,8 @@ fn finish(
     Plan { status, assignment: None, dataset: None, remove_finalizer: true }
 }
 
+/// Handles a restore that is not assigned yet: finds its repository and target, chooses the agent, checks for overlaps,
+/// and assigns the work.
 fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
     let spec = &inputs.operation.spec;
     let earlier_problem = status.operation.problem.take();
@@ -145,13 +148,13 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
         Scope::of(&inputs.registry.grants, &inputs.operation.metadata),
     ) {
         Ok(route) => route,
-        Err(none) if none.may_change => {
+        Err(no_route) if no_route.may_change => {
             // An agent may still become available, so the restore waits. The problem keeps its start time.
             status.operation.problem = earlier_problem;
-            hold_up::wait_for_agent(&mut status.operation, &none.reasons, inputs.now);
+            hold_up::wait_for_agent(&mut status.operation, &no_route.reasons, inputs.now);
             return Plan { status, assignment: None, dataset: None, remove_finalizer: false };
         }
-        Err(none) => return fail(status, Reason::NoRoute, none.reasons.join("; ")),
+        Err(no_route) => return fail(status, Reason::NoRoute, no_route.reasons.join("; ")),
     };
     let preconditions = match preconditions(inputs, &storage, &target) {
         Ok(preconditions) => preconditions,
@@ -254,14 +257,16 @@ fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (Reason, String)> 
     let storage = storage.ok_or_else(|| (Reason::StorageNotFound, format!("there is no Storage {}", spec.storage)))?;
     let metadata = &inputs.operation.metadata;
     // Each restore gets its own directory, as migrations do.
-    let own: String = metadata.uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
+    let unique_name: String = metadata.uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
     let base = Uri::parse(&storage.spec.uri);
-    let copy =
-        base.and_then(|u| u.join(&metadata.namespace)).and_then(|u| u.join(&spec.dataset)).and_then(|u| u.join(&own));
+    let of_dataset = base.and_then(|uri| uri.join(&metadata.namespace)).and_then(|uri| uri.join(&spec.dataset));
+    let copy = of_dataset.and_then(|uri| uri.join(&unique_name));
     let copy = copy.map_err(|error| (Reason::Invalid, format!("the URI of Storage {}: {error}", spec.storage)))?;
     Ok((storage.clone(), route::storage_endpoint(storage, copy)))
 }
 
+/// Handles an assigned restore by its agent's report. With `stop`, the user has cancelled or deleted it, so the agent
+/// must remove its output before the restore ends.
 fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, work: &RestoreWork, stop: bool) -> Plan {
     // The Storage or the repository may have been edited since the work was assigned, for example to change a Secret.
     let mut work = work.clone();
@@ -270,7 +275,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
         *source = refreshed_repository(source, inputs.repository);
     }
     let work = &work;
-    let keep = |status: DataRestoreStatus, cancel: bool| {
+    let keep_assigned = |status: DataRestoreStatus, cancel: bool| {
         let work = RestoreWork { copy: MigrateWork { cancel, ..work.copy.clone() }, ..work.clone() };
         Plan { status, assignment: Some((cluster.to_owned(), work)), dataset: None, remove_finalizer: false }
     };
@@ -287,11 +292,11 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
     );
     let Some(report) = inputs.report.filter(|report| !report.copy.is_elsewhere(&work.copy.target)) else {
         status.operation.message = format!("waiting for the agent of {cluster}");
-        return keep(status, stop);
+        return keep_assigned(status, stop);
     };
     let copy = &report.copy;
     let problem = copy.problem.as_ref();
-    // `stop` means that the user has cancelled or deleted the restore. `cancelling` means that the agent has been told
+    // `stop` means that the user has cancelled or deleted the restore. `cancelling` means that the agent has been asked
     // to remove its output, which also happens when the hub rejects the result.
     let cancelling = work.copy.cancel;
     if let Some((phase, message)) = not_cleaned_up(&work.copy, problem, stop) {
@@ -304,7 +309,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
                 // The restored copy cannot be used. The agent removes it before the operation fails.
                 status.operation.reason = reason;
                 status.operation.message = message;
-                keep(status, true)
+                keep_assigned(status, true)
             }
         },
         MigratePhase::Discarded if stop => finish(
@@ -326,10 +331,10 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
             finish(inputs, status, OperationPhase::Failed, reason, message)
         }
         // Progress is not recorded, because it would overwrite the reason for the failure.
-        _ if cancelling && !stop => keep(status, true),
+        _ if cancelling && !stop => keep_assigned(status, true),
         phase => {
             status.operation.record_progress(phase_reason(phase, stop), &copy.progress, problem);
-            keep(status, stop)
+            keep_assigned(status, stop)
         }
     }
 }
@@ -350,10 +355,10 @@ fn complete(
     let id: String = report.snapshot.as_ref().map_or("", |snapshot| &snapshot.id).chars().take(8).collect();
     let files = report.copy.result.as_ref().map(|result| result.files.clone()).unwrap_or_default();
     let is_incomplete = files.failed > 0;
-    let lacks = files.line();
+    let missing_files = files.line();
     let mut message = format!("snapshot {id} is restored and verified");
     if is_incomplete {
-        message += &format!("; it lacks files: in its backup, {lacks}");
+        message += &format!("; it lacks files: in its backup, {missing_files}");
     } else {
         message += &files.remark();
     }
@@ -382,25 +387,25 @@ fn complete(
     let mut dataset = match inputs.dataset {
         Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
             let mut dataset = dataset.clone();
-            let mut known = dataset.status.take().unwrap_or_default();
-            if is_incomplete && known.homes.iter().any(|other| other.uri != copy.uri) {
+            let mut dataset_status = dataset.status.take().unwrap_or_default();
+            if is_incomplete && dataset_status.homes.iter().any(|other| other.uri != copy.uri) {
                 let message = format!(
                     "snapshot {id} would replace copies of dataset {} that may have the files it lacks: name a complete \
-                     snapshot, a new dataset or a directory; in its backup, {lacks}",
+                     snapshot, a new dataset or a directory; in its backup, {missing_files}",
                     spec.dataset
                 );
                 return Err((Reason::PartOfVersion, message));
             }
-            known.homes.retain(|other| other.uri != copy.uri);
-            let others = known.homes.clone();
-            let mut known = filled(known, &version, copy.clone());
+            dataset_status.homes.retain(|other| other.uri != copy.uri);
+            let others = dataset_status.homes.clone();
+            let mut dataset_status = filled(dataset_status, &version, copy.clone());
             // A Storage holds one version, so an older copy there is removed.
             for other in others.iter().filter(|other| other.storage == copy.storage && !other.mirror) {
                 if !dataset.has_source_in(other) {
-                    kept::retire(&mut known, other, &copy);
+                    kept::retire(&mut dataset_status, other, &copy);
                 }
             }
-            dataset.status = Some(known);
+            dataset.status = Some(dataset_status);
             dataset
         }
         Some(_) if !work.copy.dataset.uid.is_empty() => {
@@ -428,6 +433,7 @@ fn complete(
     Ok(next)
 }
 
+/// Adds the restored copy to a dataset's status, and makes its version the current one.
 fn filled(mut status: DatasetStatus, version: &Found<'_>, copy: DatasetCopy) -> DatasetStatus {
     status.homes.push(copy);
     records::make_current(&mut status, version);

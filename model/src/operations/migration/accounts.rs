@@ -49,8 +49,8 @@ fn count_entries_of_directories(state: &mut State<'_>) {
     ];
     for (reason, entries) in classes {
         let rows = report.count(reason);
-        let only = report.causes.iter_mut().find(|cause| cause.has_reason(reason) && cause.count == rows);
-        only.into_iter().for_each(|cause| cause.count = entries.max(rows));
+        let sole_cause = report.causes.iter_mut().find(|cause| cause.has_reason(reason) && cause.count == rows);
+        sole_cause.into_iter().for_each(|cause| cause.count = entries.max(rows));
     }
 }
 

@@ -11,10 +11,13 @@ use crate::uri::Uri;
 
 const CLASS: &str = "storage_class";
 
+/// Whether each copied object keeps the storage class that it has at the source: `keepLocks` implies that, unless a
+/// class is named.
 const fn keeps_classes(spec: &DataMigrateSpec) -> bool {
     spec.copy.keep_locks && spec.storage_class.is_empty()
 }
 
+/// Sets the storage class option of a bucket's endpoint. An empty `class` and other kinds of endpoint are left alone.
 fn with_class(mut endpoint: Endpoint, class: &str) -> Endpoint {
     if !class.is_empty() && endpoint.uri.is_object_store() {
         endpoint.secrets.remove(CLASS);
@@ -90,28 +93,33 @@ pub(super) fn stays_behind(spec: &DataMigrateSpec, estimate: &PassResult) -> Vec
     estimate.buckets.iter().flat_map(of_bucket).chain(classes).collect()
 }
 
+/// Phrases for what a bucket has that is not copied: old versions, object locks and lifecycle rules, and any of these
+/// that the store did not reveal.
 fn settings_left(uri: &str, settings: &BucketSettings) -> Vec<String> {
     let BucketSettings { versioning, old_versions, old_version_bytes, more_versions, object_lock, lifecycle_rules } =
         *settings;
     let counted = |count: u64, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
-    let mut found = Vec::new();
+    let mut phrases = Vec::new();
     match old_versions {
         Some(count @ 1..) => {
             let bound = if more_versions { "at least " } else { "" };
-            found.push(format!(
+            phrases.push(format!(
                 "{bound}{} ({}) in {uri}",
                 counted(count, "old version"),
                 human_bytes(old_version_bytes)
             ));
         }
-        _ if versioning == Some(true) => found.push(format!("the versioning of {uri}, and any old versions")),
+        _ if versioning == Some(true) => phrases.push(format!("the versioning of {uri}, and any old versions")),
         _ => {}
     }
     if object_lock == Some(true) {
-        found.push(format!("the object locks of {uri}: copies have no retention or legal hold, except with --keep-locks between S3 stores"));
+        phrases.push(format!(
+            "the object locks of {uri}: copies have no retention or legal hold, except with --keep-locks between S3 \
+             stores"
+        ));
     }
     if let Some(count @ 1..) = lifecycle_rules {
-        found.push(format!("{} of {uri}", counted(count, "lifecycle rule")));
+        phrases.push(format!("{} of {uri}", counted(count, "lifecycle rule")));
     }
     let unknown = [
         (versioning.is_none() && old_versions.is_none()).then_some("old versions"),
@@ -120,7 +128,7 @@ fn settings_left(uri: &str, settings: &BucketSettings) -> Vec<String> {
     ];
     let unknown = unknown.into_iter().flatten().collect::<Vec<_>>().join(" or ");
     if !unknown.is_empty() {
-        found.push(format!("any {unknown} of {uri}, which the store did not show"));
+        phrases.push(format!("any {unknown} of {uri}, which the store did not show"));
     }
-    found
+    phrases
 }

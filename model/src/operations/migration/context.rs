@@ -121,6 +121,7 @@ pub(super) struct State<'a> {
 }
 
 impl<'a> State<'a> {
+    /// Begins a step with working copies of the operation's and the dataset's statuses.
     pub(super) fn new(inputs: &Inputs<'a>) -> Self {
         let mut status = inputs.operation.status.clone().unwrap_or_default();
         status.operation.observed_generation = inputs.operation.metadata.generation;
@@ -140,6 +141,8 @@ impl<'a> State<'a> {
         }
     }
 
+    /// Turns the edited statuses and the next action into the step's plan. The dataset's status is included only if it
+    /// has changed.
     pub(super) fn into_plan(mut self, next: Next) -> Plan {
         let assignment = if let Next::Assign(cluster, work) = next { Some((cluster, *work)) } else { None };
         self.mark_pass(assignment.as_ref().map(|(_, work)| work));
@@ -412,6 +415,7 @@ impl<'a> State<'a> {
         clause
     }
 
+    /// Ends the operation with a final phase. A complete operation shows its average rate.
     pub(super) fn finish(&mut self, phase: OperationPhase, reason: Reason, message: &str) -> Next {
         let operation = &mut self.status.operation;
         let now = self.inputs.now;
@@ -423,6 +427,8 @@ impl<'a> State<'a> {
     }
 }
 
+/// Whether a pass accounts for all paths of the sources: it lists them all, or a folder watch has reported every
+/// change.
 fn knows_all(pass: &Pass) -> bool {
     pass.follows.as_ref().is_none_or(|follows| follows.is_watched || !follows.is_partial())
 }

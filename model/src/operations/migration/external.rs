@@ -146,7 +146,7 @@ pub(super) fn route(
     clusters: &BTreeMap<String, Cluster>,
     scope: Scope<'_>,
 ) -> Result<Route, NoRoute> {
-    let of = |cluster: &str| {
+    let in_cluster = |cluster: &str| {
         let mut target = target.clone();
         cluster.clone_into(&mut target.spec.cluster);
         target
@@ -156,12 +156,13 @@ pub(super) fn route(
     }
     let mut owners = target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
     let found = match owners.find(|owner| !owner.is_empty()) {
-        Some(owner) => route_by_owner(sources, &of(owner), clusters, scope),
-        None => route::via_nearest_agent(sources, of, clusters, scope),
+        Some(owner) => route_by_owner(sources, &in_cluster(owner), clusters, scope),
+        None => route::via_nearest_agent(sources, in_cluster, clusters, scope),
     };
     found.map(|route| Route { name: "push", ..route })
 }
 
+/// Routes to a target whose Secret stays in one cluster, so that only that cluster's agent can do the copy.
 fn route_by_owner(
     sources: &[Source],
     target: &Storage,
@@ -172,10 +173,10 @@ fn route_by_owner(
     if !scope.may_choose(owner) {
         return Err(NoRoute::not_granted(scope.refusal(Some(owner))));
     }
-    let alone = clusters.get_key_value(owner).map(|(name, cluster)| (name.clone(), cluster.clone()));
-    route::direct(sources, target, &alone.into_iter().collect(), scope).map_err(|none| {
+    let only_owner = clusters.get_key_value(owner).map(|(name, cluster)| (name.clone(), cluster.clone()));
+    route::direct(sources, target, &only_owner.into_iter().collect(), scope).map_err(|no_route| {
         let why = format!("only cluster {owner} has the keys, and its agent does not reach the dataset");
-        NoRoute { reasons: vec![why], missing_grant: None, ..none }
+        NoRoute { reasons: vec![why], missing_grant: None, ..no_route }
     })
 }
 

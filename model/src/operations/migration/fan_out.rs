@@ -71,12 +71,14 @@ struct Round<'a> {
     changes: PartChanges,
 }
 
+/// Gives a target its final phase, reason and message.
 fn end(target: &mut TargetStatus, phase: OperationPhase, reason: Reason, message: &str) {
     target.phase = phase;
     target.reason = reason;
     target.message = message.to_owned();
 }
 
+/// The DataMigrate that was started for a target, if it still exists.
 fn part_of<'a>(parts: &[&'a DataMigrate], target: &TargetStatus) -> Option<&'a DataMigrate> {
     parts.iter().copied().find(|part| Some(&part.metadata.name) == target.operation.as_ref())
 }
@@ -90,6 +92,8 @@ fn options_of_part(whole: CopyOptions) -> CopyOptions {
 }
 
 impl Round<'_> {
+    /// One step of a round: reads the parts' statuses, begins a round if none is running, decides which copy each
+    /// target reads, and then estimates or copies.
     fn advance(&mut self) -> Next {
         self.observe();
         if self.state.is_stopping() {
@@ -126,11 +130,11 @@ impl Round<'_> {
                 continue;
             };
             let Some(status) = part.status.clone() else { continue };
-            let own = status.operation;
-            target.message = own.full_message();
-            target.phase = own.phase;
-            target.reason = own.reason;
-            target.progress = own.progress;
+            let part_status = status.operation;
+            target.message = part_status.full_message();
+            target.phase = part_status.phase;
+            target.reason = part_status.reason;
+            target.progress = part_status.progress;
             target.changes = status.changes;
             target.root = status.root;
             target.plan = status.plan.or(target.plan.take());
@@ -199,9 +203,9 @@ impl Round<'_> {
 
     /// Estimates the targets. Returns `Ok` once every target has a plan, and the total cost is within the limits.
     fn estimate(&mut self, prices: &Prices<'_>, dataset: &Dataset) -> Result<(), Next> {
-        for at in 0..self.targets.len() {
-            if is_unstarted(&self.targets[at]) && self.targets[at].after.is_none() {
-                self.start(at, dataset, None);
+        for index in 0..self.targets.len() {
+            if is_unstarted(&self.targets[index]) && self.targets[index].after.is_none() {
+                self.start(index, dataset, None);
             }
         }
         let running = summary::message(
@@ -211,16 +215,16 @@ impl Round<'_> {
         if !running.is_empty() || self.targets.iter().any(is_stranded) {
             return Err(self.state.wait(format!("waiting for estimates: {running}")));
         }
-        for at in 0..self.targets.len() {
-            let chain = std::iter::successors(Some(&self.targets[at]), |target| self.upstream(target));
+        for index in 0..self.targets.len() {
+            let chain = std::iter::successors(Some(&self.targets[index]), |target| self.upstream(target));
             let first = chain.take(self.targets.len()).last();
             let estimate =
                 first.and_then(|first| Some((first.storage.as_str(), part_of(self.parts, first)?.status.as_ref()?)));
             if let Some((plan, changes)) = estimate
-                .and_then(|estimate| tree::plan_onward(&self.state, prices, dataset, &self.targets[at], estimate))
+                .and_then(|estimate| tree::plan_onward(&self.state, prices, dataset, &self.targets[index], estimate))
             {
-                self.targets[at].plan = Some(plan);
-                self.targets[at].changes = changes;
+                self.targets[index].plan = Some(plan);
+                self.targets[index].changes = changes;
             }
         }
         let Inputs { operation, now, .. } = self.state.inputs;
@@ -249,15 +253,16 @@ impl Round<'_> {
         refusal.map_or(Ok(()), |why| Err(self.finish(OperationPhase::Failed, Reason::OverBudget, &why)))
     }
 
+    /// The target whose copy this target reads. `None` if it reads the dataset directly.
     fn upstream(&self, target: &TargetStatus) -> Option<&TargetStatus> {
         self.targets.iter().find(|other| Some(&other.storage) == target.after.as_ref())
     }
 
     /// Starts the parts that can start, and ends the round once all parts have ended.
     fn copy(&mut self, dataset: &Dataset) -> Next {
-        for at in 0..self.targets.len() {
-            let upstream = self.upstream(&self.targets[at]);
-            if is_unstarted(&self.targets[at])
+        for index in 0..self.targets.len() {
+            let upstream = self.upstream(&self.targets[index]);
+            if is_unstarted(&self.targets[index])
                 && upstream.is_none_or(|upstream| upstream.phase == OperationPhase::Complete)
             {
                 // Pass on the upstream copy's version, so that the part does not read the source again if it has
@@ -265,7 +270,7 @@ impl Round<'_> {
                 let version = upstream
                     .and_then(|upstream| self.state.known.version_of(upstream.root.as_ref()?))
                     .map(|version| version.number);
-                self.start(at, dataset, version);
+                self.start(index, dataset, version);
             }
         }
         let mut message = summary::message(&self.targets);
@@ -304,6 +309,7 @@ impl Round<'_> {
         self.finish(OperationPhase::Complete, reason, &message)
     }
 
+    /// Ends the round. That ends the operation too, unless it is a follower.
     fn finish(&mut self, phase: OperationPhase, reason: Reason, message: &str) -> Next {
         self.state.status.passes.ended += 1;
         self.state.status.targets.clone_from(&self.targets);
@@ -324,76 +330,81 @@ impl Round<'_> {
 
     /// A target's share of the cost limit: its planned cost, plus a part of the spare budget in proportion to that
     /// cost.
-    fn share(&self, at: usize, max: f64) -> f64 {
+    fn share(&self, index: usize, max: f64) -> f64 {
         let cost = |target: &TargetStatus| summary::counted_plan(target).and_then(|plan| plan.cost).unwrap_or_default();
-        let taken = |target: &TargetStatus| {
+        let committed = |target: &TargetStatus| {
             if target.phase.is_final() { cost(target) } else { target.max_cost.unwrap_or_default() }
         };
-        let left = (max - self.targets.iter().map(taken).sum::<f64>()).max(0.0);
+        let remaining = (max - self.targets.iter().map(committed).sum::<f64>()).max(0.0);
         let planned: f64 = self.targets.iter().filter(|target| is_unstarted(target)).map(cost).sum();
-        let own = cost(&self.targets[at]);
+        let own_cost = cost(&self.targets[index]);
         // After a failure the plans are out of date: a target that was going to read a copy for free may now have to
         // pay.
-        let is_replanned = self.targets[at].after.is_none()
+        let is_replanned = self.targets[index].after.is_none()
             && self.targets.iter().any(|target| has_failed(target) && target.max_cost.is_some());
-        if is_replanned || planned <= 0.0 { left - (planned - own) } else { left * (own / planned) }.max(own).min(left)
+        let share = if is_replanned || planned <= 0.0 {
+            remaining - (planned - own_cost)
+        } else {
+            remaining * (own_cost / planned)
+        };
+        share.max(own_cost).min(remaining)
     }
 
     /// Whether a cutover has made a target the dataset's source.
-    fn is_source(&self, at: usize, dataset: &Dataset) -> bool {
+    fn is_source(&self, index: usize, dataset: &Dataset) -> bool {
         let Inputs { operation, storages, .. } = self.state.inputs;
-        let name = &self.targets[at].storage;
+        let name = &self.targets[index].storage;
         let Some((cutover, storage)) =
             dataset.cutover().filter(|cutover| cutover.storage == *name).zip(storages.get(name))
         else {
             return false;
         };
         let mut single = operation.clone();
-        single.spec.to = DataEnd { storage: operation.spec.to.storages.get(at).cloned(), ..DataEnd::default() };
+        single.spec.to = DataEnd { storage: operation.spec.to.storages.get(index).cloned(), ..DataEnd::default() };
         location::target_uri(&single, dataset, storage).is_ok_and(|uri| cutover.source.mount_point == uri.to_string())
     }
 
     /// Creates the part for a target, or its estimate. `version` is that of the copy which the part is to read.
-    fn start(&mut self, at: usize, dataset: &Dataset, version: Option<u64>) {
+    fn start(&mut self, index: usize, dataset: &Dataset, version: Option<u64>) {
         let spec = &self.state.inputs.operation.spec;
         // This comes first, because a target that has become the source is complete whether it has a route or not.
-        if spec.follow.is_some() && self.is_source(at, dataset) {
+        if spec.follow.is_some() && self.is_source(index, dataset) {
             let message = "it is the dataset's source now";
-            return end(&mut self.targets[at], OperationPhase::Complete, Reason::CutOver, message);
+            return end(&mut self.targets[index], OperationPhase::Complete, Reason::CutOver, message);
         }
         // Fail a target that has no route now. Otherwise the other targets would wait for its estimate, or for the next
         // round.
         let others_would_wait = !self.state.status.passes.estimated || spec.follow.is_some();
-        if others_would_wait && let Some(why) = self.missing_route(at, dataset) {
-            return end(&mut self.targets[at], OperationPhase::Failed, Reason::NoRoute, &why);
+        if others_would_wait && let Some(why) = self.missing_route(index, dataset) {
+            return end(&mut self.targets[index], OperationPhase::Failed, Reason::NoRoute, &why);
         }
         let version = if spec.version.is_empty() { version } else { version.or(self.state.status.version) };
-        let part = self.new_part(at, version);
+        let part = self.new_part(index, version);
         // Mark the target as started only after `new_part`. That calls `share`, which divides the cost limit among the
         // unstarted targets and must still count this one.
-        self.targets[at].operation = Some(part.metadata.name.clone());
-        self.targets[at].max_cost = part.spec.max_cost;
+        self.targets[index].operation = Some(part.metadata.name.clone());
+        self.targets[index].max_cost = part.spec.max_cost;
         self.changes.create.push(part);
     }
 
     /// Why a target has no route, if its part would wait for one.
-    fn missing_route(&self, at: usize, dataset: &Dataset) -> Option<String> {
+    fn missing_route(&self, index: usize, dataset: &Dataset) -> Option<String> {
         let Inputs { storages, clusters, .. } = self.state.inputs;
-        let storage = storages.get(&self.targets[at].storage)?;
+        let storage = storages.get(&self.targets[index].storage)?;
         let sources = route::sources(dataset, storages);
         let no_route = route::choose(&sources, storage, clusters, self.state.inputs.scope()).err()?;
         no_route.may_change.then(|| no_route.reasons.join("; "))
     }
 
     /// A target's part, with the metadata that ties it to this operation.
-    fn new_part(&self, at: usize, version: Option<u64>) -> DataMigrate {
+    fn new_part(&self, index: usize, version: Option<u64>) -> DataMigrate {
         let operation = self.state.inputs.operation;
         let meta = &operation.metadata;
-        let spec = self.spec_of_part(at, version);
+        let spec = self.spec_of_part(index, version);
         // Hash the round number and the dry-run flag, so that the parts of different rounds, and a part and its
         // estimate, get different names.
         let unique = short_hash(&format!("{} {} {}", meta.uid, self.state.status.passes.ended, spec.common.dry_run), 8);
-        let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, at + 1), spec);
+        let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, index + 1), spec);
         part.metadata.inherit_creator(meta);
         location_sync::mark_part(meta, &mut part.metadata);
         if operation.spec.version.is_empty() && version.is_some() {
@@ -401,7 +412,7 @@ impl Round<'_> {
         }
         part.metadata.labels.insert(TARGET_OF.to_owned(), meta.name.clone());
         if operation.spec.follow.is_some() {
-            let removed = rules::recently_removed(&self.state, &self.targets[at].storage);
+            let removed = rules::recently_removed(&self.state, &self.targets[index].storage);
             part.metadata.annotations.insert(RECENTLY_REMOVED.to_owned(), removed.to_string());
         }
         part.metadata.finalizers.push(MIGRATE_FINALIZER.to_owned());
@@ -412,15 +423,15 @@ impl Round<'_> {
     /// Whether a move must read this target's copy back. If every target has the version already, no part writes
     /// anything, and the other copies would be removed without proof that any target is intact. In that case the first
     /// target is read back to provide the proof.
-    fn is_only_proof(&self, at: usize) -> bool {
+    fn is_only_proof(&self, index: usize) -> bool {
         let operation = self.state.inputs.operation;
         let root = self.state.chosen.as_ref().map(|chosen| &chosen.version.root).or(self.state.known.root.as_ref());
         let has_version = |name| tree::existing(&self.state, name).is_some_and(|copy| Some(&copy.root) == root);
-        operation.spec.mode == MigrateMode::Move && at == 0 && operation.targets().all(has_version)
+        operation.spec.mode == MigrateMode::Move && index == 0 && operation.targets().all(has_version)
     }
 
     /// The spec of a target's part. It is a dry run until the round has its estimates.
-    fn spec_of_part(&self, at: usize, version: Option<u64>) -> DataMigrateSpec {
+    fn spec_of_part(&self, index: usize, version: Option<u64>) -> DataMigrateSpec {
         let Inputs { operation, storages, .. } = self.state.inputs;
         let spec = &operation.spec;
         let status = &self.state.status;
@@ -429,18 +440,18 @@ impl Round<'_> {
         // out.
         DataMigrateSpec {
             from: spec.from.clone(),
-            to: DataEnd { storage: spec.to.storages.get(at).cloned(), ..DataEnd::default() },
+            to: DataEnd { storage: spec.to.storages.get(index).cloned(), ..DataEnd::default() },
             mode: if spec.mode.makes_new_copy() { MigrateMode::Copy } else { spec.mode },
             version: version.map(|number| number.to_string()).unwrap_or_default(),
-            verify: if self.is_only_proof(at) { MigrateVerify::ReadBack } else { spec.verify },
-            max_cost: if dry_run { None } else { spec.max_cost.map(|max| self.share(at, max)) },
+            verify: if self.is_only_proof(index) { MigrateVerify::ReadBack } else { spec.verify },
+            max_cost: if dry_run { None } else { spec.max_cost.map(|max| self.share(index, max)) },
             max_delete: spec.max_delete,
             allow_empty: spec.allow_empty,
             allow_stale: spec.allow_stale,
             keep_foreign: spec.keep_foreign,
             delete_foreign: spec.delete_foreign,
             copy: options_of_part(spec.copy),
-            through: route::through_for(&spec.through, storages.get(&self.targets[at].storage)).to_owned(),
+            through: route::through_for(&spec.through, storages.get(&self.targets[index].storage)).to_owned(),
             no_delete: spec.no_delete,
             bytes_per_second: spec.bytes_per_second.map(|rate| rate.div_ceil(self.targets.len() as u64)),
             delete_before: spec.delete_before,

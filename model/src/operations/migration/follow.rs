@@ -29,6 +29,7 @@ use crate::reason::Reason;
 /// pass.
 const WATCH_PATIENCE_SECONDS: u64 = 15;
 
+/// The whole seconds from `from` to `to`; 0 if `to` is earlier.
 fn seconds(from: Timestamp, to: Timestamp) -> u64 {
     to.duration_since(from).as_secs().max(0).unsigned_abs()
 }
@@ -37,10 +38,12 @@ fn after(time: Timestamp, seconds: u64) -> Option<Timestamp> {
     time.checked_add(Duration::from_secs(seconds)).ok()
 }
 
+/// A follower's pace: the interval that it asks for, and how long its passes take.
 fn pace(operation: &DataMigrate, pass_seconds: u64) -> Pace {
     Pace { interval_seconds: operation.spec.follow.and_then(|follow| follow.interval_seconds), pass_seconds }
 }
 
+/// For how long the follower has found no changes.
 fn quiet_seconds(follow: &FollowStatus, now: Timestamp) -> u64 {
     follow.quiet_time.map_or(0, |since| seconds(since, now))
 }
@@ -51,8 +54,9 @@ fn pause_beside_polls(pause: u64) -> u64 {
     6 * pause.max(MAX_PAUSE)
 }
 
-fn merge(known: &mut Vec<String>, more: &[String]) {
-    *known = prefixes::bounded(known.iter().chain(more).map(String::as_str));
+/// Adds path prefixes to a list, and shortens them if the list would become too large.
+fn merge(recorded: &mut Vec<String>, more: &[String]) {
+    *recorded = prefixes::bounded(recorded.iter().chain(more).map(String::as_str));
 }
 
 /// A key that changes with each rescan, cutover and spec edit, but not with the passes of other followers.
@@ -124,7 +128,7 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
         .map(|condition| condition.last_transition_time);
     let since = operation.metadata.creation_timestamp.map(|created| created.max(scanned.unwrap_or(created)));
     let is_new = since.is_some_and(|since| seconds(since, now) < WATCH_PATIENCE_SECONDS);
-    let seen = triggers(operation, &state.known);
+    let trigger_key = triggers(operation, &state.known);
     let listed = state.known.scan.listed_changes;
     let status = &mut state.status;
     let follow = status.follow.get_or_insert_default();
@@ -141,13 +145,13 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
         || follow.copied_changes.is_none()
         || status.plan.as_ref().is_some_and(|plan| !plan.through.is_empty());
     let has_changed = !follow.changed_prefixes.is_empty() && (!lists_all || follow.rested_time <= Some(now));
-    if has_changed || follow.seen != seen || follow.seen_changes != listed {
+    if has_changed || follow.seen != trigger_key || follow.seen_changes != listed {
         status.passes.next_time = None;
     }
-    if follow.seen != seen {
+    if follow.seen != trigger_key {
         follow.full_pass_time = None;
     }
-    follow.seen = seen;
+    follow.seen = trigger_key;
     follow.seen_changes = listed;
     if status.passes.next_time.is_some() {
         return false;
@@ -203,7 +207,7 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     let is_quiet = is_complete && has_found_nothing(state);
     let status = &mut state.status;
     let pass = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref());
-    // The source changes that the pass was told about. They count as copied only if the pass is complete.
+    // The source changes that the pass was given. They count as copied only if the pass is complete.
     let follows = if is_complete { pass.and_then(|pass| pass.follows.as_ref()) } else { None };
     let began = pass.map(|pass| pass.assigned).or(status.passes.round_time.take()).unwrap_or(now);
     let pace = pace(operation, seconds(began, now));
@@ -245,9 +249,9 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
         follow.full_pass_time = after(now, rest_quietly(follow, pace, &observed, now));
     } else {
         // Do not back off after an incomplete pass: a few bad files must not delay the others.
-        let earlier = if reason == Reason::Incomplete { 0 } else { follow.failures.saturating_sub(1) };
+        let earlier_failures = if reason == Reason::Incomplete { 0 } else { follow.failures.saturating_sub(1) };
         let [pause, longest] = [pace.pause(0), pace.pause(0).max(MAX_PAUSE)].map(Duration::from_secs);
-        follow.full_pass_time = now.checked_add(Backoff::new(pause, longest).delay_after(earlier)).ok();
+        follow.full_pass_time = now.checked_add(Backoff::new(pause, longest).delay_after(earlier_failures)).ok();
         follow.quiet_time = Some(now);
         follow.polls = None;
         follow.was_notified = false;
@@ -292,9 +296,9 @@ pub(super) fn conclude(state: &mut State<'_>) {
     let follow = state.status.follow.get_or_insert_default();
     let quiet = quiet_seconds(follow, now);
     let polls = follow.polls.as_ref().map(|polls| (pace(operation, polls.pass_seconds), polls.replace_passes));
-    let has_all = follow.failures == 0 && follow.changed_prefixes.is_empty() && follow.pass_prefixes.is_empty();
+    let has_copied_all = follow.failures == 0 && follow.changed_prefixes.is_empty() && follow.pass_prefixes.is_empty();
     let bound = match polls {
-        _ if !(has_all && observed.is_in_order) => None,
+        _ if !(has_copied_all && observed.is_in_order) => None,
         _ if observed.is_watched() => Some(0),
         Some((pace, true)) => Some(pace.lag(quiet)),
         _ => None,

@@ -30,8 +30,9 @@ pub(super) fn target_uri(operation: &DataMigrate, dataset: &Dataset, target: &St
         _ if !to.path.is_empty() => join(to.path.trim_matches('/')),
         [uri] => Uri::parse(uri).map_err(|error| error.to_string()),
         _ if is_new_copy => {
-            let own: String = operation.metadata.uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
-            join(&format!("{namespace}/{name}/{own}"))
+            let unique_name: String =
+                operation.metadata.uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
+            join(&format!("{namespace}/{name}/{unique_name}"))
         }
         [] if namespace == "default" => join(name),
         [] => join(&format!("{namespace}.{name}")),

@@ -16,6 +16,7 @@ use crate::protocol::desired::LocationPass;
 use crate::reason::Reason;
 use crate::routing::route;
 
+/// Whether the operation is a sync that a command on folders or URIs has created.
 pub(super) fn applies(operation: &DataMigrate) -> bool {
     operation.spec.mode == MigrateMode::Sync && is_registered(&operation.metadata)
 }
@@ -29,6 +30,8 @@ pub(super) fn mark_part(whole: &ObjectMeta, part: &mut ObjectMeta) {
     }
 }
 
+/// The extra settings for a pass of a sync between locations, or of a rule's sync of a registered dataset. `None` for
+/// any other operation.
 pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<LocationPass> {
     // A CopyRule's sync of a dataset that was registered for a location gets these settings too, so that unreadable
     // files fail its pass instead of being skipped.
@@ -47,6 +50,8 @@ pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<Locatio
     })
 }
 
+/// What a sync between locations may do with another source's copy at its target: continue it, or share its directory.
+/// `None` for any other operation.
 pub(super) fn rights(operation: &DataMigrate) -> Option<LocationRights> {
     let fetched = operation.metadata.annotations.get(CONTINUES).and_then(|time| time.parse().ok());
     let fetched_time = fetched.map(jiff::Timestamp::as_millisecond);

@@ -37,14 +37,15 @@ pub fn earlier<'a>(own: &DataMigrate, due: &[Peer<'a>]) -> Option<&'a str> {
     let is_between_passes = |operation: &DataMigrate| {
         operation.spec.follow.is_none() && operation.status.as_ref().is_some_and(|status| status.passes.ended > 0)
     };
-    let rank = |at: usize| {
-        let Peer { migration, is_running } = due[at];
-        (!is_running, !is_between_passes(migration), migration.spec.follow.is_some(), at)
+    // Running operations come first, then those between two passes, then one-time operations, and then the oldest.
+    let rank = |index: usize| {
+        let Peer { migration, is_running } = due[index];
+        (!is_running, !is_between_passes(migration), migration.spec.follow.is_some(), index)
     };
-    let goes_first = |&at: &usize| {
-        let Peer { migration: other, is_running } = due[at];
+    let goes_first = |&index: &usize| {
+        let Peer { migration: other, is_running } = due[index];
         let is_idle_follower = other.spec.follow.is_some() && !is_running;
-        !other.spec.common.dry_run && !is_idle_follower && rank(at) < rank(position) && conflict(own, other)
+        !other.spec.common.dry_run && !is_idle_follower && rank(index) < rank(position) && conflict(own, other)
     };
     let first = due[(0..due.len()).find(goes_first)?].migration;
     Some(&first.metadata.name)

@@ -163,8 +163,9 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
     let storage = if *work.task() == Task::Check { checked_storage(state) } else { state.storage() };
     if let Some(storage) = storage {
         let uri = work.target.uri.to_string();
-        let at = state.known.homes.iter().position(|copy| copy.is_in(storage) && copy.uri == uri);
-        let mut copy = at.map_or_else(|| state.new_copy_record(storage, work), |at| state.known.homes[at].clone());
+        let index = state.known.homes.iter().position(|copy| copy.is_in(storage) && copy.uri == uri);
+        let mut copy =
+            index.map_or_else(|| state.new_copy_record(storage, work), |index| state.known.homes[index].clone());
         let mut claim: Claim = claims::wanted(&dataset, &state.known, &copy, inputs.registry);
         // A location that is new to the dataset may hold a copy from a deleted namespace of the same name. Only an
         // administrator may take over such a copy.
@@ -191,8 +192,8 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
         } else {
             preconditions.claim.iter_mut().for_each(|(_, token)| token.always = is_proof);
             state.status.passes.took_over |= takes_over && writes;
-            if let Some(at) = at {
-                state.known.homes[at] = copy;
+            if let Some(index) = index {
+                state.known.homes[index] = copy;
             }
         }
     }
@@ -242,6 +243,7 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
             copy.claim.taken_over = false;
         }
     }
+    // Update the record of the source folders only if the pass has seen the same folders on the same machine.
     let found = report.result.as_ref().map_or(&[][..], |result| &result.folders);
     if let Some(dataset) = state.inputs.dataset
         && !found.is_empty()

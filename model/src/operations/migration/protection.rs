@@ -16,8 +16,8 @@ pub(super) const UPSTREAM_VERSION: &str = "fluvial.io/upstream-version";
 fn restores(state: &State<'_>, copy: &DatasetCopy) -> bool {
     let operation = state.inputs.operation;
     let is_by_hub = [FOR_RULE, UPSTREAM_VERSION].iter().any(|key| operation.metadata.annotations.contains_key(*key));
-    let was_taken = !copy.rule.is_empty() || copy.keeping.protected_time.is_some();
-    let is_maintained = was_taken && last_copy::serves_rule(&state.known, copy);
+    let was_protected = !copy.rule.is_empty() || copy.keeping.protected_time.is_some();
+    let is_maintained = was_protected && last_copy::serves_rule(&state.known, copy);
     operation.spec.mode == MigrateMode::Sync && !operation.spec.version.is_empty() && !is_by_hub && !is_maintained
 }
 
@@ -71,6 +71,8 @@ pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWor
     }
 }
 
+/// Makes a pass keep the versions with these roots, and records that the mirror may have set-aside files for them. Does
+/// nothing if the mirror has no place for such files.
 fn assign(state: &mut State<'_>, work: &mut MigrateWork, roots: Vec<String>) {
     if !roots.is_empty()
         && let Some(storage) = state.storage()
@@ -102,8 +104,8 @@ pub(super) fn note_unkept_version(state: &mut State<'_>, work: &MigrateWork) {
     let mirror = before.find(|copy| copy.uri == work.target.uri.to_string() && Some(&*copy.storage) == storage);
     let Some((mirror, dataset)) = mirror.zip(state.dataset()) else { return };
     let tagged = state.known.versions.iter().filter(|version| !version.tags.is_empty());
-    let mut had = tagged.filter(|version| mirror.root == version.root || mirror.kept.contains(&version.root));
-    let warning = had.find_map(|version| match keeping(&dataset, version) {
+    let mut in_mirror = tagged.filter(|version| mirror.root == version.root || mirror.kept.contains(&version.root));
+    let warning = in_mirror.find_map(|version| match keeping(&dataset, version) {
         Keeping::NotKept(why) => Some(format!("{} is not kept, because {why}", kept::label(version))),
         Keeping::Pending(why)
             if state.known.homes.iter().any(|copy| may_have_files_of(&state.known, copy, version)) =>

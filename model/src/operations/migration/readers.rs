@@ -24,19 +24,19 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassRes
     if let Some(found) = &result.warnings {
         state.status.warnings.clone_from(found);
     }
-    let mut own = buckets::lost_locks(spec, result);
+    let mut warnings = buckets::lost_locks(spec, result);
     if !options.relocate_tables {
-        own.extend(iceberg_warning(state, work, result));
-        own.extend(
+        warnings.extend(iceberg_warning(state, work, result));
+        warnings.extend(
             rules::table_problems(state)
                 .map(|problems| format!("these tables may still need the old place: {problems}")),
         );
     }
     if options.allow_left_out && result.changes.foreign_in_tables > 0 {
-        own.push(foreign_files(&result.changes, &result.foreign_in_tables));
+        warnings.push(foreign_files(&result.changes, &result.foreign_in_tables));
     }
-    own.retain(|warning| !state.status.warnings.contains(warning));
-    state.status.warnings.extend(own);
+    warnings.retain(|warning| !state.status.warnings.contains(warning));
+    state.status.warnings.extend(warnings);
 }
 
 /// A warning that names the Iceberg tables which still point at the old location. There is none if the bucket keeps its
@@ -53,6 +53,7 @@ fn iceberg_warning(state: &State<'_>, work: &MigrateWork, result: &PassResult) -
     })
 }
 
+/// A sentence about the files in the copy's tables that Fluvial did not write. `paths` are examples of them.
 fn foreign_files(changes: &Changes, paths: &[String]) -> String {
     let examples = if paths.is_empty() { String::new() } else { format!(" ({})", first_paths(paths)) };
     format!(
@@ -66,12 +67,9 @@ fn foreign_files(changes: &Changes, paths: &[String]) -> String {
 /// files.
 pub(super) fn refusal(state: &State<'_>, changes: &Changes, paths: &[String]) -> Option<(Reason, String)> {
     let spec = &state.inputs.operation.spec;
-    (spec.mode == MigrateMode::Cutover && !state.action.cutover().allow_left_out && changes.foreign_in_tables > 0).then(
-        || {
-            (
-                Reason::ForeignFiles,
-                format!("{}; {DELETE_FOREIGN}, and --allow-left-out keeps them", foreign_files(changes, paths)),
-            )
-        },
-    )
+    if spec.mode != MigrateMode::Cutover || state.action.cutover().allow_left_out || changes.foreign_in_tables == 0 {
+        return None;
+    }
+    let message = format!("{}; {DELETE_FOREIGN}, and --allow-left-out keeps them", foreign_files(changes, paths));
+    Some((Reason::ForeignFiles, message))
 }

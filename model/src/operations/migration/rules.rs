@@ -68,10 +68,10 @@ pub(super) fn record(
     changes: Option<Changes>,
     now: Timestamp,
 ) {
-    let at = follow.removals.iter().position(|removals| removals.storage == storage);
-    let mut recent = at.map_or_else(
+    let index = follow.removals.iter().position(|removals| removals.storage == storage);
+    let mut recent = index.map_or_else(
         || RecentRemovals { storage: storage.to_owned(), ..RecentRemovals::default() },
-        |at| follow.removals.remove(at),
+        |index| follow.removals.remove(index),
     );
     match (reason, changes) {
         (Reason::TooManyDeletions | Reason::SourceEmpty, _) if !recent.stopped => {
@@ -84,6 +84,7 @@ pub(super) fn record(
             let added = changes.added;
             let removed = changes.lost();
             recent.hours.retain(|hour| is_recent(hour, now));
+            // Added files offset the recorded removals, starting with the oldest.
             let mut grown = added.saturating_sub(removed);
             for hour in &mut recent.hours {
                 (hour.files, grown) = (hour.files.saturating_sub(grown), grown.saturating_sub(hour.files));
@@ -98,7 +99,7 @@ pub(super) fn record(
         _ => {}
     }
     if !recent.hours.is_empty() {
-        follow.removals.insert(at.unwrap_or(follow.removals.len()), recent);
+        follow.removals.insert(index.unwrap_or(follow.removals.len()), recent);
     }
 }
 
@@ -107,14 +108,15 @@ pub(super) fn refusal(rules: &MirrorRules, plan: &Changes) -> Option<(Reason, St
     rules.refusal(plan).map(|refusal| explain(refusal, rules, plan))
 }
 
+/// The reason and message for a planned pass that breaks a rule, with the option that would allow it.
 pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> (Reason, String) {
     let limit = rules.max_delete.map_or_else(|| "half".to_owned(), |max| format!("the {max} allowed"));
     let together = rules.with_recent(plan);
     let needed = plan.all_removed().max(together.removed);
     let too_many = |Changes { removed, previous_files, .. }: &Changes, when: &str| {
         let files = number(*removed);
-        let of = count(*previous_files, "file", "files");
-        let what = format!("{files} of the copy's {of} have left the source{when}, which is more than {limit}");
+        let total = count(*previous_files, "file", "files");
+        let what = format!("{files} of the copy's {total} have left the source{when}, which is more than {limit}");
         let earlier = if needed > *removed { ", which counts the removals of the last hours too" } else { "" };
         (Reason::TooManyDeletions, format!("{what}; to remove them, use --max-delete {needed}{earlier}"))
     };

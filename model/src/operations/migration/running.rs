@@ -38,7 +38,7 @@ pub(super) fn refreshed(inputs: &Inputs<'_>, executor: &str, work: &MigrateWork)
 pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Result<MigrateReport, Next> {
     let inputs = state.inputs;
     let stop = state.is_stopping();
-    let keep = |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, ..work.clone() }));
+    let keep_assigned = |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, ..work.clone() }));
     // Dry runs and checks leave no partial copy to remove, so they end without waiting for the agent.
     if stop && (work.is_dry_run() || *work.task() == Task::Check) {
         return Err(state.cancel(if work.writes_tables() { STOPPED_RELOCATION } else { "stopped" }));
@@ -77,7 +77,7 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     let Some(report) = report else {
         state.status.operation.message = format!("waiting for the agent of {cluster}");
         outage::note_problem(state, cluster, work, None);
-        return Err(keep(stop || (work.cancel && work.updates_mirror())));
+        return Err(keep_assigned(stop || (work.cancel && work.updates_mirror())));
     };
     if report.progress != Progress::default() && !work.is_dry_run() {
         state.status.operation.progress = report.progress.clone();
@@ -103,16 +103,16 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         }
         MigratePhase::Discarded => discarded(state, work, report),
         // Keep the failure reason until the copy is removed.
-        _ if work.cancel && !stop => keep(true),
+        _ if work.cancel && !stop => keep_assigned(true),
         phase => {
             state.status.operation.reason = phase_reason(phase, stop);
             let not_served = inputs.served.and_then(|served| served.problem.as_ref());
             let problem = if stop { problem } else { not_served.or(problem) };
             state.status.operation.message =
-                problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
+                problem.map_or_else(String::new, |problem| format!("{}: {}", problem.reason, problem.message));
             outage::note_problem(state, cluster, work, problem);
             let is_futile = outage::is_obsolete(state, work) || outage::gives_up_sources(state, work);
-            keep(stop || is_futile || space::should_restart(state, work, report))
+            keep_assigned(stop || is_futile || space::should_restart(state, work, report))
         }
     })
 }
@@ -127,6 +127,8 @@ fn removed_cluster(inputs: &Inputs<'_>, cluster: &str, work: &MigrateWork, stop:
     Some(format!("cluster {}, through whose agent the sources were read, was removed", gone.cluster))
 }
 
+/// Ends the operation after its agent has stopped a cancelled pass. A mirror stays, whereas an incomplete new copy is
+/// retired.
 fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     if matches!(work.task(), Task::Mirror { .. }) {
         interrupt_mirror(state, work, report.kept);
@@ -138,6 +140,7 @@ fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) 
     if state.is_stopping() {
         return state.cancel("stopped, and its partial output was removed");
     }
+    // The hub itself had the output removed, and recorded why in the status at that time.
     let reason = state.status.operation.reason.clone();
     let message = state.status.operation.message.clone();
     state.fail(reason, &message)

@@ -63,7 +63,7 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     });
     let route = match routed {
         Ok(route) => route,
-        Err(none) => return wait_or_fail(state, request, none),
+        Err(no_route) => return wait_or_fail(state, request, no_route),
     };
     let rate = prices.rate(&route, request.target);
     if let Err(next) = check_can_start(state, &prices, request, &route, rate) {
@@ -108,9 +108,9 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
 }
 
 /// Handles a pass that has no route. The operation waits if a route may appear later, and fails otherwise.
-fn wait_or_fail(state: &mut State<'_>, request: &Request<'_>, none: NoRoute) -> Next {
+fn wait_or_fail(state: &mut State<'_>, request: &Request<'_>, no_route: NoRoute) -> Next {
     let inputs = state.inputs;
-    match none {
+    match no_route {
         NoRoute { reasons, may_change: true, .. } => {
             hold_up::wait_for_agent(&mut state.status.operation, &reasons, inputs.now);
             Next::Idle
@@ -298,9 +298,11 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
     Next::Continue
 }
 
+/// A message if the dataset does not fit into the target Storage's capacity. The space of the copy that the pass
+/// updates counts as free.
 fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
-    let own = state.known.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string());
-    let used = target.allocated_bytes().saturating_sub(own.map_or(0, |copy| copy.bytes));
+    let existing_copy = state.known.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string());
+    let used = target.allocated_bytes().saturating_sub(existing_copy.map_or(0, |copy| copy.bytes));
     let available = target.spec.capacity_bytes?.saturating_sub(used);
     let estimate = state.status.changes.filter(|_| state.status.passes.estimated && state.size_is_unknown());
     let needed = state.total_bytes().max(estimate.map_or(0, |changes| changes.bytes));
@@ -312,8 +314,8 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
 /// For a CopyRule's pass: how many bytes it may set aside before its Storage exceeds its capacity.
 fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<u64> {
     state.action.sync().max_replace?;
-    let own = state.known.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string())?;
-    let others = target.allocated_bytes().saturating_sub(own.bytes);
+    let existing_copy = state.known.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string())?;
+    let others = target.allocated_bytes().saturating_sub(existing_copy.bytes);
     Some(target.spec.capacity_bytes?.saturating_sub(others).saturating_sub(state.total_bytes()))
 }
 
@@ -336,6 +338,8 @@ fn relocation_step(state: &State<'_>) -> Option<Relocation> {
     is_first_pass.then_some(Relocation::Warn)
 }
 
+/// Builds the assignment for the next pass on a route. Callers adjust it for dry runs and special passes, and its
+/// preconditions are attached later.
 pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> MigrateWork {
     let operation = state.inputs.operation;
     let metadata = &request.dataset.metadata;
@@ -381,7 +385,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         names_changes: matches!(request.task, Task::Mirror { .. })
             && (operation.metadata.annotations.contains_key(NAMES_CHANGES) || state.status.passes.deadline.is_some()),
         // An operation that was created in a Kubernetes cluster waits for permission to write the claim, because the
-        // manifest that gives it may be applied later. One created on the hub fails instead, so that its user is told.
+        // manifest that gives it may be applied later. One created on the hub fails instead, so that its user notices.
         awaits_consent: request.uri.is_claim() && operation.metadata.labels.contains_key(CLUSTER_LABEL),
         relocation,
         bytes_per_second: operation.spec.bytes_per_second,
@@ -452,6 +456,7 @@ fn measure(
     traffic
 }
 
+/// Whether a store has checksums of whole objects, with which a server-side copy can be verified.
 fn proves_copies(uri: &Uri) -> bool {
     uri.backend().and_then(|backend| backend.store).is_some_and(|store| store.proves_copies)
 }
@@ -504,8 +509,9 @@ pub(super) fn expected_traffic(
     prices.through_agent(route, payload, payload)
 }
 
+/// The plan of a pass with its route and its two ends, but without sizes or prices yet.
 pub(super) fn plan(request: &Request<'_>, route: &Route) -> MigratePlan {
-    let from: Vec<_> = route.source.endpoints.iter().map(|e| e.uri.to_string()).collect();
+    let from: Vec<_> = route.source.endpoints.iter().map(|endpoint| endpoint.uri.to_string()).collect();
     MigratePlan {
         route: route.name.to_owned(),
         executor: route.executor.clone(),

@@ -28,13 +28,13 @@ pub(super) fn begin<'a>(state: &'a mut State<'_>, cluster: &str, work: &MigrateW
     let status = state.inputs.clusters.get(cluster).and_then(|known| known.status.as_ref());
     let process = status.map(|status| status.process.clone()).unwrap_or_default();
     let claims = &mut state.known.synced_claims;
-    let at = claims.iter().position(|claim| is_at(claim, cluster, &work.target.uri)).unwrap_or_else(|| {
+    let index = claims.iter().position(|claim| is_at(claim, cluster, &work.target.uri)).unwrap_or_else(|| {
         let uri = work.target.uri.to_string();
         claims.insert(0, SyncedClaim { cluster: cluster.to_owned(), uri, ..SyncedClaim::default() });
         claims.truncate(MAX_CLAIMS);
         0
     });
-    let claim = &mut claims[at];
+    let claim = &mut claims[index];
     claim.may_have_leftovers |= claim.writer.as_ref().is_some_and(|writer| *writer != process);
     claim.writer = Some(process);
     claim

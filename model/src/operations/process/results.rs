@@ -48,8 +48,8 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
     {
         let VersionId { dataset: name, uid, version: start, .. } = &volume.start;
         let Some(dataset) = datasets.get_mut(name).filter(|dataset| dataset.metadata.uid == *uid) else { continue };
-        let known = dataset.status.get_or_insert_default();
-        let change = version_change(&volume.start, known.version);
+        let dataset_status = dataset.status.get_or_insert_default();
+        let change = version_change(&volume.start, dataset_status.version);
         if volume.mode == VolumeMode::Following {
             results.failure = results.failure.or(change.map(|message| (Reason::DatasetChanged, message)));
             continue;
@@ -57,23 +57,23 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
         // Only Fluvial's own mounts on hosts report whether this job wrote. In all other cases, assume that it did.
         let has_written = inputs.write_tokens.get(name) != volume.write_token.as_ref()
             || !is_on_host
-            || known.engine_in(&status.operation.executor).is_some();
+            || dataset_status.engine_in(&status.operation.executor).is_some();
         // A dataset that was restored and never scanned is scanned only if the job wrote to it.
-        if volume.awaited_scan.is_none() && (has_written || known.scanned_root.is_some()) {
-            volume.awaited_scan = Some(rescan::request_soon(known));
+        if volume.awaited_scan.is_none() && (has_written || dataset_status.scanned_root.is_some()) {
+            volume.awaited_scan = Some(rescan::request_soon(dataset_status));
         }
-        let is_listed = volume.awaited_scan.is_some_and(|scan| known.scan.listed_changes >= scan);
-        match rescan::problem(known, inputs.clusters) {
+        let is_listed = volume.awaited_scan.is_some_and(|scan| dataset_status.scan.listed_changes >= scan);
+        match rescan::problem(dataset_status, inputs.clusters) {
             _ if is_listed && change.is_none() => {}
             // The job wrote and the scan found a new version, so that version is the job's output.
             _ if is_listed && has_written => {
-                let current = known.current_version().cloned();
+                let current = dataset_status.current_version().cloned();
                 outputs.extend(current.map(|version| dataset.version_id(&version)));
             }
             _ if !has_written && waited > WRITE_REPORT_TIMEOUT => {
                 // Fail the job only if its main dataset changed before it exited. A change that only the final scan
                 // found may be older than the job, and another volume may be an output that the job did not use.
-                let replaced = known
+                let replaced = dataset_status
                     .versions
                     .iter()
                     .find(|version| version.number == *start)
@@ -134,16 +134,14 @@ fn record(process: &DataProcess, status: &DataProcessStatus, failed: bool, datas
         return;
     };
     for output in &status.outputs {
-        let Some(known) = datasets.get_mut(&output.dataset).and_then(|dataset| dataset.status.as_mut()) else {
+        let Some(dataset_status) = datasets.get_mut(&output.dataset).and_then(|dataset| dataset.status.as_mut()) else {
             continue;
         };
         let is_written = |volume: &&JobVolume| volume.mode == VolumeMode::Writable && volume.start.uid == output.uid;
         let start_version = status.volumes.iter().find(is_written).map(|volume| volume.start.version);
-        lineage::add_producer(known, output.version, &Producer { start_version, failed, ..producer.clone() });
-        known
-            .versions
-            .iter_mut()
-            .filter(|version| version.number == output.version)
-            .for_each(|version| version.cause = Cause::Job);
+        lineage::add_producer(dataset_status, output.version, &Producer { start_version, failed, ..producer.clone() });
+        for version in dataset_status.versions.iter_mut().filter(|version| version.number == output.version) {
+            version.cause = Cause::Job;
+        }
     }
 }

@@ -23,16 +23,16 @@ pub(super) enum Unresolved {
 
 /// Resolves the job's datasets for a cluster, in the order of the job's mounts.
 pub(super) fn resolve(inputs: &Inputs<'_>, cluster: &str) -> Result<Vec<JobVolume>, Unresolved> {
-    let known =
+    let cluster_object =
         inputs.clusters.get(cluster).ok_or_else(|| Unresolved::Waits(format!("waiting for cluster {cluster}")))?;
     // A pod may also have claims that are not datasets.
     let is_dataset = |claim: &ClaimedDataset| {
-        runs_jobs_on_hosts(known) || claim.version.is_some() || inputs.is_cached(&claim.dataset, cluster)
+        runs_jobs_on_hosts(cluster_object) || claim.version.is_some() || inputs.is_cached(&claim.dataset, cluster)
     };
     [inputs.operation.main_claim()]
         .into_iter()
         .chain(inputs.operation.claims().into_iter().filter(is_dataset))
-        .map(|claim| volume(inputs, known, &claim))
+        .map(|claim| volume(inputs, cluster_object, &claim))
         .collect()
 }
 
@@ -54,6 +54,8 @@ pub(super) fn first_unplaced(inputs: &Inputs<'_>, cluster: &str) -> Option<Strin
     claims.map(|claim| claim.dataset).find(|dataset| !inputs.is_cached(dataset, cluster))
 }
 
+/// Resolves one of a job's datasets to the version that the job starts with, and decides whether its volume is
+/// writable, pinned to that version, or follows the dataset.
 fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Result<JobVolume, Unresolved> {
     let name = &claim.dataset;
     let dataset = inputs
@@ -122,6 +124,7 @@ pub(super) fn read_only_results(inputs: &Inputs<'_>, cluster: &str) -> Option<St
     first_read_only(inputs, cluster, inputs.operation.claims().into_iter())
 }
 
+/// A message about the first of these datasets that is to be written, but whose Secret stays in another cluster.
 fn first_read_only(inputs: &Inputs<'_>, cluster: &str, claims: impl Iterator<Item = ClaimedDataset>) -> Option<String> {
     claims.filter(|claim| !claim.read_only && claim.version.is_none()).find_map(|claim| {
         let dataset = inputs.datasets.get(&claim.dataset);
@@ -131,6 +134,8 @@ fn first_read_only(inputs: &Inputs<'_>, cluster: &str, claims: impl Iterator<Ite
     })
 }
 
+/// Whether a job can write to a dataset in this cluster. Pods that use the native cache can only write to ReadWriteMany
+/// datasets without local sources, and need their Secrets.
 fn is_writable(dataset: &Dataset, cluster: &Cluster, is_native: bool) -> bool {
     match access(&dataset.spec.access_modes) {
         WriteAccess::None => false,

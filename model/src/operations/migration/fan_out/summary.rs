@@ -11,6 +11,7 @@ pub(super) fn counted_plan(target: &TargetStatus) -> Option<&MigratePlan> {
     if has_failed(target) && target.progress.bytes_done == 0 { None } else { target.plan.as_ref() }
 }
 
+/// Adds up the plans of all targets into one. Its cost is unknown if that of any counted target is.
 pub(super) fn plan(state: &State<'_>, targets: &[TargetStatus]) -> MigratePlan {
     let plans = || targets.iter().filter_map(counted_plan);
     let joined = |field: fn(&MigratePlan) -> &String| distinct(plans().map(field)).join(",");
@@ -38,6 +39,7 @@ fn distinct<'a>(texts: impl Iterator<Item = &'a String>) -> Vec<String> {
     std::collections::BTreeSet::from_iter(texts).into_iter().cloned().collect()
 }
 
+/// Adds up the progress of all targets. Only unfinished ones count towards the rate.
 pub(super) fn progress(targets: &[TargetStatus]) -> Progress {
     let mut sum = Progress::default();
     for TargetStatus { progress, phase, .. } in targets {
@@ -52,6 +54,7 @@ pub(super) fn progress(targets: &[TargetStatus]) -> Progress {
     sum
 }
 
+/// One line with the state of each target, separated by ` | `.
 pub(super) fn message<'a>(targets: impl IntoIterator<Item = &'a TargetStatus>) -> String {
     let line = |target: &TargetStatus| {
         let TargetStatus { storage, phase, reason, message, .. } = target;

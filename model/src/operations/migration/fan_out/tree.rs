@@ -31,7 +31,8 @@ pub(super) fn existing<'s>(state: &'s State<'_>, storage: &str) -> Option<&'s Da
     })
 }
 
-/// Sets `after` for the targets that have not started. Every step does this again, so a failed target is bypassed.
+/// Chooses for each unstarted target the cheapest copy to read, and stores it in `after`. Every step does this again,
+/// so a failed target is bypassed.
 pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset, targets: &mut [TargetStatus]) {
     let storages = state.inputs.storages;
     // Prefer the dataset's own sources: copies that seem current may turn out to be outdated once the sources are
@@ -41,14 +42,14 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
         None if state.known.is_scanned() => route::own_sources(dataset, storages),
         None => route::sources(dataset, storages),
     };
-    let mut open = Vec::<(&mut TargetStatus, &Storage, Option<Rate>)>::new();
+    let mut unplaced = Vec::<(&mut TargetStatus, &Storage, Option<Rate>)>::new();
     let mut placed = Vec::new();
     for target in targets.iter_mut().filter(|target| !has_failed(target)) {
         match storages.get(&target.storage) {
             Some(storage) if is_unstarted(target) => {
                 let direct = cheapest::route(state, prices, &sources, storage).ok();
                 target.after = None;
-                open.push((target, storage, direct.map(|route| prices.rate(&route, storage))));
+                unplaced.push((target, storage, direct.map(|route| prices.rate(&route, storage))));
             }
             storage => placed.extend(storage.map(|storage| (target.phase.is_final(), storage))),
         }
@@ -57,7 +58,7 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
     placed.sort_by_key(|(is_complete, _)| !is_complete);
     loop {
         for (_, from) in placed.drain(..) {
-            for (target, storage, rate) in &mut open {
+            for (target, storage, rate) in &mut unplaced {
                 if let Some((_, onward)) = cheapest::onward(state, prices, from, storage)
                     && rate.is_none_or(|rate| prices.saves(rate, onward))
                 {
@@ -68,8 +69,8 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
         }
         // Targets with a recent copy go first, because they need the fewest bytes. At equal prices a bucket goes first,
         // because only a bucket passes on the attributes of objects.
-        let rank = |at: usize| {
-            let (target, storage, rate) = &open[at];
+        let rank = |index: usize| {
+            let (target, storage, rate) = &unplaced[index];
             let version = existing(state, &target.storage).and_then(|copy| state.known.version_of(&copy.root));
             // Break ties by age: the oldest copy was read from the sources, so its agent knows which source files it
             // already has.
@@ -77,10 +78,11 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
             let is_bucket = sites::endpoint_of(storage).is_some_and(|endpoint| endpoint.uri.is_object_store());
             (rate.is_none(), std::cmp::Reverse(version.map(|version| version.number)), *rate, !is_bucket, age)
         };
-        let Some(next) = (0..open.len()).reduce(|best, at| if rank(at) < rank(best) { at } else { best }) else {
+        let Some(next) = (0..unplaced.len()).reduce(|best, index| if rank(index) < rank(best) { index } else { best })
+        else {
             return;
         };
-        let (_, storage, rate) = open.remove(next);
+        let (_, storage, rate) = unplaced.remove(next);
         if rate.is_some() {
             placed.push((false, storage));
         }
@@ -114,15 +116,24 @@ pub(super) fn plan_onward(
         root(first) == root(&target.storage) && (root(first).is_some() || changes.compared + changes.unchanged == 0)
     };
     let changes = estimate.changes.filter(is_alike);
-    let theirs = changes.and(estimate.passes.traffic.clone()).unwrap_or_default();
+    let upstream_traffic = changes.and(estimate.passes.traffic.clone()).unwrap_or_default();
     (plan.bytes, plan.files) = changes
         .map_or((state.total_bytes(), state.total_files()), |changes| (changes.bytes, changes.added + changes.changed));
     if changes.is_none() && root(&target.storage).is_some() {
         plan.reasons.push(start::UPPER_BOUND.to_owned());
     }
-    let payload =
-        if theirs.written.bytes == plan.bytes { theirs.written } else { Payload::of_totals(plan.bytes, plan.files) };
+    let payload = if upstream_traffic.written.bytes == plan.bytes {
+        upstream_traffic.written
+    } else {
+        Payload::of_totals(plan.bytes, plan.files)
+    };
     let traffic = start::expected_traffic(prices, &request, &route, payload, spec.mode.makes_new_copy(), &mut plan);
-    prices.fill(&mut plan, &route, storage, &Traffic { reused: theirs.reused, ..traffic }, state.total_files());
+    prices.fill(
+        &mut plan,
+        &route,
+        storage,
+        &Traffic { reused: upstream_traffic.reused, ..traffic },
+        state.total_files(),
+    );
     Some((plan, changes))
 }

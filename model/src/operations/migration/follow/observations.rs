@@ -25,11 +25,14 @@ pub(super) struct Observations<'a> {
 }
 
 impl<'a> Observations<'a> {
+    /// Collects the reports of the follower's folder watch and polls, and checks whether its agents and mirrors are
+    /// healthy.
     pub(super) fn of(state: &State<'a>) -> Self {
         let inputs = state.inputs;
-        let known = &state.known;
+        let dataset_status = &state.known;
         let Some(dataset) = inputs.dataset else { return Self::default() };
-        let watchers = Watchers { dataset, known, storages: inputs.storages, clusters: inputs.clusters };
+        let watchers =
+            Watchers { dataset, known: dataset_status, storages: inputs.storages, clusters: inputs.clusters };
         let report = |cluster: &str, work: &WatchWork| {
             inputs
                 .watches
@@ -38,16 +41,17 @@ impl<'a> Observations<'a> {
                 .map(|watch| watch.report)
         };
         let polls = watchers.polls(inputs.operation, &state.status);
-        let hashes: Option<String> =
-            polls.and_then(|polls| polls.iter().map(|(at, work)| report(at, work)?.fingerprint.as_deref()).collect());
+        let hashes: Option<String> = polls.and_then(|polls| {
+            polls.iter().map(|(cluster, work)| report(cluster, work)?.fingerprint.as_deref()).collect()
+        });
         let mirrors = watchers.mirrors(inputs.operation, &state.status);
-        let agents = mirrors.iter().flatten().map(|mirror| mirror.executor).chain(&known.source_cluster);
-        let away = agents
+        let agents = mirrors.iter().flatten().map(|mirror| mirror.executor).chain(&dataset_status.source_cluster);
+        let not_ready = agents
             .map(|name| inputs.clusters.get(name).and_then(|cluster| cluster.status.as_ref()))
             .filter(|status| status.is_none_or(|status| status.state != ClusterState::Ready));
-        let silent_since = away.map(|status| status.and_then(|status| status.last_seen).unwrap_or_default()).min();
+        let silent_since = not_ready.map(|status| status.and_then(|status| status.last_seen).unwrap_or_default()).min();
         let is_current = |mirror: &Mirror<'_>| {
-            known.is_current(mirror.copy) && Hold::of(mirror.copy).is_none() && !mirror.storage.spec.draining
+            dataset_status.is_current(mirror.copy) && Hold::of(mirror.copy).is_none() && !mirror.storage.spec.draining
         };
         let folders = watchers.folders();
         Self {
@@ -57,7 +61,7 @@ impl<'a> Observations<'a> {
             fingerprint: hashes.map(|hashes| short_hash(&hashes, 32)),
             silent_since,
             is_in_order: silent_since.is_none()
-                && known.rollback.is_none()
+                && dataset_status.rollback.is_none()
                 && state.status.operation.problem.is_none()
                 && mirrors.is_some_and(|mirrors| mirrors.iter().all(is_current)),
         }

@@ -31,7 +31,8 @@ fn roots(state: &State<'_>, cutover: &Cutover) -> Option<[String; 2]> {
     Some([before.clone(), with_digests.map_or(&current.root, |known| &known.root).clone()])
 }
 
-/// Returns `Ok` once the changes have been counted, and the undo may go ahead.
+/// Scans the new source and assigns the pass that counts its changes since the cutover. Returns `Ok` once they have
+/// been counted and the undo may go ahead.
 pub(crate) fn count(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover) -> Result<(), Next> {
     let inputs = state.inputs;
     let has_consent = state.action.cutover().abandon_changes;

@@ -27,7 +27,7 @@ pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
     let named_copy = named_copy(state, dataset);
     let is_chosen = |dataset_copy: &&DatasetCopy| {
-        let is_in = state.storage().is_none_or(|storage| dataset_copy.is_in(storage));
+        let is_in_storage = state.storage().is_none_or(|storage| dataset_copy.is_in(storage));
         let is_named = match &named_copy {
             Some(uri) => dataset_copy.uri == *uri,
             None => path.is_empty() || dataset_copy.uri.ends_with(&format!("/{path}")),
@@ -37,7 +37,7 @@ pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
         let has_moved_on = dataset_copy.mirror
             && dataset.has_source_in(dataset_copy)
             && state.known.root.as_ref() != Some(&dataset_copy.root);
-        is_in
+        is_in_storage
             && is_named
             && dataset_copy.state != CopyState::Removing
             && !has_moved_on
@@ -48,12 +48,9 @@ pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     if preconditions::takes_over(state) {
         for dataset_copy in homes.iter_mut().filter(|dataset_copy| Hold::of(dataset_copy).is_some()) {
             claims::take_over(dataset_copy, state.inputs.now);
-            state
-                .known
-                .homes
-                .iter_mut()
-                .filter(|known| known.id() == dataset_copy.id())
-                .for_each(|known| known.clone_from(dataset_copy));
+            for stored in state.known.homes.iter_mut().filter(|stored| stored.id() == dataset_copy.id()) {
+                stored.clone_from(dataset_copy);
+            }
         }
         state.status.passes.took_over = true;
     }
@@ -61,7 +58,7 @@ pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
         let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
         return state.fail(Reason::NoCopy, &format!("the dataset has no copy in {place}"));
     }
-    // `check` returns at once for a copy that is done, so each reconcile gets as far as the first unfinished copy.
+    // `check` returns immediately for a copy that is done, so each reconcile gets as far as the first unfinished copy.
     for dataset_copy in &homes {
         if let Err(next) = check(state, dataset, dataset_copy, MigrateVerify::ReadBack, repair) {
             return next;
@@ -89,10 +86,10 @@ pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
         .flat_map(|dataset_copy| [describe_lack(dataset_copy), describe_unchecked(dataset_copy)])
         .flatten()
         .collect();
-    let has = |result| copies.iter().any(|copy| copy.result == result);
+    let has_result = |result| copies.iter().any(|copy| copy.result == result);
     // The worst finding decides the result: damage, then lost files of kept versions, then copies that were not
     // checked.
-    if has(CheckResult::Damaged) {
+    if has_result(CheckResult::Damaged) {
         let is_damaged = copies.iter().any(|copy| copy.result == CheckResult::Damaged && !is_changed_source(copy));
         if is_damaged && !repair {
             message += "; run again with --repair";
@@ -100,7 +97,7 @@ pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
         state.fail(if is_damaged || !losses.is_empty() { Reason::Damaged } else { Reason::SourceChanged }, &message)
     } else if !losses.is_empty() {
         state.fail(Reason::Damaged, &message)
-    } else if has(CheckResult::NotChecked) {
+    } else if has_result(CheckResult::NotChecked) {
         state.fail(Reason::NotChecked, &message)
     } else {
         state.finish(OperationPhase::Complete, Reason::Verified, &message)
@@ -160,6 +157,7 @@ fn describe_source(copy: &CheckedCopy, dataset: &Dataset) -> String {
     )
 }
 
+/// The result of checking one copy as a sentence, with the number of repaired files and any problems.
 pub(crate) fn describe(state: &State<'_>, copy: &CheckedCopy) -> String {
     // Leave out the name of a Storage that the hub has registered for a folder or URI, because the user has never seen
     // that name.
@@ -190,7 +188,7 @@ pub(crate) fn check(
     let private = private_stores::found(state);
     let inputs = state.inputs;
     let copies = &mut state.status.copies;
-    let at = copies
+    let index = copies
         .iter()
         .position(|copy| copy.uri == dataset_copy.uri && copy.storage == dataset_copy.storage)
         .unwrap_or_else(|| {
@@ -201,8 +199,8 @@ pub(crate) fn check(
             });
             copies.len() - 1
         });
-    let is_last = at + 1 == copies.len();
-    let copy = &mut copies[at];
+    let is_last = index + 1 == copies.len();
+    let copy = &mut copies[index];
     let Some((target, uri)) = inputs.storages.get(&dataset_copy.storage).zip(Uri::parse(&dataset_copy.uri).ok()) else {
         return Ok(copy.clone());
     };

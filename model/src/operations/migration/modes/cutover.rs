@@ -36,6 +36,8 @@ const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(QUIET_SECONDS.cas
 /// How long a small source may keep changing after the first pass. A large one gets the time of three listings.
 const DEFAULT_DEADLINE_SECONDS: u32 = 30;
 
+/// Begins the next pass of a cutover, after checking that no engine, damage alarm or running mount stands in the way.
+/// Before a pass that may prove equality, it pauses Fluvial's writers.
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
         let message = format!("{} holds the dataset's files: sync, then create a dataset on the copy", engine.name);
@@ -51,6 +53,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
             &format!("a cutover would copy a change that the dataset's rule holds back: {alarm}"),
         );
     }
+    // The dataset was already cut over to this copy, so only its tables remain to be relocated.
     if let Some((cutover, storage)) = dataset.cutover().zip(state.storage())
         && state.action.cutover().relocate_tables
         && !operation.spec.common.dry_run
@@ -101,12 +104,15 @@ pub(crate) fn check_mounts(state: &mut State<'_>, dataset: &Dataset, status: &Da
     Ok(())
 }
 
+/// How long the source may keep changing after the first pass: as long as the user allows, or else the time of three
+/// comparisons, but at least the default.
 fn deadline_seconds(state: &State<'_>) -> u32 {
     let three_passes =
         u32::try_from(state.status.passes.comparing_seconds.unwrap_or(0)).unwrap_or(u32::MAX).saturating_mul(3);
     state.action.cutover().deadline_seconds.unwrap_or(DEFAULT_DEADLINE_SECONDS.max(three_passes))
 }
 
+/// Sets the deadline of the cutover, unless it has one already.
 fn start_deadline(state: &mut State<'_>) {
     let deadline = state.inputs.now.checked_add(SignedDuration::from_secs(deadline_seconds(state).into()));
     state.status.passes.deadline = state.status.passes.deadline.or(deadline.ok());
@@ -116,6 +122,7 @@ fn is_late(state: &State<'_>) -> bool {
     state.status.passes.deadline.is_some_and(|deadline| state.inputs.now >= deadline)
 }
 
+/// The dataset's request that its writers pause, if this operation made it.
 fn own_hold<'a>(state: &'a State<'_>) -> Option<&'a WriteHold> {
     state.known.write_hold.as_deref().filter(|hold| hold.operation == state.inputs.operation.metadata.uid)
 }
@@ -139,6 +146,7 @@ fn hold_writers(state: &mut State<'_>, dataset: &Dataset) -> Result<(), Next> {
     Err(state.wait(format!("waiting for {}", if writers.is_empty() { "the writers to stand still" } else { &writers })))
 }
 
+/// Fails a cutover whose deadline has passed, naming the writers that have not paused, if there are any.
 fn give_up(state: &mut State<'_>) -> Next {
     let (reason, why) = match own_hold(state).filter(|hold| !hold.waiting_for.is_empty()) {
         Some(hold) => (Reason::WritersActive, format!("it still waited for {}", hold.waiting_for.join("; "))),
@@ -177,7 +185,7 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         && result.changes.is_empty()
         && state.status.passes.deadline.is_some();
     let is_equal = was_equal && state.known.root == state.status.root && result.files.count(FileReason::Vanished) == 0;
-    let done = result.changes.counts();
+    let pass_counts = result.changes.counts();
     if !state.action.cutover().allow_left_out
         && let Some(why) = left_out(state, work, &result)
     {
@@ -198,8 +206,8 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         Some(deadline) if now >= deadline => {
             let end = if result.changes.replaced_foreign > 0 { "the copy" } else { "the source" };
             let message = format!(
-                "{end} still changes after {seconds} s (last pass: {done}), so the dataset reads from the source as before; \
-                 stop its writers and try again"
+                "{end} still changes after {seconds} s (last pass: {pass_counts}), so the dataset reads from the \
+                 source as before; stop its writers and try again"
             );
             return state.fail(Reason::SourceChanging, &message);
         }
@@ -207,7 +215,7 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         None => start_deadline(state),
     }
     state.status.passes.next_time = now.checked_add(QUIET_PERIOD).ok();
-    state.wait(format!("waiting to see that the source stands still (last pass: {done})"))
+    state.wait(format!("waiting to see that the source stands still (last pass: {pass_counts})"))
 }
 
 /// Describes the source's entries that are not copied. They would be lost when the old source is deleted.
@@ -241,16 +249,16 @@ struct ForeignPaths {
 /// Divides the mirror's paths that Fluvial did not write into other people's and the dataset's. `earlier` are the paths
 /// that were excluded when the mirror was last the source. `None` if there are too many paths to exclude.
 fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<ForeignPaths> {
-    let is_whole = result.files.count(FileReason::Foreign) <= result.foreign.len() as u64;
+    let lists_all_paths = result.files.count(FileReason::Foreign) <= result.foreign.len() as u64;
     // Directory markers and keys such as `a//b` never enter a version, so they need no exclude pattern.
     let foreign = result.foreign.iter().filter(|path| !is_within(path, RAW_KEYS)).cloned();
     let Some(earlier) = earlier else {
-        return is_whole.then(|| ForeignPaths { excluded: foreign.collect(), included: Vec::new() });
+        return lists_all_paths.then(|| ForeignPaths { excluded: foreign.collect(), included: Vec::new() });
     };
     let (mut excluded, included): (Vec<String>, Vec<String>) =
         foreign.partition(|path| earlier.iter().any(|directory| is_within(path, directory)));
-    let may_remain = |path: &&String| !is_whole || included.iter().any(|directory| is_within(path, directory));
-    if !is_whole {
+    let may_remain = |path: &&String| !lists_all_paths || included.iter().any(|directory| is_within(path, directory));
+    if !lists_all_paths {
         excluded.clear();
     }
     excluded.extend(earlier.iter().filter(may_remain).cloned());
@@ -301,6 +309,8 @@ pub(crate) fn switched(
     status
 }
 
+/// Makes the mirror the dataset's source, leaving out other people's files in it. The operation then ends, or first
+/// waits for a scan if the switch changes the dataset's files.
 fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Next {
     let Some((dataset, storage)) = state.inputs.dataset.zip(state.storage()) else { return Next::Continue };
     let earlier = state.home_of(work).and_then(|copy| copy.keeping.excluded_as_source.clone());
@@ -400,18 +410,19 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         if let Err(next) = abandoned::count(state, dataset, cutover) {
             return next;
         }
-        let kept = keep_written_version(state, &mut status, cutover);
+        let keep_remark = keep_written_version(state, &mut status, cutover);
         if inputs.operation.spec.common.dry_run {
-            let lost = &state.status.passes.remark;
-            let message =
-                format!("planned only: the dataset would read from the sources in its spec again{lost}{kept}");
+            let abandoned_remark = &state.status.passes.remark;
+            let message = format!(
+                "planned only: the dataset would read from the sources in its spec again{abandoned_remark}{keep_remark}"
+            );
             return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
         }
         start_deadline(state);
         if let Err(next) = hold_writers(state, dataset) {
             return next;
         }
-        state.status.passes.remark += &kept;
+        state.status.passes.remark += &keep_remark;
         // Forget the operation's scan, because it has listed the source that the dataset now leaves.
         state.status.operation.scan = None;
         let had_writers = own_hold(state).is_some_and(|hold| hold.has_writers) || state.known.scan.has_pending_change();

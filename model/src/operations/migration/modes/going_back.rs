@@ -17,8 +17,8 @@ use crate::reason::Reason;
 use crate::transfer::{MirrorRules, UNLIMITED};
 use crate::uri::Uri;
 
-/// Begins the pass. It reads the other copies if they have the version, and otherwise the files that the mirror has set
-/// aside.
+/// Begins the pass that takes a mirror back to `version`. It reads the other copies if they have the version, and
+/// otherwise the files that the mirror has set aside.
 pub(crate) fn begin(
     state: &mut State<'_>,
     dataset: &Dataset,
@@ -47,9 +47,9 @@ pub(crate) fn begin(
     cheapest::prefer_attributes(state, &mut chosen.sources, target);
     let sources = mirror::others_first(&chosen.sources, &uri);
     state.chosen = Some(chosen);
-    if let Some(own) = state.known.version_of(&dataset_copy.root).cloned() {
+    if let Some(present_version) = state.known.version_of(&dataset_copy.root).cloned() {
         // A failure is ignored here. When the cutover ends, it tries the tag again and reports a failure then.
-        let _ = keep(&mut state.known, &own, "before-cutover");
+        let _ = keep(&mut state.known, &present_version, "before-cutover");
     }
     let rules =
         MirrorRules { max_delete: Some(UNLIMITED), allow_empty: true, reports_lost: true, ..MirrorRules::default() };

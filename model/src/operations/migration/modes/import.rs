@@ -16,6 +16,8 @@ use crate::routing::route::{self, NoRoute};
 use crate::tenancy::budget;
 use crate::transfer::Payload;
 
+/// Assigns the pass that reads the chosen version from another copy, and adds it to the versions that the target mirror
+/// keeps.
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     let Some((target, version)) = state.storage().zip(state.chosen.as_ref().map(|chosen| chosen.version.clone()))
@@ -56,7 +58,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
             hold_up::wait_for_agent(&mut state.status.operation, &reasons, inputs.now);
             return Next::Idle;
         }
-        Err(none) => return state.fail(Reason::NoRoute, &none.reasons.join("; ")),
+        Err(no_route) => return state.fail(Reason::NoRoute, &no_route.reasons.join("; ")),
     };
     let request = Request { dataset, target, uri, task: Task::Check, verify: MigrateVerify::Checksum };
     let mut plan = start::plan(&request, &route);

@@ -18,7 +18,8 @@ pub(crate) fn has_any(report: &MigrateReport) -> bool {
     report.result.as_ref().is_some_and(|result| result.files.count(FileReason::Lost) > 0)
 }
 
-/// Handles the end of a pass that has found files of its version lost.
+/// Handles a pass that has found files of its version lost: tries the next place that has the version, and then fails,
+/// unless a cutover may go on without those files.
 pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let (reason, message) = mirror::ended(state, work, report).err().unwrap_or_default();
     let result = report.result.as_deref().cloned().unwrap_or_default();
@@ -52,11 +53,8 @@ pub(crate) fn continue_with_rest(state: &mut State<'_>, work: &MigrateWork) -> N
     let root = state.home_of(work).map(|copy| copy.root.clone()).unwrap_or_default();
     let rest = state.known.version_of(&root).map(|version| version.number);
     let broken = std::mem::replace(&mut state.status.version, rest).filter(|number| Some(*number) != rest);
-    state
-        .known
-        .versions
-        .iter_mut()
-        .filter(|version| Some(version.number) == broken)
-        .for_each(|version| version.restore_point = None);
+    for version in state.known.versions.iter_mut().filter(|version| Some(version.number) == broken) {
+        version.restore_point = None;
+    }
     Next::Continue
 }

@@ -122,6 +122,8 @@ fn lacks_owners(state: &State<'_>, source: &Source) -> bool {
     state.inputs.operation.spec.copy.keep_owners && source.endpoints.iter().any(|endpoint| endpoint.is_home)
 }
 
+/// The places that a pass over the mirror at `uri` could read, split into the dataset's own sources and its other
+/// copies.
 fn candidates(state: &State<'_>, dataset: &Dataset, uri: &Uri) -> Candidates {
     let is_target = |source: &Source| source.is_mirror && source.endpoints.iter().any(|endpoint| endpoint.uri == *uri);
     let all = route::sources(dataset, state.inputs.storages).into_iter();
@@ -196,10 +198,10 @@ pub(crate) fn sources(
     let prices = cheapest::prices(state, dataset, inputs.operation.spec.verify);
     let all = [&own[..], &copies].concat();
     let rate = |sources| cheapest::route(state, &prices, sources, target).ok().map(|route| prices.rate(&route, target));
-    // In these cases a copy cannot stand in for the sources, even if it is cheaper. Owners are no part of a version, so
-    // a scan cannot confirm that those in a copy are current. A copy does not show which entries the sources leave out,
-    // which `deleteForeign` and a sync between locations must not remove. And a PersistentVolumeClaim gets the links
-    // that versions leave out.
+    // In these cases a copy cannot stand in for the sources, even if it is cheaper. Owners are not part of a version,
+    // so a scan cannot confirm that those in a copy are current. A copy does not show which entries the sources leave
+    // out, which `deleteForeign` and a sync between locations must not remove. And a PersistentVolumeClaim gets the
+    // links that versions leave out.
     let has_left_out = state.known.report.as_ref().is_some_and(|report| report.left_out > 0);
     let needs_sources = inputs.operation.spec.copy.keep_owners
         || state.action.mirror().delete_foreign
@@ -232,6 +234,7 @@ pub(crate) fn sources(
     }
 }
 
+/// The clause that suggests `--allow-stale` when the sources cannot be listed.
 fn advice(state: &State<'_>) -> String {
     format!("; to sync from a copy of what they had at {}, use --allow-stale", rescan::version_time(&state.known))
 }
@@ -368,16 +371,16 @@ pub(crate) fn ended(
 /// Why a pass has not brought its target up to date.
 pub(crate) fn why_incomplete(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> (Reason, String) {
     let result = report.result.as_deref().cloned().unwrap_or_default();
-    let broken = if let Task::Mirror { rules, .. } = work.task() { *rules } else { rules::of(state) };
+    let pass_rules = if let Task::Mirror { rules, .. } = work.task() { *rules } else { rules::of(state) };
     let stopped = |effect: &str| {
         // If no rule explains the stop, it was the limit on deletions, which is the only rule that older agents know.
-        let refusal = broken.refusal(&result.changes).unwrap_or(Refusal::TooManyDeletions);
-        let (reason, why) = rules::explain(refusal, &broken, &result.changes);
+        let refusal = pass_rules.refusal(&result.changes).unwrap_or(Refusal::TooManyDeletions);
+        let (reason, why) = rules::explain(refusal, &pass_rules, &result.changes);
         (reason, format!("{effect}: {why}"))
     };
     match (result.stopped_by, failure(report)) {
         (Some(Limit::Deletions), _) => stopped("nothing was changed"),
-        (Some(Limit::DeletionsAfterCopying), _) if broken.delete_before => {
+        (Some(Limit::DeletionsAfterCopying), _) if pass_rules.delete_before => {
             stopped("the remaining removals were stopped")
         }
         (Some(Limit::DeletionsAfterCopying), _) => stopped("nothing was removed"),

@@ -17,6 +17,8 @@ use crate::reason::Reason;
 use crate::routing::route;
 use crate::transfer::Changes;
 
+/// Begins the pass that makes a new copy or continues an incomplete one, after any needed scan. If the target already
+/// has the version, that copy is checked instead.
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     let spec = &state.inputs.operation.spec;
@@ -174,6 +176,7 @@ fn add_home<'s>(state: &'s mut State<'_>, work: &MigrateWork) -> Result<Option<&
     Ok(state.known.homes.last_mut())
 }
 
+/// Records the pass's target as an incomplete copy, with the files and bytes copied so far.
 fn add_incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<(), Rejection> {
     if let Some(copy) = add_home(state, work)? {
         copy.bytes = report.progress.bytes_done;
@@ -265,8 +268,9 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
 /// version replaces only copies of that same version.
 fn is_replaced(state: &State<'_>, dataset: &Dataset, old: &DatasetCopy, new: &DatasetCopy) -> bool {
     let operation = state.inputs.operation;
-    let is_left = operation.spec.mode == MigrateMode::Move && operation.targets().all(|target| target != old.storage);
-    let is_chosen = is_left || old.storage == new.storage;
+    let is_moved_away =
+        operation.spec.mode == MigrateMode::Move && operation.targets().all(|target| target != old.storage);
+    let is_chosen = is_moved_away || old.storage == new.storage;
     is_chosen
         && (old.root == new.root || !state.copies_other_version())
         && old.uri != new.uri
@@ -297,9 +301,10 @@ pub(crate) fn retire_others(
         let uri = &old.uri;
         let leaves = is_replaced(state, dataset, old, new) && !is_needed;
         if leaves && has_shrunk(state, old, new) {
-            let gone = old.files - new.files;
+            let extra_files = old.files - new.files;
             text += &format!(
-                "; the previous copy at {uri} stays, because it has {gone} files more; --max-delete {gone} removes it"
+                "; the previous copy at {uri} stays, because it has {extra_files} files more; \
+                 --max-delete {extra_files} removes it"
             );
             continue;
         }

@@ -25,6 +25,7 @@ fn recorded(known: &DatasetStatus, cutover: &Cutover) -> OldSources {
     cutover.old_sources.clone().unwrap_or(OldSources { root, files, ..OldSources::default() })
 }
 
+/// The URIs of the sources in a dataset's spec, redacted and joined for a message.
 fn names(dataset: &Dataset) -> String {
     dataset.spec.mounts.iter().map(|mount| redacted(&mount.mount_point).to_string()).collect::<Vec<_>>().join(", ")
 }
@@ -87,6 +88,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     Next::Assign(route.executor, Box::new(work))
 }
 
+/// Fails the undo or the verification, because the old source cannot be listed.
 fn unlisted(state: &mut State<'_>, dataset: &Dataset, why: &str) -> Next {
     let problem = format!("the old source {} cannot be listed ({why})", names(dataset));
     if matches!(state.action, MigrateAction::UndoCutover(_)) {
@@ -95,6 +97,7 @@ fn unlisted(state: &mut State<'_>, dataset: &Dataset, why: &str) -> Next {
     state.fail(Reason::NotChecked, &problem)
 }
 
+/// Fails an undo with a message that says that the cutover is still in force, why, and what to do.
 fn refuse_undo(state: &mut State<'_>, dataset: &Dataset, reason: Reason, problem: &str, remedy: &str) -> Next {
     let mirror = dataset.cutover().map_or("", |cutover| &cutover.source.mount_point);
     state.fail(reason, &format!("nothing was changed, and the dataset still reads from {mirror}: {problem}; {remedy}"))
@@ -109,14 +112,22 @@ pub(crate) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
     if !matches!(state.action, MigrateAction::UndoCutover(_)) {
         return verified(state, dataset, cutover, result);
     }
-    let found = result.changes.at_source();
-    let had = recorded(&state.known, cutover).files;
-    let lost = Changes { removed: had.saturating_sub(found), previous_files: had, ..Changes::default() };
-    if found == 0 && had > 0 {
-        let problem = format!("the old source {} is empty, and had {had} files at the cutover", names(dataset));
+    let files_now = result.changes.at_source();
+    let files_at_cutover = recorded(&state.known, cutover).files;
+    let lost = Changes {
+        removed: files_at_cutover.saturating_sub(files_now),
+        previous_files: files_at_cutover,
+        ..Changes::default()
+    };
+    if files_now == 0 && files_at_cutover > 0 {
+        let problem =
+            format!("the old source {} is empty, and had {files_at_cutover} files at the cutover", names(dataset));
         refuse_undo(state, dataset, Reason::SourceEmpty, &problem, "mount or restore it and try again")
     } else if lost.removes_too_many(state.inputs.operation.spec.max_delete) {
-        let problem = format!("the old source {} has {found} of the {had} files that were cut over", names(dataset));
+        let problem = format!(
+            "the old source {} has {files_now} of the {files_at_cutover} files that were cut over",
+            names(dataset)
+        );
         let remedy = format!("to go back all the same, use --max-delete {}", lost.removed);
         refuse_undo(state, dataset, Reason::TooManyDeletions, &problem, &remedy)
     } else {
@@ -124,6 +135,8 @@ pub(crate) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
     }
 }
 
+/// Ends a verification of the old source. It fails if that source has changed since the cutover, could not be checked
+/// in full, or has entries that the dataset lacks without the user's consent.
 fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result: &PassResult) -> Next {
     let Changes { added, changed, removed, compared, unchanged, .. } = result.changes;
     state.status.changes = Some(result.changes);
@@ -147,13 +160,13 @@ fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result:
     } else if account.lacking() > left_out.count {
         state.fail(Reason::NotChecked, &format!("not all of the old source {source} could be checked{remark}"))
     } else if !allows_any && !allowed.covers(&left_out) {
-        let known = match allowed.count {
+        let recorded_text = match allowed.count {
             0 => "the cutover has recorded none".to_owned(),
             count => format!("they are not the {count} that the cutover left out"),
         };
         let message = format!(
-            "the old source {source} has entries that the dataset lacks, and {known}{remark}; save them before you delete \
-             the old source, or accept their loss with --allow-left-out"
+            "the old source {source} has entries that the dataset lacks, and {recorded_text}{remark}; save them \
+             before you delete the old source, or accept their loss with --allow-left-out"
         );
         state.fail(Reason::LeftOut, &message)
     } else {

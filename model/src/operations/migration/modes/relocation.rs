@@ -42,11 +42,11 @@ pub(crate) fn begin(state: &mut State<'_>) -> Next {
     let route =
         match route::choose(&route::own_sources(dataset, inputs.storages), target, inputs.clusters, inputs.scope()) {
             Ok(route) => route,
-            Err(none) if none.may_change => {
-                hold_up::wait_for_agent(&mut state.status.operation, &none.reasons, inputs.now);
+            Err(no_route) if no_route.may_change => {
+                hold_up::wait_for_agent(&mut state.status.operation, &no_route.reasons, inputs.now);
                 return Next::Idle;
             }
-            Err(none) => return fail(state, &none.reasons.join("; ")),
+            Err(no_route) => return fail(state, &no_route.reasons.join("; ")),
         };
     let request = Request { dataset, target, uri, task: Task::Check, verify: MigrateVerify::Checksum };
     let mut work = start::work(state, &request, &route);
@@ -58,6 +58,7 @@ pub(crate) fn begin(state: &mut State<'_>) -> Next {
     start::assign(state, &route, work)
 }
 
+/// Fails the operation after the switch, with a message that says that the tables still need to be relocated.
 fn fail(state: &mut State<'_>, why: &str) -> Next {
     state.status.passes.result = None;
     state.fail(Reason::NotRelocated, &format!("{why}; {STOPPED_RELOCATION}"))

@@ -215,6 +215,7 @@ fn switch(
     cutover::await_scan(state)
 }
 
+/// A clause that warns that a copy lacks the attributes of the old source's objects. Empty if it has them.
 fn attributes_remark(dataset: &Dataset, copy: &DatasetCopy) -> &'static str {
     match dataset.lacks_attributes_in(copy) {
         true if copy.keeping.lacks_attributes => "; some of its objects lack their content types, metadata and tags",
@@ -273,18 +274,18 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(DatasetCopy, Vers
             (!dataset_copy.supplies(version), !version.has_root(&dataset_copy.root), !dataset_copy.mirror)
         });
     }
-    if let Some((dataset_copy, own)) = successors.first() {
+    if let Some((dataset_copy, successor_version)) = successors.first() {
         // Going back discards files, so it happens only if the user has named the version.
-        if named.is_none() && !own.has_root(&dataset_copy.root) {
+        if named.is_none() && !successor_version.has_root(&dataset_copy.root) {
             let storage = &dataset_copy.storage;
-            let number = own.number;
+            let number = successor_version.number;
             let message = format!(
                 "a failed pass has left the copy in {storage} between two versions; to go back to the last whole one, and lose \
                  what that pass wrote, run `fluvial cutover {name}@{number} --to {storage} --source-lost`"
             );
             return Err(state.fail(Reason::NoCopy, &message));
         }
-        return Ok((DatasetCopy::clone(dataset_copy), named.unwrap_or_else(|| Version::clone(own))));
+        return Ok((DatasetCopy::clone(dataset_copy), named.unwrap_or_else(|| Version::clone(successor_version))));
     }
     // No copy can become the source. Say for each one why not.
     let others = state
@@ -292,7 +293,7 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(DatasetCopy, Vers
         .homes
         .iter()
         .filter(|dataset_copy| is_named(dataset_copy) && dataset_copy.state != CopyState::Removing);
-    let why = |dataset_copy: &DatasetCopy| match &dataset_copy.claim.conflict {
+    let reason_against = |dataset_copy: &DatasetCopy| match &dataset_copy.claim.conflict {
         _ if dataset.has_source_in(dataset_copy) => format!(
             "the copy in {} is the source already: choose another copy, or make one with `fluvial sync {name}@VERSION --to STORAGE`",
             dataset_copy.storage
@@ -300,7 +301,7 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(DatasetCopy, Vers
         Some(conflict) if dataset_copy.outage.is_none() => conflict.clone(),
         _ => format!("the copy in {} is {}", dataset_copy.storage, dataset_copy.state_name().to_lowercase()),
     };
-    let reasons: Vec<String> = others.map(why).collect();
+    let reasons: Vec<String> = others.map(reason_against).collect();
     let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
     let message = if reasons.is_empty() { format!("the dataset has no copy in {place}") } else { reasons.join("; ") };
     Err(state.fail(Reason::NoCopy, &message))
@@ -308,17 +309,17 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(DatasetCopy, Vers
 
 /// If some copy has a later version than the new source, keeps the latest such version. Returns a remark for the result
 /// message.
-fn keep_later_version(status: &mut DatasetStatus, taken: &Version) -> String {
+fn keep_later_version(status: &mut DatasetStatus, new_current: &Version) -> String {
     let is_later = |version: &&Version| {
-        version.number != taken.number && (version.number == status.version || version.time > taken.time)
+        version.number != new_current.number && (version.number == status.version || version.time > new_current.time)
     };
     let holders = |version: &Version| -> Vec<&str> {
         let homes = status.homes.iter().filter(|copy| version.roots().any(|root| copy.holds_whole(root)));
         homes.map(|copy| copy.storage.as_str()).collect()
     };
-    let held = status.versions.iter().rev().filter(is_later).find(|version| !holders(version).is_empty());
-    let Some((later, storages)) = held.map(|version| (version.clone(), holders(version).join(", "))) else {
-        if status.version == taken.number {
+    let latest_copied = status.versions.iter().rev().filter(is_later).find(|version| !holders(version).is_empty());
+    let Some((later, storages)) = latest_copied.map(|version| (version.clone(), holders(version).join(", "))) else {
+        if status.version == new_current.number {
             return String::new();
         }
         return format!("; version {} was only at the old source", status.version);

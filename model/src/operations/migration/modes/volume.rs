@@ -15,6 +15,8 @@ use crate::reason::Reason;
 use crate::registration;
 use crate::transfer::UNLIMITED;
 
+/// Begins a pass into a PersistentVolumeClaim, after checking that its cluster is known and that it does not overlap
+/// the dataset's source.
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let operation = state.inputs.operation;
     let Ok(Some(target)) = external::place(operation, dataset) else {
@@ -29,9 +31,9 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         let message = format!("name the cluster that has {uri}, with --cluster (to.externalStorage.cluster)");
         return state.fail(Reason::Invalid, &message);
     }
-    let mut own = dataset.spec.readable_mounts().into_iter().map(|(_, source)| source);
+    let mut own_sources = dataset.spec.readable_mounts().into_iter().map(|(_, source)| source);
     if registration::cluster_of(dataset) == Some(cluster)
-        && let Some(source) = own.find(|source| source.contains(&uri) || uri.contains(source))
+        && let Some(source) = own_sources.find(|source| source.contains(&uri) || uri.contains(source))
     {
         let message = format!(
             "{uri} in cluster {cluster} overlaps the dataset's source {source}; choose another claim or --cluster"

@@ -15,6 +15,7 @@ use crate::routing::pricing::{Prices, Rate};
 use crate::routing::route::{self, NoRoute, Route, Source};
 use crate::routing::sites::{self, Sites};
 
+/// The prices for the operation's routes, with the sites that its spec declares for external locations.
 pub(crate) fn prices<'a>(state: &State<'a>, dataset: &Dataset, verify: MigrateVerify) -> Prices<'a> {
     let mut sites = Sites::new(dataset, state.inputs.storages, state.inputs.clusters);
     sites.declared.extend(external::declared(state.inputs.operation));
@@ -32,23 +33,29 @@ pub(crate) fn route(
     let others = sources.iter().filter(|source| **source != first.source && is_as_good(state, source, target));
     let others: Vec<Route> =
         others.filter_map(|source| usual(state, prices, slice::from_ref(source), target).ok()).collect();
-    let mut best = by_best_agent(state, prices, first, target);
+    let (mut best, mut best_rate) = by_best_agent(state, prices, first, target);
     let mut passed_over = Vec::new();
     // Skip routes that only assume that another machine has the same files at the same path.
     let is_sure = |route: &Route| route.relay.is_some() || route.source.reached_by(&route.executor);
     for other in others.into_iter().filter(is_sure) {
-        let mut other = by_best_agent(state, prices, other, target);
-        if other.1 < best.1 {
+        let (mut other, mut other_rate) = by_best_agent(state, prices, other, target);
+        if other_rate < best_rate {
             std::mem::swap(&mut best, &mut other);
+            std::mem::swap(&mut best_rate, &mut other_rate);
         }
-        let price =
-            if other.1.is_unknown { "an unknown price".to_owned() } else { format!("{:.4} per GB", other.1.per_gb) };
-        passed_over.push(format!("not cheaper: from {} by {}, at {price}", other.0.source.what, other.0.executor));
+        let price = if other_rate.is_unknown {
+            "an unknown price".to_owned()
+        } else {
+            format!("{:.4} per GB", other_rate.per_gb)
+        };
+        passed_over.push(format!("not cheaper: from {} by {}, at {price}", other.source.what, other.executor));
     }
-    best.0.reasons.extend(passed_over);
-    Ok(best.0)
+    best.reasons.extend(passed_over);
+    Ok(best)
 }
 
+/// The default route, before other sources and agents are compared by price: through the relay that the user has named,
+/// to an external location, or else the ordinary one.
 fn usual(state: &State<'_>, prices: &Prices<'_>, sources: &[Source], target: &Storage) -> Result<Route, NoRoute> {
     if let Some(route) = through::chosen(state, prices, sources, target) {
         return route;
@@ -73,24 +80,27 @@ fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &
     for (name, cluster) in prices.sites.clusters {
         let agent = prices.sites.of_agent(name);
         let is_near = ends.iter().any(|end| end.is_known() && (end.cluster == *name || end.is_in(&agent.cloud)));
-        let mut keepers = target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
+        let mut secret_clusters =
+            target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
         if !is_near
             || has_private_store
             || !source.reached_by(name)
-            || keepers.any(|keeper| !keeper.is_empty() && keeper != name)
+            || secret_clusters.any(|keeper| !keeper.is_empty() && keeper != name)
         {
             continue;
         }
-        let own = Source { cluster: Some(name.clone()), ..source.clone() };
-        let alone = BTreeMap::from([(name.clone(), cluster.clone())]);
-        let Ok(found) = route::direct(&[own], target, &alone, state.inputs.scope()) else { continue };
+        let read_there = Source { cluster: Some(name.clone()), ..source.clone() };
+        let only_this_cluster = BTreeMap::from([(name.clone(), cluster.clone())]);
+        let Ok(candidate) = route::direct(&[read_there], target, &only_this_cluster, state.inputs.scope()) else {
+            continue;
+        };
         let reasons =
             vec![format!("chosen: push from {} by {name}, which costs less than by {}", source.what, best.executor)];
-        let found = Route { name: "push", source: source.clone(), reasons, ..found };
-        let its = prices.rate(&found, target);
-        if !its.is_unknown && (rate.is_unknown || its.per_gb < rate.per_gb) {
-            best = found;
-            rate = its;
+        let candidate = Route { name: "push", source: source.clone(), reasons, ..candidate };
+        let candidate_rate = prices.rate(&candidate, target);
+        if !candidate_rate.is_unknown && (rate.is_unknown || candidate_rate.per_gb < rate.per_gb) {
+            best = candidate;
+            rate = candidate_rate;
         }
     }
     // The route is not really local if the bytes travel: the cluster that lists a bucket may be far from the bucket.
@@ -104,11 +114,12 @@ fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &
 /// Whether a source may be chosen because it is cheaper. It must yield the same copy, and must not be changed while it
 /// is read.
 fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
-    let is_it = |copy: &&DatasetCopy| {
-        route::copy_source(copy, state.inputs.storages)
-            .is_some_and(|held| held.what == source.what && held.endpoints[0].uri == source.endpoints[0].uri)
+    let is_this_source = |copy: &&DatasetCopy| {
+        route::copy_source(copy, state.inputs.storages).is_some_and(|copy_source| {
+            copy_source.what == source.what && copy_source.endpoints[0].uri == source.endpoints[0].uri
+        })
     };
-    let Some(copy) = state.known.homes.iter().find(is_it) else {
+    let Some(copy) = state.known.homes.iter().find(is_this_source) else {
         return state.known.is_scanned() && state.chosen.is_none();
     };
     let is_updated =

@@ -29,14 +29,14 @@ pub(crate) fn readable(state: &State<'_>, sources: &[Source]) -> Vec<Source> {
     let has_failed = |source: &Source| {
         state.status.passes.unreadable.contains(&name(&source.endpoints, source.cluster.as_deref().unwrap_or_default()))
     };
-    let mut found: Vec<Source> =
+    let mut readable: Vec<Source> =
         sources.iter().filter(|source| !source.has_outage && !has_failed(source)).cloned().collect();
     if !state.status.passes.unreadable.is_empty() && state.inputs.operation.spec.mode.makes_new_copy() {
         // A partial copy of the current version exists, so the rest must be of the same version, whichever source
         // supplies it.
-        found.iter_mut().for_each(|source| source.root = source.root.take().or_else(|| state.known.root.clone()));
+        readable.iter_mut().for_each(|source| source.root = source.root.take().or_else(|| state.known.root.clone()));
     }
-    found
+    readable
 }
 
 /// Whether a pass has given up on the copy that it was reading. If so, records that copy, so that the next pass reads
@@ -55,14 +55,14 @@ pub(crate) fn note_problem(state: &mut State<'_>, cluster: &str, work: &MigrateW
     let status = &mut state.status;
     let relay = work.relay.as_ref().map(|relay| relay.cluster.as_str());
     let mut agents = relay.into_iter().chain([cluster]).filter_map(|name| inputs.clusters.get(name));
-    let away = agents.clone().find(|agent| agent.state() == ClusterState::Unreachable);
+    let unreachable_agent = agents.clone().find(|agent| agent.state() == ClusterState::Unreachable);
     let last_pass_failed = status.follow.as_ref().is_some_and(|follow| follow.failures > 0);
     let earlier = if last_pass_failed { status.operation.problem.clone() } else { None };
-    if let Some(agent) = away.or(agents.next_back()) {
+    if let Some(agent) = unreachable_agent.or(agents.next_back()) {
         hold_up::record(&mut status.operation, agent, reported, inputs.now);
     }
     status.operation.problem = status.operation.problem.take().or(earlier);
-    if let Some(agent) = away {
+    if let Some(agent) = unreachable_agent {
         status.operation.message = hold_up::silent_agent(&agent.metadata.name);
     }
     if work.root.is_none()

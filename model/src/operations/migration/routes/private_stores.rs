@@ -38,7 +38,7 @@ pub(crate) fn to_probe(state: &State<'_>, route: &Route, target: &Storage) -> En
     if route.relay.is_some() || source.endpoints.is_empty() || source.has_outage || target.outage().is_some() {
         return Ends::default();
     }
-    let known = found(state);
+    let private_ends = found(state);
     let has_route = |private| {
         route::choose_around(private, slice::from_ref(source), target, state.inputs.clusters, state.inputs.scope())
             .is_ok()
@@ -47,21 +47,21 @@ pub(crate) fn to_probe(state: &State<'_>, route: &Route, target: &Storage) -> En
     let is_routed_here = !target.metadata.name.is_empty() || state.inputs.operation.target_claim().is_some();
     let reads_foreign_store = source.cluster.as_ref().is_some_and(is_foreign) && source.reached_by(executor);
     Ends {
-        source: is_routed_here && reads_foreign_store && has_route(Ends { source: true, ..known }),
-        target: is_routed_here && is_foreign(&target.spec.cluster) && has_route(Ends { target: true, ..known }),
+        source: is_routed_here && reads_foreign_store && has_route(Ends { source: true, ..private_ends }),
+        target: is_routed_here && is_foreign(&target.spec.cluster) && has_route(Ends { target: true, ..private_ends }),
     }
 }
 
 /// Whether a pass has ended with a failed probe. If so, records it for the next pass.
 pub(crate) fn record(state: &mut State<'_>, executor: &str, work: &MigrateWork, report: &MigrateReport) -> bool {
     let (reason, message) = failure(report);
-    let known = found(state);
+    let private_ends = found(state);
     let ends = match reason {
-        Reason::SourceNotReached => Ends { source: true, ..known },
-        Reason::TargetNotReached => Ends { target: true, ..known },
-        _ => known,
+        Reason::SourceNotReached => Ends { source: true, ..private_ends },
+        Reason::TargetNotReached => Ends { target: true, ..private_ends },
+        _ => private_ends,
     };
-    if ends == known {
+    if ends == private_ends {
         return false;
     }
     let passes = &mut state.status.passes;

@@ -25,11 +25,12 @@ pub(crate) fn chosen(
     let named = &operation.spec.through;
     let through = if operation.fans_out() { route::through_for(named, Some(target)) } else { named };
     let source = sources.first().filter(|source| !source.endpoints.iter().any(|endpoint| endpoint.is_home))?;
-    (!through.is_empty()).then(|| by(state, prices, through, source, target))
+    (!through.is_empty()).then(|| relayed_route(state, prices, through, source, target))
 }
 
-/// The route through the agent of `through`. If the target's Storage names that cluster too, the cheapest other agent writes.
-fn by(
+/// The route that is relayed by the agent of the cluster `through`. If the target's Storage belongs to that cluster
+/// too, the cheapest other agent writes.
+fn relayed_route(
     state: &State<'_>,
     prices: &Prices<'_>,
     through: &str,
@@ -38,12 +39,12 @@ fn by(
 ) -> Result<Route, NoRoute> {
     let clusters = state.inputs.clusters;
     let scope = state.inputs.scope();
-    let to = |executor: &str| route::relayed_by((through, executor), source, target, clusters, scope);
+    let written_by = |executor: &str| route::relayed_by((through, executor), source, target, clusters, scope);
     if target.spec.cluster != through {
-        return to(&target.spec.cluster);
+        return written_by(&target.spec.cluster);
     }
     let others = clusters.keys().filter(|name| *name != through && is_open_to_all(target));
-    let routes = others.filter_map(|name| to(name).ok()).map(|route| (prices.rate(&route, target), route));
+    let routes = others.filter_map(|name| written_by(name).ok()).map(|route| (prices.rate(&route, target), route));
     let best = routes.reduce(|best, other| if other.0 < best.0 { other } else { best });
     best.map(|(_, route)| route).ok_or_else(|| {
         let why = format!(
@@ -89,17 +90,15 @@ pub(crate) fn suggestion(
         let share = |leg: &Leg| if leg.kind == LegKind::Relay { percent as f64 / 100.0 } else { 1.0 };
         prices.legs(route, target, traffic).iter().map(|leg| Some(leg.cost? * share(leg))).sum::<Option<f64>>()
     };
-    let now = cost_of(direct).filter(|cost| *cost > 0.0)?;
-    let relayed = state
-        .inputs
-        .clusters
-        .keys()
-        .filter_map(|through| Some((through, cost_of(&by(state, prices, through, &direct.source, target).ok()?)?)));
-    let (through, cost) = relayed.min_by(|one, other| one.1.total_cmp(&other.1))?;
-    (cost <= now * WORTHWHILE).then(|| {
+    let direct_cost = cost_of(direct).filter(|cost| *cost > 0.0)?;
+    let relayed = state.inputs.clusters.keys().filter_map(|through| {
+        Some((through, cost_of(&relayed_route(state, prices, through, &direct.source, target).ok()?)?))
+    });
+    let (through, cost) = relayed.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
+    (cost <= direct_cost * WORTHWHILE).then(|| {
         format!(
             "by a sample of the files, --through {through} would send about {percent}% of the bytes, and save about {}",
-            amount(now - cost)
+            amount(direct_cost - cost)
         )
     })
 }
