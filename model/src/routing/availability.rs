@@ -40,28 +40,29 @@ pub enum HealthChecker<'a> {
 /// Chooses the agent for a Storage's health check: the Storage's own agent or, for a bucket whose cluster is not Ready,
 /// another agent that reaches the bucket.
 pub fn choose_checker<'a>(storage: &'a Storage, clusters: &'a BTreeMap<String, Cluster>) -> HealthChecker<'a> {
-    let own = &storage.spec.cluster;
+    let own_cluster = &storage.spec.cluster;
     let endpoint = sites::endpoint_of(storage);
     let can_check = |cluster: &Cluster| {
         features::supports(cluster, features::HEALTH_CHECKS)
             && lending::refusal_in(cluster, endpoint.as_slice(), Access::Read).is_none()
     };
-    let Some(cluster) = clusters.get(own).filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) else {
+    let Some(cluster) = clusters.get(own_cluster).filter(|cluster| cluster.metadata.deletion_timestamp.is_none())
+    else {
         let name = &storage.metadata.name;
         let advice = format!("; give it another with `fluvial storage set {name} --cluster CLUSTER`");
         let advice = if storage.is_local() { "" } else { &advice };
-        return HealthChecker::Nobody(Reason::ClusterRemoved, format!("its cluster {own} was removed{advice}"));
+        return HealthChecker::Nobody(Reason::ClusterRemoved, format!("its cluster {own_cluster} was removed{advice}"));
     };
-    let is_open = !storage.is_local()
+    let is_reachable_by_all = !storage.is_local()
         && endpoint.iter().flat_map(|endpoint| endpoint.secrets.values()).all(|secret| secret.cluster.is_empty());
     let is_ready = |cluster: &Cluster| cluster.state() == ClusterState::Ready;
-    let needs_other = is_open && !is_ready(cluster);
+    let needs_other = is_reachable_by_all && !is_ready(cluster);
     match clusters.iter().find(|(_, other)| needs_other && is_ready(other) && can_check(other)) {
         Some((other, _)) => HealthChecker::Agent(other),
         None if !route::is_available(cluster) => {
-            HealthChecker::Nobody(Reason::NoAgent, format!("its cluster {own} is {}", cluster.state().as_str()))
+            HealthChecker::Nobody(Reason::NoAgent, format!("its cluster {own_cluster} is {}", cluster.state().as_str()))
         }
-        None if can_check(cluster) => HealthChecker::Agent(own),
+        None if can_check(cluster) => HealthChecker::Agent(own_cluster),
         None => HealthChecker::Unable,
     }
 }
@@ -76,14 +77,15 @@ pub fn is_cut_off(storages: &BTreeMap<String, Storage>) -> bool {
 
 /// Records whether a health check that started at `began` has found files of the copy at `uri`. Returns whether the
 /// dataset's status changed.
-pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, is_there: bool, began: Timestamp) -> bool {
-    let is_it = |copy: &DatasetCopy| copy.storage == storage && copy.uri == uri;
+pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, has_files: bool, began: Timestamp) -> bool {
+    let is_checked_copy = |copy: &DatasetCopy| copy.storage == storage && copy.uri == uri;
     // A copy that is the source may have been emptied on purpose.
     let is_emptied = |status: &DatasetStatus| {
-        status.files == 0 && status.homes.iter().any(|copy| is_it(copy) && dataset.has_source_in(copy))
+        status.files == 0 && status.homes.iter().any(|copy| is_checked_copy(copy) && dataset.has_source_in(copy))
     };
-    let is_there = is_there || dataset.status.as_ref().is_some_and(is_emptied);
-    let Some(copy) = dataset.status.iter_mut().flat_map(|status| &mut status.homes).find(|copy| is_it(copy)) else {
+    let has_files = has_files || dataset.status.as_ref().is_some_and(is_emptied);
+    let Some(copy) = dataset.status.iter_mut().flat_map(|status| &mut status.homes).find(|copy| is_checked_copy(copy))
+    else {
         return false;
     };
     // The result is ignored for a copy that is not expected to have files, and if a pass is running or has verified the
@@ -92,17 +94,17 @@ pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, is_t
         return false;
     }
     let was_missing = copy.outage.as_ref().is_some_and(|outage| outage.is_missing());
-    if !is_there && !was_missing {
+    if !has_files && !was_missing {
         let message = format!("Storage {storage} answers, and has no file of it");
         copy.outage = Some(Box::new(Outage { reason: Reason::Missing, message, since: began }));
         return true;
     }
-    let is_news = is_there && (was_missing || is_stale(copy.seen_time.unwrap_or(copy.verified_time), began));
-    if is_news {
+    let needs_update = has_files && (was_missing || is_stale(copy.seen_time.unwrap_or(copy.verified_time), began));
+    if needs_update {
         copy.outage.take_if(|outage| outage.is_missing());
         copy.seen_time = Some(began);
     }
-    is_news
+    needs_update
 }
 
 /// Whether a copy's `seenTime` is old enough to be updated.
@@ -133,8 +135,9 @@ pub(crate) fn reconcile(
     let is_doubtful =
         lister.is_some_and(|cluster| cluster.is_none_or(|cluster| cluster.state() == ClusterState::Unreachable));
     // When rules cover very many datasets, each dataset waits for its scheduled scan instead.
-    let turn = status.protection.as_ref().and_then(|protection| protection.scan_time).zip(status.scanned_time);
-    let is_paced = turn.is_some_and(|(next, last)| next.duration_since(last) > PACED_SCANS);
+    let next_and_last_scan =
+        status.protection.as_ref().and_then(|protection| protection.scan_time).zip(status.scanned_time);
+    let is_paced = next_and_last_scan.is_some_and(|(next, last)| next.duration_since(last) > PACED_SCANS);
     if is_doubtful && !is_paced && status.source_outage.is_none() && !status.homes.is_empty() {
         request_scan(status);
     }
@@ -147,6 +150,8 @@ pub(crate) fn request_scan(status: &mut DatasetStatus) {
     }
 }
 
+/// Why a dataset's sources are unreachable, as far as the states of clusters, Storages and copies show. `None` if no
+/// outage is known to affect them.
 fn source_outage(
     dataset: &Dataset,
     status: &DatasetStatus,
@@ -164,8 +169,8 @@ fn source_outage(
     if !(is_away || has_copy_in_outage || has_outage()) || status.engines.iter().any(|engine| engine.source) {
         return None;
     }
-    let around = status.homes.iter().find(|copy| copy.outage.is_some() && dataset.has_source_in(copy));
-    if let Some(outage) = around.and_then(|copy| copy.outage.as_ref()) {
+    let copy_with_source = status.homes.iter().find(|copy| copy.outage.is_some() && dataset.has_source_in(copy));
+    if let Some(outage) = copy_with_source.and_then(|copy| copy.outage.as_ref()) {
         return Some(outage.message.clone());
     }
     let endpoints = mount_endpoints(dataset);
@@ -179,12 +184,12 @@ fn source_outage(
         let down = sites::endpoint_of(storage)?;
         // A provider's default endpoint stands for many servers, so without an explicit endpoint only the same bucket
         // counts.
-        let is_there = |source: &crate::protocol::desired::Endpoint| {
+        let is_on_that_server = |source: &crate::protocol::desired::Endpoint| {
             sites::is_same_server(source, &down)
                 && (!down.server().is_empty() || source.uri.authority() == down.uri.authority())
         };
         let was_listed_since = status.is_scanned() && status.scanned_time > Some(outage.since);
-        (endpoints.iter().any(is_there) && !was_listed_since)
+        (endpoints.iter().any(is_on_that_server) && !was_listed_since)
             .then(|| format!("its server, which is that of Storage {}, does not answer", storage.metadata.name))
     })
 }

@@ -123,14 +123,14 @@ pub fn shares(
             .filter_map(|(name, link)| Some((name.to_owned(), cap(link)?)))
             .collect()
     };
-    let ways: Vec<_> = transfers.iter().map(caps).collect();
-    let mut users: BTreeMap<&str, u64> = BTreeMap::new();
-    for (name, _) in ways.iter().flatten() {
-        *users.entry(name).or_default() += 1;
+    let caps_by_transfer: Vec<_> = transfers.iter().map(caps).collect();
+    let mut transfers_by_link: BTreeMap<&str, u64> = BTreeMap::new();
+    for (name, _) in caps_by_transfer.iter().flatten() {
+        *transfers_by_link.entry(name).or_default() += 1;
     }
-    // A cap is at least 64 KiB/s and fewer transfers than that run at once, so no allocation is zero.
-    let share = |(name, cap): &(String, u64)| (cap / users.get(name.as_str()).copied().unwrap_or(1)).max(1);
-    ways.iter().map(|way| way.iter().map(share).min()).collect()
+    // A cap is at least 64 KiB/s and fewer transfers than that run concurrently, so no allocation is zero.
+    let share = |(name, cap): &(String, u64)| (cap / transfers_by_link.get(name.as_str()).copied().unwrap_or(1)).max(1);
+    caps_by_transfer.iter().map(|link_caps| link_caps.iter().map(share).min()).collect()
 }
 
 /// The rate after a lease expires: a tenth, but at least [`FLOOR`] and at most the original rate. A disconnected agent
@@ -161,7 +161,7 @@ pub fn forecast(links: &BTreeMap<String, Link>, clusters: &BTreeMap<String, Clus
         .iter()
         .filter_map(|(name, (link, bytes))| link.spec.highest_cap().map(|cap| (bytes / cap as f64, name, cap)));
     let mut forecast = Forecast::default();
-    if let Some((seconds, name, cap)) = times.max_by(|a, b| a.0.total_cmp(&b.0)) {
+    if let Some((seconds, name, cap)) = times.max_by(|(one, ..), (other, ..)| one.total_cmp(other)) {
         forecast.seconds = Some(seconds);
         forecast
             .reasons
@@ -182,7 +182,8 @@ struct Price<'a> {
     link: Option<&'a str>,
 }
 
-/// The price between two sites; `None` if it is unknown.
+/// The price per GB between two sites: that of the most expensive Link that applies, or 0 within one place. `None` if
+/// it is unknown.
 fn price<'a>(
     links: &'a BTreeMap<String, Link>,
     clusters: &BTreeMap<String, Cluster>,
@@ -197,15 +198,19 @@ fn price<'a>(
         let all = links.iter().filter_map(|(name, link)| priced((name, link)));
         let possible = all.filter(|(.., link)| may_hold(&link.from, from) && may_hold(&link.to, to));
         let is_certain = |link: &LinkSpec| (from.is_known() || link.from == "*") && (to.is_known() || link.to == "*");
-        let (price, name, link) =
-            possible.max_by(|a, b| a.0.total_cmp(&b.0).then(is_certain(a.2).cmp(&is_certain(b.2))))?;
+        let (price, name, link) = possible.max_by(|(one_price, _, one), (other_price, _, other)| {
+            one_price.total_cmp(other_price).then(is_certain(one).cmp(&is_certain(other)))
+        })?;
         return if is_certain(link) { Some(Price { per_gb: price, link: Some(name) }) } else { None };
     }
     // Within one cloud, a Link with named ends takes precedence over one with `*`, because traffic between regions
     // costs less than egress.
     let stays_inside = |link: &LinkSpec| from.is_in(&to.cloud) && link.from != "*" && link.to != "*";
     let crossed = links_between(links, clusters, from, to).into_iter().filter_map(priced);
-    match crossed.max_by(|a, b| stays_inside(a.2).cmp(&stays_inside(b.2)).then(a.0.total_cmp(&b.0))) {
+    let decisive = crossed.max_by(|(one_price, _, one), (other_price, _, other)| {
+        stays_inside(one).cmp(&stays_inside(other)).then(one_price.total_cmp(other_price))
+    });
+    match decisive {
         Some((per_gb, name, _)) => Some(Price { per_gb, link: Some(name) }),
         None if is_one_place(clusters, from, to) || from.is_beside(to) => Some(Price { per_gb: 0.0, link: None }),
         None => None,

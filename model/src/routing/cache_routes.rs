@@ -126,6 +126,8 @@ impl<'a> Search<'a> {
             .filter(|(owner, _)| *owner != self.reader)
     }
 
+    /// The relay through the agent of `owner`, which serves `source` or else its cache. Fails if that cluster is
+    /// removed or not granted, or if the two agents cannot work together.
     fn through(&self, owner: &'a str, source: Option<&'a Source>) -> Result<Relayed<'a>, String> {
         let cluster = self.clusters.get(owner).filter(|cluster| cluster.metadata.deletion_timestamp.is_none());
         let cluster = cluster.ok_or("it was removed")?;

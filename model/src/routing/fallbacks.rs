@@ -23,26 +23,27 @@ pub fn choose(first: &Source, sources: &[Source], cluster: &Cluster) -> Vec<Fall
             && source.identity_refusal(cluster).is_none()
             && features::needed_to_read(&source.endpoints).iter().all(|feature| features::supports(cluster, feature))
     };
-    let mut left: Vec<Source> = sources.iter().filter(is_usable).cloned().collect();
-    let mut found = Vec::new();
+    let mut remaining: Vec<Source> = sources.iter().filter(is_usable).cloned().collect();
+    let mut ranked = Vec::new();
     let mut clusters = BTreeSet::from([first.cluster.clone()]);
-    let mut taken = first.endpoints.clone();
-    while let Some(next) = route::nearest(&left, &cluster.metadata.name).cloned() {
-        left.retain(|source| source.endpoints != next.endpoints);
-        if !confuses_secrets(&taken, &next.endpoints) {
-            taken.extend(next.endpoints.iter().cloned());
-            found.push((found.len(), !clusters.insert(next.cluster.clone()), next));
+    let mut used_endpoints = first.endpoints.clone();
+    while let Some(next) = route::nearest(&remaining, &cluster.metadata.name).cloned() {
+        remaining.retain(|source| source.endpoints != next.endpoints);
+        if !confuses_secrets(&used_endpoints, &next.endpoints) {
+            used_endpoints.extend(next.endpoints.iter().cloned());
+            ranked.push((ranked.len(), !clusters.insert(next.cluster.clone()), next));
         }
     }
-    found.sort_by_key(|(_, shares_cluster, source)| (source.has_outage, *shares_cluster));
-    found.truncate(MAX_FALLBACKS);
-    found.sort_by_key(|(rank, ..)| *rank);
+    // Keep those without an outage and in further clusters, and then restore the order of nearness.
+    ranked.sort_by_key(|(_, shares_cluster, source)| (source.has_outage, *shares_cluster));
+    ranked.truncate(MAX_FALLBACKS);
+    ranked.sort_by_key(|(rank, ..)| *rank);
     let fallback = |(_, _, source): (usize, bool, Source)| Fallback {
         may_change: source.is_mirror || source.root.is_none(),
         is_copy: source.root.is_some(),
         sources: source.endpoints,
     };
-    found.into_iter().map(fallback).collect()
+    ranked.into_iter().map(fallback).collect()
 }
 
 /// Whether the two lists refer to different Secrets with the same name, such as one on the hub and one in a cluster. An

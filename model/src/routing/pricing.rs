@@ -44,6 +44,7 @@ impl Prices<'_> {
         !new.is_unknown && (new.per_gb < old.per_gb || (old.is_unknown && new.per_gb == 0.0 && has_prices()))
     }
 
+    /// What one GB costs on a route, if the agent reads it and writes it to the target.
     pub(crate) fn rate(&self, route: &Route, target: &Storage) -> Rate {
         let byte = Payload { bytes: 1, requests: 0 };
         let legs = self.legs(route, target, &self.through_agent(route, byte, byte));
@@ -59,12 +60,15 @@ impl Prices<'_> {
     pub(crate) fn through_agent(&self, route: &Route, read: Payload, written: Payload) -> Traffic {
         let reader = self.reader(route);
         let sources = self.sites.of_source(&route.source);
-        let price = |at: &usize| self.leg(LegKind::Read, &sources[*at], &reader, 0).price_per_gb.unwrap_or_default();
+        let price =
+            |index: &usize| self.leg(LegKind::Read, &sources[*index], &reader, 0).price_per_gb.unwrap_or_default();
         let dearest = (0..sources.len()).max_by(|a, b| price(a).total_cmp(&price(b)));
-        let read = (0..sources.len()).map(|at| if Some(at) == dearest { read } else { Payload::default() }).collect();
+        let read =
+            (0..sources.len()).map(|index| if Some(index) == dearest { read } else { Payload::default() }).collect();
         Traffic { read, written, ..Traffic::default() }
     }
 
+    /// The site of the agent that reads the sources: the relay's if there is one, and otherwise the executor's.
     fn reader(&self, route: &Route) -> Site {
         self.sites.of_agent(route.relay.as_ref().map_or(&route.executor, |relay| &relay.cluster))
     }
@@ -82,6 +86,8 @@ impl Prices<'_> {
         }
     }
 
+    /// The priced legs of a pass: any server-side copy, the reads from each source site, any relay, the write, and any
+    /// read-back from the target.
     pub(crate) fn legs(&self, route: &Route, target: &Storage, traffic: &Traffic) -> Vec<Leg> {
         let reader = self.reader(route);
         let agent = self.sites.of_agent(&route.executor);
@@ -100,16 +106,16 @@ impl Prices<'_> {
         };
         // Empty legs stay in the plan, since the source may change before the pass lists it.
         if !sources.is_empty() && (legs.is_empty() || read_at(None) > 0) {
-            let distinct = sources.iter().enumerate().filter(|(at, site)| !sources[..*at].contains(site));
+            let distinct = sources.iter().enumerate().filter(|(index, site)| !sources[..*index].contains(site));
             legs.extend(distinct.map(|(_, site)| self.leg(LegKind::Read, site, &reader, read_at(Some(site)))));
             if route.relay.is_some() {
                 legs.push(self.leg(LegKind::Relay, &reader, &agent, read_at(None)));
             }
             legs.push(self.leg(LegKind::Write, &agent, &store, traffic.written.bytes));
         }
-        let back = self.read_back(target, traffic).bytes;
-        if back > 0 {
-            legs.push(self.leg(LegKind::ReadBack, &store, &agent, back));
+        let read_back_bytes = self.read_back(target, traffic).bytes;
+        if read_back_bytes > 0 {
+            legs.push(self.leg(LegKind::ReadBack, &store, &agent, read_back_bytes));
         }
         legs
     }
@@ -119,14 +125,16 @@ impl Prices<'_> {
         let has_prices = |storage: &&Storage| {
             storage.spec.price_per_thousand_reads.or(storage.spec.price_per_thousand_writes).is_some()
         };
-        let is_there = |storage: &&Storage| {
+        let is_on_same_server = |storage: &&Storage| {
             sites::endpoint_of(storage).is_some_and(|stored| sites::is_same_server(&stored, endpoint))
         };
         self.sites
             .storage_around(endpoint, "")
-            .or_else(|| self.sites.storages.values().filter(has_prices).find(is_there))
+            .or_else(|| self.sites.storages.values().filter(has_prices).find(is_on_same_server))
     }
 
+    /// The numbers of requests to an object store, with their cost if a Storage has prices for them. `None` for other
+    /// kinds of store.
     #[allow(clippy::cast_precision_loss, reason = "an estimate")]
     fn requests(&self, endpoint: &Endpoint, reads: u64, writes: u64) -> Option<Requests> {
         let cost = self.price_list(endpoint).and_then(|Storage { spec, .. }| {
@@ -158,10 +166,10 @@ impl Prices<'_> {
 
     /// The Storages whose prices may apply to a source, the nearest first.
     fn storages_at<'s>(&'s self, source: &'s Endpoint) -> impl Iterator<Item = &'s Storage> {
-        let is_there = |storage: &&Storage| {
+        let is_on_same_server = |storage: &&Storage| {
             sites::endpoint_of(storage).is_some_and(|stored| sites::is_same_server(&stored, source))
         };
-        self.sites.storage_around(source, "").into_iter().chain(self.sites.storages.values().filter(is_there))
+        self.sites.storage_around(source, "").into_iter().chain(self.sites.storages.values().filter(is_on_same_server))
     }
 
     /// Adds the fees for reading cold storage classes to a plan that [`Self::fill`] has filled. If a fee has no price,
@@ -187,18 +195,18 @@ impl Prices<'_> {
     /// added to the plan's cost.
     #[allow(clippy::cast_precision_loss, reason = "an estimate")]
     pub(crate) fn add_archived(&self, plan: &mut MigratePlan, route: &Route, traffic: &Traffic, restores: bool) {
-        for (source, found) in
+        for (source, objects) in
             route.source.endpoints.iter().zip(&traffic.archived).filter(|(_, archived)| archived.requests > 0)
         {
             let cost = self.storages_at(source).find_map(|Storage { spec, .. }| {
                 let parts = [
-                    (found.bytes as f64 / 1e9, spec.price_per_gb_restored),
-                    (found.requests as f64 / 1e3, spec.price_per_thousand_restores),
+                    (objects.bytes as f64 / 1e9, spec.price_per_gb_restored),
+                    (objects.requests as f64 / 1e3, spec.price_per_thousand_restores),
                 ];
                 parts.into_iter().filter_map(|(units, price)| Some(units * price?)).reduce(|a, b| a + b)
             });
-            let own = ArchivedObjects { files: found.requests, bytes: found.bytes, cost };
-            plan.archived = Some(plan.archived.map_or(own, |others| others + own));
+            let of_source = ArchivedObjects { files: objects.requests, bytes: objects.bytes, cost };
+            plan.archived = Some(plan.archived.map_or(of_source, |others| others + of_source));
             if restores {
                 plan.cost = plan.cost.zip(cost).map(|(sum, cost)| sum + cost);
             }
@@ -227,8 +235,8 @@ impl Prices<'_> {
         let written_to = sites::endpoint_of(target);
         let listing = Payload { bytes: 0, requests: files / PAGE + 1 };
         // A server-side copy reads the object's metadata at both ends. The target is listed before and after the pass.
-        let at_sources = sources.iter().enumerate().filter_map(|(at, source)| {
-            let reads = traffic.read.get(at).copied().unwrap_or_default() + traffic.copied;
+        let at_sources = sources.iter().enumerate().filter_map(|(index, source)| {
+            let reads = traffic.read.get(index).copied().unwrap_or_default() + traffic.copied;
             self.requests(source, reads.requests, listing.requests.div_ceil(sources.len() as u64))
         });
         let reads = self.read_back(target, traffic) + traffic.copied + traffic.reused + traffic.reused;

@@ -94,14 +94,14 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
     let candidate = |(name, cluster): (&String, &Cluster)| {
         let cached_bytes = cached.get(name.as_str()).copied().unwrap_or(0);
         let cache = cluster.status.as_ref();
-        let known = Candidate {
+        let unevaluated = Candidate {
             cluster: name.clone(),
             cached_bytes,
             missing_bytes: total_bytes.saturating_sub(cached_bytes),
             room_bytes: cache.map_or(0, |cache| cache.capacity_bytes.saturating_sub(cache.used_bytes)),
             ..Candidate::default()
         };
-        evaluate(inputs, &sources, &complete, refused(name), known)
+        evaluate(inputs, &sources, &complete, refused(name), unevaluated)
     };
     let mut all: Vec<Candidate> = inputs.clusters.iter().map(candidate).collect();
     all.sort_by(best_first);
@@ -112,9 +112,9 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
 fn complete_caches<'a>(caches: &'a [CacheLocation], root: Option<&String>, bytes: u64) -> Vec<&'a str> {
     let is_complete = |cache: &&CacheLocation| {
         cache.status.as_ref().filter(|status| status.engine == NATIVE).is_some_and(|status| {
-            let pinned = status.versions.iter().map(|held| (&held.root, &held.phase, held.cached_bytes));
-            pinned.chain([(&status.root, &status.phase, status.cached_bytes)]).any(|(held, phase, cached)| {
-                held.as_ref() == root && phase == CachePhase::Ready.as_str() && cached == bytes
+            let pinned = status.versions.iter().map(|version| (&version.root, &version.phase, version.cached_bytes));
+            pinned.chain([(&status.root, &status.phase, status.cached_bytes)]).any(|(cached_root, phase, cached)| {
+                cached_root.as_ref() == root && phase == CachePhase::Ready.as_str() && cached == bytes
             })
         })
     };
@@ -123,14 +123,21 @@ fn complete_caches<'a>(caches: &'a [CacheLocation], root: Option<&String>, bytes
     clusters
 }
 
-/// The order of the ranking.
+/// The order of the ranking: clusters that fit, need no relay and have room come first, then the cheapest, the fastest,
+/// and those that lack the fewest bytes.
 pub(crate) fn best_first(a: &Candidate, b: &Candidate) -> Ordering {
-    let key = |of: &Candidate| (!of.fits, of.relayed, of.room_bytes < of.missing_bytes);
-    let figure = |of: Option<f64>| of.unwrap_or(0.0);
-    let by_cost = figure(a.cost).total_cmp(&figure(b.cost));
-    let by_time = figure(a.seconds).total_cmp(&figure(b.seconds));
-    let rest = |of: &Candidate| (of.missing_bytes, Reverse(of.room_bytes));
-    key(a).cmp(&key(b)).then(by_cost).then(by_time).then(rest(a).cmp(&rest(b))).then(a.cluster.cmp(&b.cluster))
+    let drawbacks =
+        |candidate: &Candidate| (!candidate.fits, candidate.relayed, candidate.room_bytes < candidate.missing_bytes);
+    let or_zero = |figure: Option<f64>| figure.unwrap_or(0.0);
+    let by_cost = or_zero(a.cost).total_cmp(&or_zero(b.cost));
+    let by_time = or_zero(a.seconds).total_cmp(&or_zero(b.seconds));
+    let tie_breaker = |candidate: &Candidate| (candidate.missing_bytes, Reverse(candidate.room_bytes));
+    drawbacks(a)
+        .cmp(&drawbacks(b))
+        .then(by_cost)
+        .then(by_time)
+        .then(tie_breaker(a).cmp(&tie_breaker(b)))
+        .then(a.cluster.cmp(&b.cluster))
 }
 
 /// Evaluates whether and how a cluster can fetch the missing data.

@@ -149,6 +149,7 @@ pub(crate) fn version_gone(dataset: &Dataset, version: &Version) -> String {
     gone(dataset, &format!("{}{tag}", version.number))
 }
 
+/// The message for a version of which no copy is left. `version` is its name in the message.
 fn gone(dataset: &Dataset, version: &str) -> String {
     format!(
         "no copy of version {version} of dataset \"{}\" is left: the source has only those of its files that are \
@@ -181,6 +182,8 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Ro
     sources
 }
 
+/// Whether a place is believed to be readable: it has no outage, and is a copy, or the dataset's own sources without a
+/// known problem.
 fn is_usable(status: &DatasetStatus, source: &Source) -> bool {
     !source.has_outage && (source.root.is_some() || status.source_problem().is_none())
 }

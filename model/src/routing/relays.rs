@@ -45,9 +45,9 @@ impl Path {
             // If the caller is in another Kubernetes cluster, a Service name leads to the caller's own agent and is
             // useless. A caller outside Kubernetes may resolve it, so the name is tried if there is no path through a
             // hub.
-            let is_in_vain = is_service_name(address)
+            let is_useless = is_service_name(address)
                 && (through_hub || status(caller).is_some_and(|status| is_service_name(&status.address)));
-            if is_in_vain { String::new() } else { address.to_owned() }
+            if is_useless { String::new() } else { address.to_owned() }
         };
         let limits = [owner, reader].into_iter().filter_map(|name| status(name)?.hub_relay.as_ref()?.bytes_per_second);
         Self {
@@ -171,16 +171,16 @@ pub fn findings(status: &ClusterStatus, is_alone: bool) -> Vec<RouteFinding> {
     let failures = status.unreachable_peers.iter().map(|(peer, why)| {
         finding(true, format!("it last read from {peer} through a hub, since no direct connection succeeded ({why})"))
     });
-    let mut found: Vec<RouteFinding> = failures.collect();
+    let mut findings: Vec<RouteFinding> = failures.collect();
     let address = advertised(status);
     if !is_alone && (address.is_empty() || is_service_name(address)) {
         let start = "its agent has no address for other clusters, so relays with clusters that have none either";
-        found.push(match hub {
+        findings.push(match hub {
             Some(hub) => finding(false, format!("{start} go {hub}")),
             None => finding(true, format!("{start} have no route: the hubs relay nothing, or the agent is too old")),
         });
     }
-    found
+    findings
 }
 
 #[cfg(test)]

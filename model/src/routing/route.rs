@@ -49,12 +49,14 @@ pub struct Source {
 impl Source {
     /// Whether the agent of `cluster` can reach this source.
     pub fn reached_by(&self, cluster: &str) -> bool {
-        let open = |e: &Endpoint| {
+        let is_open_to_cluster = |endpoint: &Endpoint| {
             let kept_elsewhere = |owner: &str| !owner.is_empty() && owner != cluster;
-            let is_service = self.cluster.is_some() && is_service_name(e.server());
-            !e.uri.is_local() && !is_service && !e.secrets.values().any(|secret| kept_elsewhere(&secret.cluster))
+            let is_service = self.cluster.is_some() && is_service_name(endpoint.server());
+            !endpoint.uri.is_local()
+                && !is_service
+                && !endpoint.secrets.values().any(|secret| kept_elsewhere(&secret.cluster))
         };
-        self.cluster.as_deref() == Some(cluster) || self.endpoints.iter().all(open)
+        self.cluster.as_deref() == Some(cluster) || self.endpoints.iter().all(is_open_to_cluster)
     }
 
     /// Whether the agent of `cluster` can reach this source, and is lent the cloud identity if the source needs one.
@@ -72,6 +74,7 @@ impl Source {
         self.opened_by(cluster, clusters) && scope.may_use(cluster, self.is_only_in(cluster))
     }
 
+    /// Why a cluster may not read this source, if the source needs a cloud identity that the cluster does not lend.
     pub(crate) fn identity_refusal(&self, cluster: &Cluster) -> Option<String> {
         lending::refusal_in(cluster, &self.endpoints, Access::Read)
     }
@@ -196,9 +199,9 @@ pub(crate) fn version_source(copy: &DatasetCopy, storages: &BTreeMap<String, Sto
 /// The dataset's own sources, or the external engines through which they are read, whatever version they have.
 pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
     let status = dataset.status.as_ref();
-    let mut found = Vec::new();
+    let mut sources = Vec::new();
     let engines = || status.into_iter().flat_map(|status| &status.engines).filter(|engine| engine.source);
-    found.extend(engines().map(|engine| Source {
+    sources.extend(engines().map(|engine| Source {
         endpoints: vec![Endpoint::engine()],
         cluster: Some(engine.cluster.clone()),
         root: None,
@@ -214,8 +217,8 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
             owners(&endpoints, storages).iter().any(|owner| cluster.as_ref().is_none_or(|own| own == owner));
         let is_registered =
             registration::cluster_of(dataset).or(registration::former_cluster_of(dataset)).is_some() || is_in_storage;
-        let maybe_shared = endpoints.iter().any(|e| e.uri.is_local()) && !is_registered;
-        found.push(Source {
+        let maybe_shared = endpoints.iter().any(|endpoint| endpoint.uri.is_local()) && !is_registered;
+        sources.push(Source {
             endpoints,
             cluster,
             root: None,
@@ -225,7 +228,7 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
             what: "the dataset's mounts".to_owned(),
         });
     }
-    found
+    sources
 }
 
 /// A running operation's endpoint with the options and Secrets that its Storage has now.
@@ -237,7 +240,7 @@ pub fn refreshed_target(target: &Endpoint, storage: Option<&Storage>) -> Endpoin
 /// A running operation's sources with the options and Secrets that they have now. `None` if they are no longer the
 /// dataset's own sources or one of its copies.
 pub fn refreshed_sources(
-    known: &[Endpoint],
+    assigned: &[Endpoint],
     dataset: &Dataset,
     storages: &BTreeMap<String, Storage>,
 ) -> Option<Vec<Endpoint>> {
@@ -245,12 +248,12 @@ pub fn refreshed_sources(
         |(old, new): (&Endpoint, &Endpoint)| old.uri == new.uri && old.path == new.path && old.filter == new.filter;
     let homes = dataset.status.iter().flat_map(|status| &status.homes).filter_map(|copy| copy_source(copy, storages));
     let mut candidates: Vec<_> = homes.chain(own_sources(dataset, storages)).map(|source| source.endpoints).collect();
-    candidates.retain(|endpoints| endpoints.len() == known.len() && known.iter().zip(endpoints).all(is_same));
+    candidates.retain(|endpoints| endpoints.len() == assigned.len() && assigned.iter().zip(endpoints).all(is_same));
     // Several candidates can match, because the same URI may exist on two servers and a mirror may also be the source.
     // The closest match is taken.
     let distance = |(old, new): (&Endpoint, &Endpoint)| (old.server() != new.server(), old.is_home != new.is_home);
-    let found = candidates.into_iter().min_by_key(|endpoints| known.iter().zip(endpoints).map(distance).max())?;
-    Some(known.iter().zip(found).map(|(old, new)| Endpoint { version: old.version.clone(), ..new }).collect())
+    let closest = candidates.into_iter().min_by_key(|endpoints| assigned.iter().zip(endpoints).map(distance).max())?;
+    Some(assigned.iter().zip(closest).map(|(old, new)| Endpoint { version: old.version.clone(), ..new }).collect())
 }
 
 /// Whether a server-side copy is possible: the source is in the target's object store and region.
@@ -271,7 +274,7 @@ pub fn server_side(source: &Source, target: &Endpoint) -> Option<bool> {
 pub fn owners(endpoints: &[Endpoint], storages: &BTreeMap<String, Storage>) -> BTreeSet<String> {
     let holds = |storage: &&Storage| {
         let base = Uri::parse(&storage.spec.uri);
-        base.is_ok_and(|base| endpoints.iter().any(|e| e.uri.is_local() && base.contains(&e.uri)))
+        base.is_ok_and(|base| endpoints.iter().any(|endpoint| endpoint.uri.is_local() && base.contains(&endpoint.uri)))
     };
     storages.values().filter(holds).map(|storage| storage.spec.cluster.clone()).collect()
 }
@@ -279,9 +282,9 @@ pub fn owners(endpoints: &[Endpoint], storages: &BTreeMap<String, Storage>) -> B
 /// The best source for `cluster`: one in the cluster itself, then any reachable one (copies before the dataset's own
 /// sources), then a possibly shared file system. Among the reachable sources, those with an outage come last.
 pub fn nearest<'a>(sources: &'a [Source], cluster: &str) -> Option<&'a Source> {
-    let reachable = sources.iter().filter(|s| s.reached_by(cluster));
-    let best = reachable.min_by_key(|s| (s.has_outage, s.cluster.as_deref() != Some(cluster)));
-    best.or_else(|| sources.iter().find(|s| s.maybe_shared))
+    let reachable = sources.iter().filter(|source| source.reached_by(cluster));
+    let best = reachable.min_by_key(|source| (source.has_outage, source.cluster.as_deref() != Some(cluster)));
+    best.or_else(|| sources.iter().find(|source| source.maybe_shared))
 }
 
 /// The route of a transfer.
@@ -436,6 +439,8 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Finds a route from any of the sources: by a single agent if possible, and otherwise through a relay or a shared
+    /// folder. If there is none, `self.refused` has the reasons.
     fn run(&mut self, sources: &[Source]) -> Option<Route> {
         if let Some(route) = sources.iter().find_map(|source| self.by_one_agent(source)) {
             return Some(route);
@@ -472,10 +477,12 @@ impl<'a> Search<'a> {
             let others = self.clusters.keys().map(String::as_str).filter(|name| Some(*name) != owner);
             executors.extend(others.filter(|name| self.scope.may_choose(name) && source.reached_by(name)));
         }
-        executors.into_iter().find_map(|executor| self.by(executor, source))
+        executors.into_iter().find_map(|executor| self.by_agent(executor, source))
     }
 
-    fn by(&mut self, executor: &str, source: &Source) -> Option<Route> {
+    /// The route on which the agent of `executor` both reads the source and writes the target. If it cannot, records
+    /// the reason and returns `None`.
+    fn by_agent(&mut self, executor: &str, source: &Source) -> Option<Route> {
         let name = match (executor == self.cluster, source.cluster.as_deref() == Some(self.cluster)) {
             (true, true) => "local",
             (true, false) => "pull",
@@ -525,6 +532,8 @@ impl<'a> Search<'a> {
         Some(self.chosen("pull", self.cluster, shared, &plan))
     }
 
+    /// The route on which the target's agent reads a source through the agent of the source's cluster, if both can be
+    /// connected and that cluster is granted.
     fn relayed(&mut self, source: &Source) -> Option<Route> {
         let owner = source.cluster.as_deref().filter(|owner| *owner != self.cluster)?;
         self.clusters
@@ -571,11 +580,13 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Why a cluster may not write to the target, if that needs a cloud identity that the cluster does not lend.
     fn write_refusal(&self, cluster: &str) -> Option<String> {
         let written = Uri::parse(&self.target.spec.uri).ok().map(|uri| storage_endpoint(self.target, uri));
         lending::refusal(self.clusters, cluster, written.as_slice(), Access::Write)
     }
 
+    /// Builds the chosen route. Its reasons name the choice first, and then the candidates that were refused before it.
     fn chosen(&self, name: &'static str, executor: &str, source: &Source, plan: &str) -> Route {
         let refused = self.refused.reasons.iter().map(|why| format!("refused: {why}"));
         let reasons = std::iter::once(format!("chosen: {plan}")).chain(refused).collect();
@@ -586,6 +597,7 @@ impl<'a> Search<'a> {
         self.refused.reasons.push(why);
     }
 
+    /// Records that the candidate route `plan` is refused because the namespace is not granted `cluster`.
     fn refuse_without_grant(&mut self, plan: &str, cluster: &str) {
         let why = format!("{plan}: {}", self.scope.refusal(Some(cluster)));
         self.refused.missing_grant.get_or_insert_with(|| why.clone());
@@ -606,8 +618,8 @@ pub fn via_nearest_agent(
 ) -> Result<Route, NoRoute> {
     let owners = sources.iter().filter_map(|source| source.cluster.clone());
     // Waiting is pointless if the ends need a cloud identity that no existing cluster lends.
-    let asks = |source: &Source| source.endpoints.iter().any(|endpoint| endpoint.identity.is_some());
-    let needs_grant = sources.iter().any(asks) || target("").spec.options.contains_key(lending::OPTION);
+    let needs_identity = |source: &Source| source.endpoints.iter().any(|endpoint| endpoint.identity.is_some());
+    let needs_grant = sources.iter().any(needs_identity) || target("").spec.options.contains_key(lending::OPTION);
     let mut refused = NoRoute {
         reasons: vec!["there is no cluster".to_owned()],
         may_change: clusters.is_empty() || !needs_grant,
@@ -620,7 +632,7 @@ pub fn via_nearest_agent(
     for cluster in owners.chain(clusters.keys().cloned()).filter(is_granted) {
         match direct(sources, &target(&cluster), clusters, scope) {
             Ok(route) => return Ok(route),
-            Err(none) => refused = NoRoute { may_change: refused.may_change || none.may_change, ..none },
+            Err(no_route) => refused = NoRoute { may_change: refused.may_change || no_route.may_change, ..no_route },
         }
     }
     Err(refused)
@@ -632,8 +644,9 @@ pub fn is_available(cluster: &Cluster) -> bool {
     !leaving && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)
 }
 
+/// A source's URIs, joined for a message.
 fn place(source: &Source) -> String {
-    source.endpoints.iter().map(|e| e.uri.to_string()).collect::<Vec<_>>().join(", ")
+    source.endpoints.iter().map(|endpoint| endpoint.uri.to_string()).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use crate::protocol::desired::Endpoint;
 use crate::routing::route::{self, Source};
 use crate::uri::Uri;
 
+/// The cloud and region that follow from an endpoint's URI and options.
 fn of_address(endpoint: &Endpoint) -> Site {
     Site::of_address(&endpoint.uri, &endpoint.options, endpoint.secrets.contains_key("endpoint"))
 }
@@ -22,7 +23,8 @@ pub fn of_storage(storage: &Storage) -> Option<Site> {
     (site != Site::default()).then_some(site)
 }
 
-/// A dataset's `status.sourceSites`.
+/// The site of each of a dataset's remote sources whose site is known, by its path in the dataset. This is
+/// `status.sourceSites`.
 pub(crate) fn of_sources(
     dataset: &Dataset,
     storages: &BTreeMap<String, Storage>,
@@ -58,6 +60,7 @@ pub(crate) struct Sites<'a> {
 }
 
 impl<'a> Sites<'a> {
+    /// Prepares to locate places, with the cloud and region that each of the dataset's sources declares.
     pub(crate) fn new(
         dataset: &Dataset,
         storages: &'a BTreeMap<String, Storage>,
@@ -68,6 +71,7 @@ impl<'a> Sites<'a> {
         Self { storages, clusters, declared: route::mount_endpoints(dataset).into_iter().zip(sites).collect() }
     }
 
+    /// The site of a cluster's agent, with the cloud and region from the cluster's labels.
     pub(crate) fn of_agent(&self, cluster: &str) -> Site {
         Site::of_cluster(cluster).labelled(self.clusters)
     }

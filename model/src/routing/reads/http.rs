@@ -57,8 +57,8 @@ impl Answer {
         if lists_tag("if-none-match", true).or_else(|| unmodified_since("if-modified-since")) == Some(true) {
             return Self::NotModified;
         }
-        let same = header("if-range").is_none_or(|text| is_tag(text) || date("if-range") == Some(modified));
-        if !same {
+        let range_applies = header("if-range").is_none_or(|text| is_tag(text) || date("if-range") == Some(modified));
+        if !range_applies {
             return Self::Whole;
         }
         match header("range").and_then(|text| range(text, file.size)) {
