@@ -49,29 +49,30 @@ impl EntryBuffer {
     pub fn put(&mut self, entry: Entry) {
         let entry = entry.bounded();
         let Entry { user, verb, api_group, resource, namespace, name, code, .. } = &entry;
-        let (waiting, max, exact, caller) = if user.is_empty() {
+        let (buffered, max, request_key, caller_key) = if user.is_empty() {
             let host = entry.address.rsplit_once(':').map_or(entry.address.as_str(), |(host, _)| host);
-            let exact = format!("{host} {code} {verb}");
-            (&mut self.unauthenticated, UNAUTHENTICATED_ENTRIES, exact.clone(), exact)
+            let request_key = format!("{host} {code} {verb}");
+            (&mut self.unauthenticated, UNAUTHENTICATED_ENTRIES, request_key.clone(), request_key)
         } else {
-            let exact = format!("{user} {code} {verb} {api_group} {resource} {namespace} {name}");
-            (&mut self.known, AUTHENTICATED_ENTRIES, exact, format!("{user} {code}"))
+            let request_key = format!("{user} {code} {verb} {api_group} {resource} {namespace} {name}");
+            (&mut self.known, AUTHENTICATED_ENTRIES, request_key, format!("{user} {code}"))
         };
-        let has_room = |key: &String, max: usize| waiting.contains_key(key) || waiting.len() < max;
-        let (key, entry) = if has_room(&exact, max) {
-            (exact, entry)
-        } else if has_room(&caller, max * 2) {
+        let has_room = |key: &String, max: usize| buffered.contains_key(key) || buffered.len() < max;
+        let (key, entry) = if has_room(&request_key, max) {
+            (request_key, entry)
+        } else if has_room(&caller_key, max * 2) {
             let user = entry.user.clone();
-            (caller, Entry { user, code: entry.code, ..entry.aggregated() })
+            (caller_key, Entry { user, code: entry.code, ..entry.aggregated() })
         } else {
+            // The empty key is that of the overflow entry.
             (String::new(), entry.aggregated())
         };
-        match waiting.get_mut(&key) {
-            Some(like) => {
-                like.count = like.count.saturating_add(entry.count);
-                like.time = like.time.max(entry.time);
+        match buffered.get_mut(&key) {
+            Some(similar) => {
+                similar.count = similar.count.saturating_add(entry.count);
+                similar.time = similar.time.max(entry.time);
             }
-            None => _ = waiting.insert(key, entry),
+            None => _ = buffered.insert(key, entry),
         }
     }
 

@@ -152,18 +152,18 @@ pub struct CacheReport {
     pub problem: Option<Problem>,
 }
 
-/// What reading all of a dataset's cached files has found.
+/// The result of verifying a cache, which reads all of a dataset's cached files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CacheVerification {
-    /// The value of the dataset's annotation `fluvial.io/verify-caches-requested` that this answers.
+    /// The value of the dataset's annotation `fluvial.io/verify-caches-requested` that requested this verification.
     pub request: String,
     /// The files and bytes that were read, summed over the nodes.
     pub files: u64,
     pub bytes: u64,
     /// How many of the files were damaged. They have been removed, and are fetched again.
     pub damaged: u64,
-    /// The paths of the first ten of them.
+    /// The paths of the first ten damaged files.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damaged_paths: Vec<String>,
     /// Why the cache was not verified, if it was not.
@@ -174,6 +174,7 @@ pub struct CacheVerification {
 impl CacheVerification {
     const MAX_PATHS: usize = 10;
 
+    /// Counts `count` more damaged files, and keeps their paths while there is room for examples.
     pub fn add_damaged(&mut self, count: u64, paths: impl IntoIterator<Item = String>) {
         self.damaged += count;
         self.damaged_paths.extend(paths);
@@ -228,7 +229,7 @@ impl ClaimedVersions {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeWriters {
-    /// The nodes that have been told where to write, whether or not they are connected now.
+    /// The nodes that have received the location to write to, whether or not they are connected now.
     pub nodes: BTreeSet<String>,
     /// The id of a cutover's request to pause writes, once this machine and all of `nodes` have confirmed it.
     pub held: Option<String>,
@@ -239,7 +240,7 @@ pub struct VolumeWriters {
 impl CacheReport {
     /// The part of the report that describes the version with this root.
     pub fn of_root(&self, root: &str) -> Option<&Self> {
-        std::iter::once(self).chain(&self.versions).find(|held| held.root == root)
+        std::iter::once(self).chain(&self.versions).find(|report| report.root == root)
     }
 
     /// Whether the report is known to be about a different set of paths than the set with this digest.

@@ -1,9 +1,11 @@
 //! ⑦ What the files of a version contain: its tables with their columns, and its README.
 //!
-//! An agent makes this description from the files' headers, and it is stored as [text in blocks](crate::manifest::text).
-//! [`changes`] compares two descriptions, and [`loading`] writes a line of Python for one.
+//! An agent makes this description from the files' headers, and it is stored as [text in
+//! blocks](crate::manifest::text). [`changes`] compares two descriptions, and [`loading`] writes a line of Python for
+//! one.
 //!
-//! Invariant: a description has no value of any row. The values of partitions come from paths.
+//! Invariant: a description contains no values from the rows of a table. The values of partition columns come from
+//! paths.
 
 pub mod changes;
 pub mod loading;
@@ -28,7 +30,7 @@ pub struct Contents {
     pub readme: Option<Readme>,
     /// The first of the files that should hold a table or the README, but could not be read.
     pub skipped: Vec<Skipped>,
-    /// The number of such files.
+    /// The number of files that could not be read, including those that `skipped` omits.
     pub skipped_files: u64,
 }
 
@@ -49,7 +51,7 @@ pub struct Table {
     /// The number of partitions, if the table has partition columns.
     pub partitions: Option<u64>,
     pub columns: Vec<Column>,
-    /// What a reader should know about the count or the columns.
+    /// A remark for users about the row count or the columns.
     pub note: String,
     /// A path that one call loads: the table's directory if that holds nothing else, and otherwise its first file.
     pub load_path: String,
@@ -137,6 +139,7 @@ impl Contents {
         text.finish()
     }
 
+    /// Reads the description stored under `root`. `get` fetches a block by its hash.
     pub fn read(root: Root, get: impl Fn(&BlockHash) -> Option<Bytes>) -> Result<Self, ContentsError> {
         let mut text = String::new();
         for piece in pieces(root, get) {

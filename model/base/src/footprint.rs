@@ -65,6 +65,7 @@ struct Counter<'a> {
 }
 
 impl Counter<'_> {
+    /// Adds one key or value with `text` bytes of text to the sum. Fails once the sum exceeds the limit.
     fn count<E: Error>(self, text: usize) -> Result<(), E> {
         self.sum.text += text.max(1);
         self.sum.memory += text + NODE;

@@ -1,6 +1,6 @@
 //! The budget for the memory that a hub spends on users' requests.
 //!
-//! Code reserves bytes before it allocates them. A reservation never waits: it succeeds or is refused at once.
+//! Code reserves bytes before it allocates them. A reservation never waits: it succeeds or is refused immediately.
 //!
 //! A user may hold two thirds of what the other users leave, so a user alone can do large work and still leaves room
 //! for the next. An eighth of the budget is set aside for users who hold very little. A user whose share is full may
@@ -44,6 +44,7 @@ struct Usage {
 }
 
 impl Usage {
+    /// The bytes that a user holds, for all purposes together.
     fn of(&self, user: &str) -> usize {
         self.users.get(user).map_or(0, |held| held.values().sum())
     }
@@ -86,6 +87,7 @@ impl MemoryBudget {
     /// The most that a user may hold while the other users hold `others`.
     fn share(&self, others: usize) -> usize {
         let left = self.total - others;
+        // A user gets two thirds of what is left beyond the part set aside, and at least the share of a light user.
         let ordinary = left.saturating_sub(self.total / SET_ASIDE) / 3 * 2;
         ordinary.max(left.min(self.total / LIGHT_USER))
     }
@@ -161,6 +163,7 @@ impl Reservation {
         let mut usage = budget.usage();
         let own = usage.of(user);
         let for_purpose = usage.users.get(user).and_then(|held| held.get(self.purpose)).copied().unwrap_or(0);
+        // A small amount for one purpose is allowed even if the user's share is full.
         let is_light =
             for_purpose.saturating_add(more) <= budget.total / LIGHT_PURPOSE && usage.bytes + more <= budget.total;
         if !is_light && own.saturating_add(more) > budget.share(usage.bytes - own) {
@@ -199,7 +202,8 @@ impl Reservation {
         }
     }
 
-    /// The refusal names no other user, because teams must not learn of each other.
+    /// Explains why `more` bytes cannot be reserved, and whether a retry can succeed. The message names no other user,
+    /// because teams must not learn of each other.
     fn refusal(&self, usage: &Usage, more: usize) -> OverBudget {
         let Account { budget, user, .. } = &self.account;
         let needed = self.account.held.load(Ordering::Relaxed).saturating_add(more);

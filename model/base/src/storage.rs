@@ -1,4 +1,4 @@
-//! The types that say where data is, and which of it counts.
+//! The types that say where data is stored, and which files belong to a dataset.
 
 pub mod backends;
 pub mod command_environment;

@@ -93,11 +93,13 @@ impl Rows {
         Self { is_namespaced: true, ..Self::fleet(group, resource) }
     }
 
+    /// Sets the column that holds the object's name.
     #[must_use]
     pub const fn named(self, column: &'static str) -> Self {
         Self { name_column: Some(column), ..self }
     }
 
+    /// Sets the SQL condition that selects this resource's rows.
     #[must_use]
     pub const fn when(self, condition: &'static str) -> Self {
         Self { condition: Some(condition), ..self }
@@ -166,6 +168,7 @@ impl RowChanges {
         for row in &old {
             *unmatched.entry(row).or_default() += 1;
         }
+        // The first pass cancels each new row against an equal old one. The second collects the old rows that remain.
         let mut take = |row: &Row| unmatched.get_mut(row).filter(|left| **left > 0).map(|left| *left -= 1).is_some();
         new.retain(|row| !take(row));
         Self { removed: old.iter().filter(|row| take(row)).cloned().collect(), added: new }

@@ -81,6 +81,7 @@ impl Batch {
         if let Some(name) = names.chain([&self.id]).find(|name| name.len() > MAX_NAME_BYTES) {
             return Err(format!("it has a name of {} bytes; at most {MAX_NAME_BYTES} are allowed", name.len()));
         }
+        // Keep each entry's age, so that an offset between the two clocks does not matter.
         for entry in &mut self.entries {
             entry.at = now.checked_sub(self.sent_at.duration_since(entry.at)).unwrap_or(now).min(now);
         }

@@ -21,6 +21,7 @@ pub enum Fault {
     HeadTooOld { head: u64, first: u64 },
 }
 
+/// Words for the records that are missing between `last` and `found`, such as "4 to 7 are".
 fn missing(last: u64, found: u64) -> String {
     if found > last + 1 { format!("{} to {} are", last + 1, found - 1) } else { "some are".to_owned() }
 }
@@ -69,6 +70,7 @@ impl Verifier {
         if record.computed() != record.hash {
             return Err(Fault::Changed { sequence });
         }
+        // A log that starts after record 1 is valid only if a checkpoint names the record just before its start.
         if record.entry.verb == CHECKPOINT
             && self.before.is_some_and(|before| Record::checkpoint(&before, record.entry.time) == record.to_entry())
         {
@@ -105,6 +107,7 @@ impl Verifier {
 }
 
 impl Record {
+    /// The record's entry with `count` reset to 0, so that it can be compared with a new checkpoint entry.
     fn to_entry(&self) -> super::record::Entry {
         super::record::Entry { count: 0, ..self.entry.clone() }
     }

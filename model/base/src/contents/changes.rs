@@ -54,6 +54,7 @@ fn predecessor<'a>(table: &Table, old: &'a Contents, new: &Contents) -> Option<&
     related.filter(has_gone).max_by_key(|before| shared(before)).filter(|before| shared(before) > 0)
 }
 
+/// Whether the path of `inner` lies below the directory of `outer`, or starts like its pattern.
 fn is_within(inner: &Table, outer: &Table) -> bool {
     match outer.path.split_once('*') {
         Some((prefix, _)) => inner.path.starts_with(prefix),
@@ -61,6 +62,7 @@ fn is_within(inner: &Table, outer: &Table) -> bool {
     }
 }
 
+/// Appends to `changes` each column of `table` that was added or removed, or whose type has changed.
 fn compare(table: &str, old: &[Column], new: &[Column], changes: &mut Vec<ColumnChange>) {
     let mut old_types: BTreeMap<&str, &String> =
         old.iter().map(|column| (column.name.as_str(), &column.data_type)).collect();

@@ -19,6 +19,7 @@ pub fn python_line(namespace: &str, name: &str, contents: Option<&Contents>) -> 
     }
 }
 
+/// The call that reads a table with pandas, such as `read_parquet(URL)`. `None` if pandas cannot read it.
 fn pandas_call(namespace: &str, name: &str, table: &Table) -> Option<String> {
     let url = literal(format!("fluvial://{namespace}/{name}/{}", table.load_path).trim_end_matches('/'));
     match (table.format.as_str(), &table.dialect) {
@@ -31,6 +32,7 @@ fn pandas_call(namespace: &str, name: &str, table: &Table) -> Option<String> {
     }
 }
 
+/// The keyword arguments that `read_csv` needs for a dialect, each with a leading comma.
 fn csv_options(dialect: &Dialect) -> String {
     let options = [
         (dialect.delimiter != ',').then(|| format!(", sep={}", literal(&dialect.delimiter.to_string()))),
@@ -43,7 +45,7 @@ fn csv_options(dialect: &Dialect) -> String {
     options.into_iter().flatten().collect()
 }
 
-/// A string literal. Python reads the escapes of JSON.
+/// Quotes text as a Python string literal. JSON's escapes are valid in Python.
 fn literal(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

@@ -3,8 +3,8 @@
 //! Every verdict about two places is computed from an account. The counts are here, and the entries that are not simply
 //! equal are the rows of a [file report](crate::file_report).
 //!
-//! Invariant: each entry is in one class, and the classes add up to the listings of both ends. An account that does not
-//! add up never allows a verdict without a reservation.
+//! Invariant: each entry is in one class, and the classes add up to the listings of both ends. If an account does not
+//! add up, its verdict always says so.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -69,15 +69,16 @@ impl Class {
     }
 }
 
-/// The entries of a source and of its copy after a pass. An entry is anything but a directory: a file, a link, a special
-/// file or a key. A directory that could not be read or made counts as one entry too.
+/// The entries of a source and of its copy after a pass. An entry is anything but a directory: a file, a link, a
+/// special file or a key. A directory that could not be read or made counts as one entry too.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Account {
     /// The entries that the source lists: the sum of `equal`, `copied`, `leftOut` and `failed`.
     #[serde(skip_serializing_if = "is_zero")]
     pub source: u64,
-    /// The entries that the target lists: the sum of `equal`, `copied`, `outdated`, `excluded`, `foreign` and `retained`.
+    /// The entries that the target lists: the sum of `equal`, `copied`, `outdated`, `excluded`, `foreign` and
+    /// `retained`.
     #[serde(skip_serializing_if = "is_zero")]
     pub target: u64,
     /// The entries that the target had already.
@@ -104,7 +105,8 @@ pub struct Account {
     /// The entries that have left the source, and stay at the target.
     #[serde(skip_serializing_if = "is_zero")]
     pub retained: u64,
-    /// Of `leftOut` and `failed`: those in whose place the target has something, which may differ.
+    /// The entries counted in `leftOut` or `failed` for which the target has an entry at the same path, which may
+    /// differ.
     #[serde(skip_serializing_if = "is_zero")]
     pub outdated: u64,
     /// The empty directories that only the target has.

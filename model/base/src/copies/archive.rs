@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The value of the option `storage_class` with which an S3 store reports the class of each object that is read, and gives
-/// that class to each object that is written.
+/// The value of the option `storage_class` with which an S3 store reports the class of each object that is read, and
+/// gives that class to each object that is written.
 pub const CLASS_OF_SOURCE: &str = "as-at-source";
 
 /// How fast a store restores archived objects. Faster costs more.

@@ -140,6 +140,7 @@ impl Token {
         self.claim.counter > self.known
     }
 
+    /// Whether the stored claim `found` is for the same copy and the same fleet as this token's claim.
     pub fn is_own(&self, found: &Claim) -> bool {
         (&found.fleet.id, &found.copy) == (&self.claim.fleet.id, &self.claim.copy)
     }
@@ -172,7 +173,8 @@ impl Token {
         }
     }
 
-    /// Whether two plain copies lie one inside the other. That does no harm, since each removes only its own files.
+    /// Whether this work's copy and the copy of the stored claim are both plain and at different paths. One may then
+    /// lie inside the other, since each removes only its own files.
     pub fn may_nest_with(&self, found: &Claim) -> bool {
         self.claim.is_plain() && found.is_plain() && found.path != self.claim.path
     }
@@ -192,6 +194,7 @@ impl Token {
         if self.take_over {
             None
         } else if self.is_own(found) {
+            // A repeated assignment finds the claim that it wrote itself, which is not a conflict.
             let is_repeated = (found.counter, &found.writer) == (own.counter, &own.writer);
             let is_ahead = found.fleet.epoch > own.fleet.epoch || (found.counter > self.known && !is_repeated);
             is_ahead.then_some(Conflict::Ahead)
@@ -248,8 +251,9 @@ impl Token {
             }
             Conflict::Foreign => format!("is claimed as {role} of {dataset}, which this restored hub does not know"),
         };
-        let unknown = found.tags.iter().filter(|tagged| found.namespace == own.namespace && !own.tags.contains(tagged));
-        let tags: Vec<String> = unknown.take(5).map(|tagged| tagged.tag.escape_debug().to_string()).collect();
+        // The tags of another namespace are not revealed.
+        let lost = found.tags.iter().filter(|tagged| found.namespace == own.namespace && !own.tags.contains(tagged));
+        let tags: Vec<String> = lost.take(5).map(|tagged| tagged.tag.escape_debug().to_string()).collect();
         let loss = if tags.is_empty() { String::new() } else { format!(" and give up the tags {}", tags.join(", ")) };
         let adoption = match conflict {
             Conflict::Ahead if is_same_fleet => {

@@ -19,8 +19,8 @@ pub struct CopyOptions {
     /// get no digests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub server_side: bool,
-    /// With mode `sync` or `cutover`, between S3 stores: keep each object's storage class, retention date and legal hold.
-    /// Locks are set once the whole copy is verified.
+    /// With mode `sync` or `cutover`, between S3 stores: keep each object's storage class, retention date and legal
+    /// hold. Locks are set once the whole copy is verified.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_locks: bool,
     /// With mode `sync`, or a claim as the target: keep numeric owners, setuid and setgid, and the times of directories

@@ -36,7 +36,7 @@ pub struct Summary {
     /// The first few files that failed or, if none failed, the first few that were left out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub examples: Vec<String>,
-    /// The differences that the report names, grouped by their cause. Only the gravest few are here.
+    /// The differences in the report, grouped by their cause. Only the few most serious causes are listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<ReportedCause>,
     /// The root hash of the blocks that hold the full report.
@@ -47,6 +47,7 @@ pub struct Summary {
 }
 
 impl Summary {
+    /// The number of rows with this reason.
     pub fn count(&self, reason: FileReason) -> u64 {
         self.reasons.get(&format!("{reason:?}")).copied().unwrap_or(0)
     }
@@ -109,11 +110,13 @@ impl Summary {
         }
     }
 
+    /// Counts one row, and keeps it as an example if there is room.
     fn add(&mut self, file: &ReportedFile) {
         *self.reasons.entry(format!("{:?}", file.reason)).or_default() += 1;
         if file.reason == FileReason::Unsupported {
             self.unsupported_hash = short_hash(&format!("{} {}", self.unsupported_hash, file.path), 16);
         }
+        // The first failure replaces the examples of files that were only left out.
         if file.reason.is_failure() && self.failed == 0 {
             self.examples.clear();
         }

@@ -1,4 +1,4 @@
-//! Decides the modes of a copy's entries where the source does not settle them.
+//! Chooses the permission bits of copied entries in the cases where the source does not determine them.
 
 /// The mode that a version records for a file whose source states none.
 pub const FILE_MODE: u32 = 0o644;

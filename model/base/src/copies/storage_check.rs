@@ -51,13 +51,14 @@ pub enum Outcome {
 impl CheckReport {
     /// Why the store is not usable; `None` if it is usable.
     pub fn problem(&self) -> Option<String> {
-        let bad = || self.calls.iter().filter(|call| call.required && call.outcome != Outcome::Ok);
-        let mut missing: Vec<&str> = bad().filter_map(|call| call.permission.as_deref()).collect();
+        let unmet = || self.calls.iter().filter(|call| call.required && call.outcome != Outcome::Ok);
+        let mut missing: Vec<&str> = unmet().filter_map(|call| call.permission.as_deref()).collect();
         missing.sort_unstable();
         missing.dedup();
-        let mut failed = bad().find(|call| call.permission.is_none() && call.outcome != Outcome::Skipped);
+        // Prefer a call whose failure neither a missing permission nor an earlier call explains.
+        let mut failed = unmet().find(|call| call.permission.is_none() && call.outcome != Outcome::Skipped);
         if failed.is_none() && missing.is_empty() {
-            failed = bad().next();
+            failed = unmet().next();
         }
         let parts = [
             (!missing.is_empty()).then(|| format!("missing permissions: {}", missing.join(", "))),

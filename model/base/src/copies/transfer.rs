@@ -64,7 +64,8 @@ pub struct Changes {
     /// In the result of a relay: the bytes that passed between the two agents, including listings.
     #[serde(skip_serializing_if = "is_zero")]
     pub wire_bytes: u64,
-    /// In the result of a relay: how much less that is than the whole files that were written.
+    /// In the result of a relay: the size of the files that were written, minus the bytes that passed between the
+    /// agents.
     #[serde(skip_serializing_if = "is_zero")]
     pub saved_bytes: u64,
     /// In a plan: the most bytes that comparing files reads from the source.
@@ -149,7 +150,8 @@ pub struct MirrorRules {
     pub allow_empty: bool,
     /// Files that Fluvial did not write are neither replaced nor taken over.
     pub keep_foreign: bool,
-    /// Despite `keep_foreign`, such a file is taken over if it is found equal to the source's before anything is written.
+    /// Despite `keep_foreign`, a file that Fluvial did not write is taken over if it is found equal to the source's
+    /// before anything is written.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub takes_equal: bool,
     /// Remove files before writing new ones, to make room.
@@ -157,7 +159,8 @@ pub struct MirrorRules {
     /// Files that Fluvial did not write are removed from tables and marked directories.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_foreign: bool,
-    /// With `delete_foreign`, they are removed everywhere else too. Hubs of earlier releases never ask for that.
+    /// With `delete_foreign`, files that Fluvial did not write are also removed outside tables and marked directories.
+    /// Hubs of earlier releases never ask for that.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_exact: bool,
     /// If a table in the mirror has commits that Fluvial did not write, stop only if the source has something to add to
@@ -201,10 +204,12 @@ impl MirrorRules {
 
     /// Why a pass with this plan must not run.
     pub fn refusal(&self, plan: &Changes) -> Option<Refusal> {
+        // The source has no files, so the pass would empty the mirror.
         if plan.all_removed() > 0 && plan.all_removed() >= plan.files_before() && plan.at_source() == 0 {
             if !self.allow_empty {
                 return Some(Refusal::EmptySource);
             } else if self.max_delete.is_none() {
+                // `allow_empty` overrides the default limit on deletions, but not an explicit one.
                 return None;
             }
         }

@@ -89,11 +89,13 @@ impl Exception {
         (!name.is_empty()).then(|| Self::Domain { name, only_subdomains: host.starts_with("*."), port })
     }
 
+    /// Whether this entry exempts a connection from the proxy. `host` must be normalized.
     fn matches(&self, host: &str, host_port: u16) -> bool {
         let host_address = host.parse::<IpAddr>().ok();
         let has_port = |port: Option<u16>| port.is_none_or(|port| port == host_port);
         match self {
             Self::Everything => true,
+            // The leading zeros of the XOR are the leading bits that the two addresses share.
             Self::Network { address, prefix } => match (address, host_address) {
                 (IpAddr::V4(own), Some(IpAddr::V4(host))) => {
                     (own.to_bits() ^ host.to_bits()).leading_zeros() >= *prefix
@@ -112,6 +114,7 @@ impl Exception {
     }
 }
 
+/// The host in lower case, without the brackets of an IPv6 address.
 fn normalized(host: &str) -> String {
     host.trim_matches(['[', ']']).to_ascii_lowercase()
 }

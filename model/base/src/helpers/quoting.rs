@@ -5,12 +5,12 @@ pub fn sql_literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-/// One word of a shell, always in quotes.
+/// Quotes text as a single shell argument, whether or not it needs quotes.
 pub fn shell_quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// One word of a command that a message advises. It has quotes only if it needs them.
+/// Formats one argument of a shell command that a message suggests, with quotes only if it needs them.
 pub fn shell_word(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/:@._-+=".contains(c));
     if is_plain { text.to_owned() } else { shell_quoted(text) }

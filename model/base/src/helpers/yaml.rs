@@ -1,4 +1,4 @@
-//! What YAML's merge keys mean, for both hubs and clients.
+//! Resolves YAML's merge keys, in the same way for hubs and clients.
 
 use serde_json::Value;
 

@@ -87,7 +87,7 @@ pub enum Item {
 pub struct IndexEntry {
     /// The first name in the block.
     pub first: String,
-    /// The block.
+    /// The block's hash and totals.
     pub block: BlockRef,
 }
 
@@ -128,7 +128,7 @@ pub enum DecodeError {
     Unknown {
         /// What the value stands for.
         what: &'static str,
-        /// The value.
+        /// The value that was read.
         found: u64,
         /// The byte offset after the value.
         at: usize,
@@ -155,7 +155,7 @@ pub enum DecodeError {
     /// Names out of order.
     #[error("decode block: name {name:?} does not sort after the one before it")]
     Unsorted {
-        /// The name.
+        /// The name that is out of order.
         name: String,
     },
     /// An index without children.
@@ -229,6 +229,7 @@ impl Node {
     }
 }
 
+/// Encodes a page from its `count` entries, which `body` holds in encoded form.
 pub(super) fn seal_page(count: usize, body: &[u8]) -> Vec<u8> {
     let mut bytes = vec![VERSION, PAGE];
     put_number(&mut bytes, count as u64);
@@ -236,6 +237,7 @@ pub(super) fn seal_page(count: usize, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// Encodes an index block from its `count` children, which `body` holds in encoded form.
 pub(super) fn seal_index(level: u8, count: usize, body: &[u8]) -> Vec<u8> {
     let mut bytes = vec![VERSION, INDEX, level];
     put_number(&mut bytes, count as u64);
@@ -290,6 +292,7 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
     out.extend_from_slice(text.as_bytes());
 }
 
+/// Appends a number in LEB128: seven bits per byte, lowest first, with the high bit set if more follow.
 fn put_number(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push((value & 0x7f) as u8 | 0x80);
@@ -350,6 +353,7 @@ impl<'a> Reader<'a> {
         Ok(self.take(1, what)?[0])
     }
 
+    /// Reads a LEB128 number, which must be in its shortest form. `what` names the value in errors.
     fn number(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let at = self.at;
         let mut value = 0u64;
@@ -368,6 +372,7 @@ impl<'a> Reader<'a> {
         Err(DecodeError::Number { what, at })
     }
 
+    /// Reads length-prefixed UTF-8 text of at most `limit` bytes. `what` names the value in errors.
     fn text(&mut self, what: &'static str, limit: usize) -> Result<&'a str, DecodeError> {
         let at = self.at;
         let length = usize::try_from(self.number(what)?).ok().filter(|length| *length <= limit);
@@ -416,6 +421,7 @@ impl<'a> Reader<'a> {
         u32::try_from(mode).ok().filter(|mode| *mode <= MAX_MODE).ok_or_else(|| self.unknown("mode", mode))
     }
 
+    /// Reads the part of a directory entry that follows its name.
     fn item(&mut self) -> Result<Item, DecodeError> {
         match self.byte("entry kind")? {
             FILE => {
@@ -448,6 +454,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reads the children of an index block, of which there must be at least one.
     fn children(&mut self) -> Result<Vec<IndexEntry>, DecodeError> {
         let count = self.number("child count")?;
         let mut children: Vec<IndexEntry> = Vec::new();

@@ -24,27 +24,27 @@ pub enum BuildError<E: std::error::Error + 'static> {
     /// Entries must come in path order, each once.
     #[error("build manifest: {path:?} does not sort after the entry before it")]
     Order {
-        /// The entry.
+        /// The path of the rejected entry.
         path: RelativePath,
     },
     /// An entry is below a file or a link.
     #[error("build manifest: {path:?} lies below something that is not a directory")]
     NotADirectory {
-        /// The entry.
+        /// The path of the rejected entry.
         path: RelativePath,
     },
     /// A mode with other bits than permissions.
     #[error("build manifest: mode {mode:o} of {path:?} has bits above 7777")]
     Mode {
-        /// The entry.
+        /// The path of the rejected entry.
         path: RelativePath,
-        /// Its mode.
+        /// The entry's mode.
         mode: u32,
     },
     /// A link target that is empty, too long or holds NUL.
     #[error("build manifest: the link target of {path:?} must have 1 to {MAX_TARGET_BYTES} bytes and no NUL")]
     Target {
-        /// The entry.
+        /// The path of the rejected entry.
         path: RelativePath,
     },
     /// The block could not be stored.
@@ -154,6 +154,7 @@ where
         check_entry(path, &entry)?;
         let name = path.name().ok_or(BuildError::Root)?;
         let parents = path.depth() - 1;
+        // Count the entry's parent directories that are open already.
         let shared = self.open[1..]
             .iter()
             .zip(path.components().take(parents))
@@ -229,6 +230,7 @@ where
         page.count == 0 && indexes.iter().take(level.into()).all(|index| index.count == 0)
     }
 
+    /// Appends an entry to the current page of the open directory at `depth`, and closes the page at a boundary.
     pub(super) fn add(&mut self, depth: usize, name: &str, item: &Item) -> Result<(), BuildError<E>> {
         let page = &mut self.open[depth].page;
         if page.count == 0 {
@@ -243,6 +245,7 @@ where
         Ok(())
     }
 
+    /// Emits the current page of the open directory at `depth`, and adds it to the lowest index.
     fn close_page(&mut self, depth: usize) -> Result<(), BuildError<E>> {
         let page = std::mem::take(&mut self.open[depth].page);
         let block = self.emit(seal_page(page.count, &page.body), page.totals)?;
@@ -271,6 +274,7 @@ where
         Ok(())
     }
 
+    /// Emits the current block of index `index`, and adds it as a child to the index above.
     fn close_index(&mut self, depth: usize, index: usize) -> Result<(), BuildError<E>> {
         let level = std::mem::take(&mut self.open[depth].indexes[index]);
         let number = u8::try_from(index + 1).expect("each level halves the count below it, so levels stay below 64");
@@ -288,6 +292,7 @@ where
         if open.page.count > 0 {
             self.close_page(depth)?;
         }
+        // Close the indexes from the bottom up, until the top one has a single child: the root of the directory.
         let mut index = 0;
         loop {
             let last = index + 1 == self.open[depth].indexes.len();
@@ -302,6 +307,7 @@ where
         }
     }
 
+    /// Passes an encoded block to the sink, and returns a reference to it.
     fn emit(&mut self, bytes: Vec<u8>, totals: Totals) -> Result<BlockRef, BuildError<E>> {
         let hash = BlockHash::of(&bytes);
         (self.sink)(hash, bytes).map_err(BuildError::Sink)?;

@@ -14,7 +14,7 @@ use super::read::{Cursor, Pending, ReadError};
 /// One path that differs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// The path.
+    /// The path, relative to the root of both trees.
     pub path: RelativePath,
     /// How the path differs.
     pub change: Change,
@@ -58,7 +58,7 @@ pub enum Change {
 pub enum Aspect {
     /// File, directory or link.
     Kind,
-    /// The size.
+    /// The size of a file.
     Size,
     /// The contents' digest, or whether it is known.
     Digest,
@@ -130,7 +130,7 @@ impl Differences {
         Self { open: vec![(RelativePath::root(), top(before), top(after))] }
     }
 
-    /// The next difference.
+    /// Returns the next difference in path order, reading blocks with `get`. `None` when there are no more.
     pub fn next<G: Fn(&BlockHash) -> Option<Bytes>>(&mut self, get: &G) -> Result<Option<Difference>, ReadError> {
         while let Some((directory, left, right)) = self.open.last_mut() {
             let (take_left, take_right) = match (left.peek(), right.peek()) {
@@ -177,6 +177,8 @@ impl Differences {
         Ok(None)
     }
 
+    /// Decides how to advance two cursors whose next parts are `a` (left) and `b` (right): skip equal blocks, open a
+    /// block, or take the entry that sorts first.
     fn step(a: &Pending, b: &Pending) -> Step {
         match (a, b) {
             (

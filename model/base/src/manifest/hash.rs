@@ -32,6 +32,7 @@ pub fn short_hash(text: &str, digits: usize) -> String {
     BlockHash::of(text.as_bytes()).to_string().chars().take(digits).collect()
 }
 
+/// Parses 64 lower-case hex digits. `what` names the kind of hash in errors.
 fn parse_hex(what: &'static str, text: &str) -> Result<[u8; 32], HashError> {
     if text.len() != 64 {
         return Err(HashError::Length { what, found: text.len() });

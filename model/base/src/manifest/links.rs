@@ -49,21 +49,22 @@ pub fn reachable<G: Fn(&BlockHash) -> Option<Bytes>>(
     paths: &[RelativePath],
     get: &G,
 ) -> Result<BTreeSet<RelativePath>, ReadError> {
-    let mut open = paths.to_vec();
-    let mut found = BTreeSet::new();
-    while let Some(path) = open.pop() {
+    let mut pending = paths.to_vec();
+    let mut reached = BTreeSet::new();
+    while let Some(path) = pending.pop() {
         let Some(path) = resolve(root, &path, get)? else { continue };
-        if std::iter::successors(Some(path.clone()), RelativePath::parent).any(|above| found.contains(&above)) {
+        // A path at or below one that was already reached adds nothing. This also ends loops of links.
+        if std::iter::successors(Some(path.clone()), RelativePath::parent).any(|above| reached.contains(&above)) {
             continue;
         }
         if let Some(Item::Directory { block, .. }) = lookup(root, &path, get)? {
             for step in walk(block.hash.into(), get) {
                 if let (below, Entry::Symlink { .. }) = step? {
-                    open.extend(path.join_path(&below).ok());
+                    pending.extend(path.join_path(&below).ok());
                 }
             }
         }
-        found.insert(path);
+        reached.insert(path);
     }
-    Ok(found)
+    Ok(reached)
 }

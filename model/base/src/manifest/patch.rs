@@ -62,7 +62,8 @@ pub fn removal(
                 edits.extend(path.join_path(&entry?.0).map(|below| (below, None)));
             }
         }
-        found => drop(found?),
+        // A file or a link has nothing below it. Any other error is returned.
+        other => drop(other?),
     }
     Ok(edits)
 }
@@ -79,6 +80,7 @@ fn directory<E: std::error::Error + 'static>(
     for group in edits.chunk_by(|one, other| name_at(one, depth) == name_at(other, depth)) {
         let name = name_at(&group[0], depth);
         let before = copy_until(Some(name), &mut old, &mut new, get)?;
+        // Separate the edit of the entry itself, if there is one, from the edits below it.
         let (entry, below) = match group {
             [(path, entry), below @ ..] if path.depth() == depth + 1 => {
                 entry.iter().try_for_each(|entry| check_entry::<E>(path, entry))?;
@@ -86,6 +88,7 @@ fn directory<E: std::error::Error + 'static>(
             }
             below => (before.as_ref().map(Item::entry), below),
         };
+        // The blocks of the subdirectory: reused if no edit is below it, and otherwise patched or built.
         let contents = match before {
             Some(Item::Directory { block, .. }) if below.is_empty() => Some(block),
             Some(Item::Directory { block, .. }) => {
@@ -94,11 +97,11 @@ fn directory<E: std::error::Error + 'static>(
             _ if below.is_empty() && !entry.as_ref().is_some_and(Entry::is_directory) => None,
             _ => Some(directory(Cursor::empty(), below, depth + 1, get, sink)?),
         };
-        let filled = contents.filter(|block| block.totals != Totals::default());
+        let non_empty = contents.filter(|block| block.totals != Totals::default());
         let item = match entry {
             Some(Entry::Directory { mode }) => contents.map(|block| Item::Directory { block, mode }),
-            None => filled.map(|block| Item::Directory { block, mode: DIRECTORY_MODE }),
-            Some(_) if filled.is_some() => return Err(BuildError::NotADirectory { path: group[0].0.clone() }.into()),
+            None => non_empty.map(|block| Item::Directory { block, mode: DIRECTORY_MODE }),
+            Some(_) if non_empty.is_some() => return Err(BuildError::NotADirectory { path: group[0].0.clone() }.into()),
             Some(Entry::File(file)) => Some(Item::File(file)),
             Some(Entry::Symlink { target }) => Some(Item::Symlink { target }),
         };
@@ -108,6 +111,7 @@ fn directory<E: std::error::Error + 'static>(
     Ok(new.seal(0)?)
 }
 
+/// The component of an edit's path at `depth`, counted from 0.
 fn name_at((path, _): &Edit, depth: usize) -> &str {
     path.components().nth(depth).unwrap_or_default()
 }

@@ -29,7 +29,7 @@ pub enum PathError {
     /// The path starts with `/`.
     #[error("path {path:?} is absolute; it must be relative, without a leading `/`")]
     Absolute {
-        /// The path.
+        /// The rejected path.
         path: String,
     },
     /// The path is too long.
@@ -51,21 +51,21 @@ pub enum PathError {
     /// A component is empty (`a//b` or a trailing `/`).
     #[error("path {path:?} has an empty component; write one `/` between names and none at the end")]
     EmptyComponent {
-        /// The path.
+        /// The rejected path.
         path: String,
     },
     /// A component is `.` or `..`.
     #[error("path {path:?} has the component {component:?}; `.` and `..` are not allowed")]
     Dots {
-        /// The path.
+        /// The rejected path.
         path: String,
-        /// The component.
+        /// The rejected component.
         component: String,
     },
     /// A component holds a NUL byte.
     #[error("path component {component:?} holds a NUL byte")]
     Nul {
-        /// The component.
+        /// The rejected component.
         component: String,
     },
     /// A component is too long.
@@ -79,7 +79,7 @@ pub enum PathError {
     /// A component holds `/`.
     #[error("path component {component:?} holds `/`")]
     Slash {
-        /// The component.
+        /// The rejected component.
         component: String,
     },
 }

@@ -75,6 +75,7 @@ where
     loop {
         let mut next = None;
         let mut failed = None;
+        // Find the one entry of this directory whose subtree contains the wanted index.
         each(nodes, &hash, directory, preorder, &mut |at, entry| {
             if preorder < at + weight(&entry.item) {
                 match path.join(&entry.name) {
@@ -140,10 +141,13 @@ where
     each(nodes, &directory.hash, preorder, from, visit)
 }
 
+/// The number of entries in a block's subtree.
 fn entries_of(block: &BlockRef) -> u64 {
     block.totals.files.saturating_add(block.totals.dirs)
 }
 
+/// Visits the entries of the directory with top block `hash` and pre-order index `directory`. Entries whose subtrees
+/// end before the index `from` are skipped, where possible by whole blocks.
 fn each<N, V>(nodes: &N, hash: &BlockHash, directory: u64, from: u64, visit: &mut V) -> Result<(), ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,

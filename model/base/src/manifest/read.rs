@@ -16,13 +16,13 @@ pub enum ReadError {
     /// A block is missing.
     #[error("read manifest: block {block} is missing")]
     Missing {
-        /// The block.
+        /// The hash of that block.
         block: BlockHash,
     },
     /// A block could not be decoded.
     #[error("read manifest: block {block} is not valid")]
     Decode {
-        /// The block.
+        /// The hash of that block.
         block: BlockHash,
         /// The decoding error.
         #[source]
@@ -31,7 +31,7 @@ pub enum ReadError {
     /// Blocks that are individually valid but do not fit together.
     #[error("read manifest: block {block} is misplaced: {why}")]
     Misplaced {
-        /// The block.
+        /// The hash of that block.
         block: BlockHash,
         /// How the block does not fit.
         why: &'static str,
@@ -42,7 +42,7 @@ pub enum ReadError {
     /// A listing of something that is not a directory.
     #[error("read manifest: {path:?} is not a directory of this tree")]
     NotADirectory {
-        /// The path.
+        /// The path that was to be listed.
         path: RelativePath,
     },
 }
@@ -157,6 +157,7 @@ impl Cursor {
         Ok(())
     }
 
+    /// Checks that `last`, the last name in a block that was just opened, sorts before the cursor's next part.
     fn check_before_next(&self, last: Option<&[u8]>) -> Result<(), &'static str> {
         match (last, self.peek().and_then(Pending::first)) {
             (Some(last), Some(next)) if last >= next.as_bytes() => Err("it overlaps the block after it"),
@@ -256,6 +257,7 @@ pub struct Walk<G> {
 }
 
 impl<G: Fn(&BlockHash) -> Option<Bytes>> Walk<G> {
+    /// Returns the next entry, and descends into it if it is a directory. `None` at the end of the tree.
     fn step(&mut self) -> Result<Option<(RelativePath, Entry)>, ReadError> {
         loop {
             let Some((directory, cursor)) = self.open.last_mut() else { return Ok(None) };

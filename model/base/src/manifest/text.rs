@@ -28,6 +28,7 @@ where
         Self { tree: TreeBuilder::new(sink), rest: String::new(), pieces: 0 }
     }
 
+    /// Appends text. Every full piece is added to the tree, and the remainder waits for the next call.
     pub fn push(&mut self, text: &str) -> Result<(), BuildError<E>> {
         let all = std::mem::take(&mut self.rest) + text;
         let mut rest = all.as_str();
@@ -48,6 +49,7 @@ where
         Ok(self.tree.finish()?.root)
     }
 
+    /// Adds a piece as the target of a link. Its name is its number, padded with zeros so that the names sort in order.
     fn push_piece(&mut self, target: String) -> Result<(), BuildError<E>> {
         let name = RelativePath::parse(&format!("{:012}", self.pieces)).expect("digits are a valid name");
         self.pieces += 1;

@@ -228,6 +228,8 @@ impl Machine {
         }
     }
 
+    /// Adds a finding for each disk that does not answer, or is low on space or inodes. Low means less than a tenth,
+    /// within fixed bounds.
     fn check_disks(&self, findings: &mut Findings<'_>) {
         for Disk { path, available_bytes: left, size_bytes: size, available_inodes, inodes } in &self.disks {
             if *available_inodes < (inodes / 10).min(AMPLE_INODES) {
@@ -286,6 +288,8 @@ impl Machine {
         }
     }
 
+    /// Adds a finding for the most serious limit on mounts: no FUSE, no root privileges, or a kernel without
+    /// passthrough.
     fn check_mounts(&self, findings: &mut Findings<'_>) {
         match self.mounts {
             Some(Mounts { has_fuse: false, .. }) => {
@@ -318,6 +322,7 @@ impl Machine {
         }
     }
 
+    /// The major and minor number of the kernel's version.
     fn kernel_version(&self) -> Option<(u32, u32)> {
         let mut numbers = self.kernel.split(|c: char| !c.is_ascii_digit()).map(str::parse);
         Some((numbers.next()?.ok()?, numbers.next()?.ok()?))

@@ -1,7 +1,7 @@
 //! Reads facts out of the messages of older hubs and agents, which had no fields for them.
 //!
-//! This is the only place where a decision depends on the wording of Fluvial's own messages. Each function is for releases up
-//! to 19e4f861 and the first ones after it, so the phrases here must stay as those releases wrote them.
+//! This is the only place where a decision depends on the wording of Fluvial's own messages. Each function is for
+//! releases up to 19e4f861 and the first ones after it, so the phrases here must stay as those releases wrote them.
 
 use crate::reason::Reason;
 

@@ -38,6 +38,7 @@ impl Problem {
     }
 }
 
+/// Serializes a message, cut to `MAX_MESSAGE_BYTES` with an ellipsis if it is longer.
 fn truncated<S: Serializer>(message: &str, serializer: S) -> Result<S::Ok, S::Error> {
     if message.len() <= MAX_MESSAGE_BYTES {
         return serializer.serialize_str(message);

@@ -1,4 +1,4 @@
-//! ⑦⑧ The one word in a problem, an outage or an operation's status that programs branch on.
+//! ⑦⑧ The machine-readable reason of a problem, an outage or an operation's status. Programs branch on it.
 //!
 //! Invariant: a reason is stored and sent as its name, and a name that this release does not know is kept as it is.
 
@@ -18,7 +18,8 @@ macro_rules! reasons {
             #[default]
             Unset,
             $($(#[$doc])* $name,)*
-            /// A reason from a later release, from Kubernetes or from Fluid. Make one with `From`, which recognises the others.
+            /// A reason from a later release, from Kubernetes or from Fluid. Create it with `From`, which recognises
+            /// the known names.
             Other(Box<str>),
         }
 
@@ -166,7 +167,8 @@ reasons! {
     ReadsFailing,
     /// A claim cannot switch to another version while pods use it.
     ClaimInUse,
-    /// No Placement asks for what a claim shows. It stays only for the pods that use it.
+    /// No Placement asks for the version that a PersistentVolumeClaim shows. The claim stays only for the pods that use
+    /// it.
     NotPlaced,
     /// The claim of a tag shows another version than the tag names now.
     TagMoved,

@@ -1,8 +1,8 @@
 //! The options that carry a command's environment variables to the agent of a local fleet.
 //!
-//! The variables may hold keys, so they are kept in a Secret. They also choose files and programs on the agent's machine,
-//! so whoever can edit that Secret must not be able to change them. A plain option therefore holds their digest. Grants
-//! cover that option like any other, and the agent refuses variables that do not match it.
+//! The variables may hold keys, so they are kept in a Secret. They also choose files and programs on the agent's
+//! machine, so whoever can edit that Secret must not be able to change them. A plain option therefore holds their
+//! digest. Grants cover that option like any other, and the agent refuses variables that do not match it.
 
 use crate::backends::{Api, ENVIRONMENT_DIGEST_OPTION, ENVIRONMENT_OPTION};
 

@@ -76,6 +76,7 @@ impl Place {
         self.contains_path(other) || other.contains_path(self)
     }
 
+    /// Whether two places have files in common, as far as their names can tell.
     pub fn overlap(&self, other: &Self) -> Overlap {
         let is_known = !self.server.is_empty() && !other.server.is_empty();
         let is_same_server = is_known && self.server == other.server;
@@ -86,6 +87,7 @@ impl Place {
             // Different paths may still overlap, because any path may be a symbolic link.
             StoreKind::Folder | StoreKind::Sftp => Overlap::Possible,
             StoreKind::Bucket if !self.is_nested_with(other) => Overlap::No,
+            // The servers differ here. Two public clouds never share a bucket, but other addresses may be aliases.
             StoreKind::Bucket if is_cloud(&self.server) && is_cloud(&other.server) => Overlap::No,
             StoreKind::Bucket => Overlap::Possible,
         }
@@ -97,6 +99,7 @@ pub fn is_within(path: &str, above: &str) -> bool {
     path.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
+/// Whether a normalised server name is that of AWS, Google Cloud or an Azure storage account.
 fn is_cloud(server: &str) -> bool {
     [AWS_SERVER, GOOGLE_SERVER].contains(&server) || server.ends_with(AZURE_DOMAIN)
 }

@@ -25,6 +25,8 @@ impl SourceFilter {
         *self == Self::default()
     }
 
+    /// Compiles the include and exclude patterns.
+    ///
     /// # Errors
     /// For the first invalid pattern.
     pub fn compile(&self) -> Result<Matcher, PatternError> {
@@ -53,6 +55,7 @@ pub struct PatternError {
     pub why: String,
 }
 
+/// Validates and compiles one list of patterns; `None` if the list is empty. `field` names the list in errors.
 fn compile(field: &'static str, patterns: &[String]) -> Result<Option<Gitignore>, PatternError> {
     let error = |why: String| PatternError { field, why };
     if patterns.is_empty() {

@@ -30,7 +30,7 @@ pub struct ReportedCause {
     /// The path of the first entry, and the message about it.
     pub example: String,
     pub message: String,
-    /// What the user can do, unless the message or an earlier cause says that.
+    /// What the user can do about it. Empty if the message or an earlier cause already says that.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub remedy: String,
 }
@@ -50,9 +50,11 @@ impl ReportedCause {
         self.message.starts_with("its name is not UTF-8")
     }
 
+    /// The standard advice for entries with this reason; empty if there is none.
     fn usual_remedy(&self, reason: FileReason) -> String {
         let them = self.pronoun();
         match reason {
+            // A message with a second clause already has its own advice.
             _ if self.message.contains("; ") => String::new(),
             FileReason::Unreadable => format!("make {them} readable, or exclude {them}"),
             FileReason::Refused => format!("clear the cause, or exclude {them}"),
@@ -86,6 +88,7 @@ impl fmt::Display for ReportedCause {
 pub(super) struct Causes(BTreeMap<(FileReason, String), ReportedCause>);
 
 impl Causes {
+    /// Counts a row under its cause. Rows that name no difference are ignored, as are new causes beyond `COUNTED`.
     pub(super) fn add(&mut self, file: &ReportedFile) {
         let Some(outcome) = file.reason.outcome() else { return };
         let key = (file.reason, without_particulars(&file.message));
@@ -109,6 +112,7 @@ impl Causes {
         let mut all: Vec<_> = self.0.into_iter().map(|((reason, _), cause)| (reason, cause)).collect();
         all.sort_by_key(|(reason, cause)| (!reason.is_failure(), !reason.is_left_out(), Reverse(cause.count)));
         all.truncate(KEPT);
+        // Each remedy is shown only once, with the first cause that it applies to.
         let mut advised = Vec::new();
         for (reason, cause) in &mut all {
             let kind = (*reason, cause.has_escaped_name());

@@ -22,6 +22,7 @@ impl RepositoryPath {
         let all: Vec<&str> = text.strip_suffix('/').unwrap_or(text).split('/').collect();
         let kind = ["models", "datasets", "spaces"].into_iter().find(|kind| *kind == all[0]);
         let parts = &all[usize::from(kind.is_some())..];
+        // The repository is `OWNER/NAME`, unless the first part has the revision and so is a bare `NAME`.
         let (named, mut below) = parts.split_at(if parts.first()?.contains('@') { 1 } else { parts.len().min(2) });
         let named = named.join("/");
         let (id, revision) = named.split_once('@').unwrap_or((&named, "main"));
@@ -41,6 +42,7 @@ impl RepositoryPath {
     }
 }
 
+/// Whether the Hub allows this as the name of an owner or a repository.
 fn is_name(name: &str) -> bool {
     (1..=MAX_NAME).contains(&name.len())
         && !name.starts_with(['.', '-'])

@@ -51,7 +51,8 @@ pub struct Store {
 #[derive(Debug, Clone, Copy)]
 pub enum Api {
     S3 {
-        /// Set for a vendor whose endpoints are `SCHEME.REGION` followed by this domain. Otherwise the endpoints are AWS's.
+        /// Set for a vendor whose endpoints are `SCHEME.REGION` followed by this domain. Otherwise the endpoints are
+        /// AWS's.
         vendor_domain: Option<&'static str>,
     },
     Oss,
@@ -178,8 +179,8 @@ impl Backend {
         self.option("credentials").is_some()
     }
 
-    /// Whether a mount of this scheme may be written in an external engine's own syntax. That holds for every scheme that
-    /// an earlier release did not know, since that release left it to the engines.
+    /// Whether a mount of this scheme may be written in an external engine's own syntax. That holds for every scheme
+    /// that an earlier release did not know, since that release left it to the engines.
     pub fn is_shared_with_engines(&self) -> bool {
         self.feature.is_some()
     }

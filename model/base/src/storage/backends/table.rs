@@ -19,18 +19,23 @@ pub(crate) const AWS_SERVER: &str = "amazonaws.com";
 pub(crate) const GOOGLE_SERVER: &str = "storage.googleapis.com";
 pub(crate) const AZURE_DOMAIN: &str = ".blob.core.windows.net";
 
+/// An option that is not secret and does not affect which server is used.
 const fn plain(name: &'static str) -> BackendOption {
     BackendOption { name, secrecy: Secrecy::None, chooses_server: false }
 }
 
+/// An option that decides which server gets the requests, or which server is trusted.
 const fn server(name: &'static str) -> BackendOption {
     BackendOption { chooses_server: true, ..plain(name) }
 }
 
+/// An option that must come from a Secret in the locations of its own backend.
 const fn secret(name: &'static str) -> BackendOption {
     BackendOption { secrecy: Secrecy::InBackend, ..plain(name) }
 }
 
+/// An option that must come from a Secret in a location of any scheme.
+///
 /// Use this only for an option name that is already secret everywhere. Stored mounts of external engines may have any
 /// other name as a plain option, and would become invalid.
 const fn secret_everywhere(name: &'static str) -> BackendOption {
