@@ -123,6 +123,7 @@ impl Resource for Secret {
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let data = Path::root("data");
+        // Four characters of base64 encode three bytes.
         let decoded = self.data.values().map(|base64| base64.trim_end_matches('=').len() * 3 / 4);
         let bytes: usize = decoded.chain(self.string_data.values().map(String::len)).sum();
         if bytes > MAX_SECRET_BYTES {

@@ -110,6 +110,7 @@ impl StorageChoice {
         self.names.contains(&storage.name) || self.selector.as_ref().is_some_and(needs_its_label)
     }
 
+    /// Whether the rule may choose this Storage. An empty choice includes all.
     pub fn includes(&self, storage: &ObjectMeta) -> bool {
         self.is_any()
             || self.names.contains(&storage.name)
@@ -146,7 +147,7 @@ pub struct RulePlan {
     pub items: Vec<DatasetPlan>,
     /// The spec that was planned.
     pub spec: CopyRuleSpec,
-    /// The warnings that storing the rule would give.
+    /// The warnings that the hub would return if the rule were stored.
     pub warnings: Vec<String>,
 }
 
@@ -161,7 +162,7 @@ pub struct DatasetPlan {
     /// The Storages from which the rule would remove the copies that it has made.
     pub removes: Vec<String>,
     /// How many earlier versions are restore points now. `expiringRestorePoints` counts those that the rule would give
-    /// up at once.
+    /// up immediately.
     pub restore_points: u64,
     pub expiring_restore_points: u64,
     /// Why each other Storage is not chosen.
@@ -202,6 +203,8 @@ impl CopyRuleSpec {
         if self.keeps_none() { 0 } else { u32::try_from(keep.as_secs()).unwrap_or(u32::MAX) }
     }
 
+    /// Checks `spec.storages.paths`: the rule has one dataset, and each path is a directory in a Storage that the rule
+    /// names.
     fn validate_paths(&self, at: &Path, errors: &mut FieldErrors) {
         if !self.storages.paths.is_empty() && self.datasets.only().is_none() {
             errors.push(at, "needs a rule that names exactly one dataset, because two copies cannot share a directory");
@@ -277,6 +280,7 @@ impl Resource for CopyRule {
         if !(1..=MAX_COPIES).contains(&spec.copies) {
             errors.push(&at.key("copies"), format!("is {}, and must be between 1 and {MAX_COPIES}", spec.copies));
         }
+        // The longest label key has a prefix of 253 characters, a slash and a name of 63.
         let is_key =
             |text: &str| text.len() <= 317 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
         if !is_key(&spec.spread_by) {

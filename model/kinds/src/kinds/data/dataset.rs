@@ -242,7 +242,8 @@ pub struct DatasetStatus {
     /// The version number that each Placement's `version` first resolved to, keyed by `UID@REF`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub placed_versions: BTreeMap<String, u64>,
-    /// How often files were found rewritten with the same size and time. It makes their ETags change nonetheless.
+    /// How often files were found rewritten without a change of size or time. This count makes the ETags of the files
+    /// change even so.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewrites: Option<u32>,
     /// The uids that the dataset had before it was renamed.
@@ -286,7 +287,8 @@ pub struct DatasetStatus {
     pub write_hold: Option<Box<WriteHold>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removal: Option<Box<Removal>>,
-    /// The write state that writable mounts had reported when `sourceChanges` last counted a write.
+    /// The write state that writable mounts had reported when `sourceChanges` last counted a write. A different state
+    /// means that they have written since.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub writes_noticed: String,
     /// The uid of the sync that will create the first version, so that the first scan need not query each object.
@@ -373,7 +375,7 @@ impl DatasetStatus {
         is_too_early && self.version_numbered(1).is_some()
     }
 
-    /// What a reference selects if it is read as a time. `None` if it is no time.
+    /// What a reference selects if it is parsed as a time. `None` if it is not a time.
     pub fn select_by_time(&self, reference: &str, now: Timestamp) -> Option<Result<Selection<'_>, UnknownVersion>> {
         let is_stored = |version: &Version| {
             version.number == self.version || self.homes.iter().any(|copy| copy.has_files_of(version))
@@ -426,10 +428,10 @@ impl DatasetStatus {
 
     /// The versions whose bytes are to be kept: tagged, in use, or rolled back to.
     pub fn kept_versions(&self) -> impl Iterator<Item = &Version> {
-        let held = self.rollback.as_ref().map(|rollback| rollback.version);
-        self.versions
-            .iter()
-            .filter(move |version| !version.tags.is_empty() || version.in_use || Some(version.number) == held)
+        let rollback_target = self.rollback.as_ref().map(|rollback| rollback.version);
+        self.versions.iter().filter(move |version| {
+            !version.tags.is_empty() || version.in_use || Some(version.number) == rollback_target
+        })
     }
 
     /// The versions whose bytes the copies of a CopyRule keep.
@@ -497,12 +499,9 @@ impl Dataset {
             return cutover.storage == dataset_copy.storage
                 && crate::uri::contains(&dataset_copy.uri, &cutover.source.mount_point);
         }
-        if self
-            .status
-            .iter()
-            .flat_map(|status| &status.source_folders)
-            .any(|folder| !folder.in_copy.is_empty() && folder.in_copy == dataset_copy.uri)
-        {
+        // An agent may have found that links lead a source folder into the copy.
+        let mut folders = self.status.iter().flat_map(|status| &status.source_folders);
+        if folders.any(|folder| !folder.in_copy.is_empty() && folder.in_copy == dataset_copy.uri) {
             return true;
         }
         let cluster =
@@ -602,6 +601,7 @@ impl Resource for Dataset {
             let options = without_engine_options(&mount.options, std::slice::from_ref(mount), is_stored);
             validate_options(&options, &mount.encrypt_options, &mounts.index(i), errors);
         }
+        // After a cutover, the patterns of all mounts are merged into one filter, which must be valid too.
         let changed = old.filter(|old| old.spec.mounts != self.spec.mounts && errors.is_empty());
         if let Some(cutover) =
             changed.and_then(Self::cutover).filter(|cutover| cutover.replaces == self.spec.locations())
@@ -623,6 +623,7 @@ impl Resource for Dataset {
     }
 }
 
+/// Whether two paths are equal, or one lies below the other.
 fn paths_collide(a: &str, b: &str) -> bool {
     let inside = |outer: &str, inner: &str| {
         inner == outer || inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'))

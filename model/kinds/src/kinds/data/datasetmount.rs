@@ -96,7 +96,8 @@ pub struct DatasetMountStatus {
     /// The id of the process that serves the mount on the member's machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub process: Option<u32>,
-    /// Why the mount waits or has failed: `DatasetNotFound`, `NoSuchVersion`, `VersionGone`, or the reason that its agent gives.
+    /// Why the mount waits or has failed: `DatasetNotFound`, `NoSuchVersion`, `VersionGone`, or the reason that its
+    /// agent reports.
     #[serde(skip_serializing_if = "Reason::is_unset")]
     pub reason: Reason,
     /// What the mount waits for, why it failed, or why it does not use passthrough.
@@ -151,20 +152,19 @@ impl Resource for DatasetMount {
         }
         let directory = &self.spec.directory;
         let at = spec.key("directory");
-        let bad = |part: &str| part == "." || part == "..";
+        let is_dots = |part: &str| part == "." || part == "..";
         if directory.is_empty() {
             errors.required(&at, "an absolute path on the member's machine");
         } else if !directory.starts_with('/')
             || directory.trim_matches('/').is_empty()
             || directory.len() > MAX_DIRECTORY_BYTES
             || directory.contains('\0')
-            || directory.split('/').any(bad)
+            || directory.split('/').any(is_dots)
         {
             errors.invalid(&at, directory, "must be an absolute path other than / without '.' and '..'");
         }
-        if let Some(problem) = Some(&self.spec.node)
-            .filter(|node| !node.is_empty())
-            .and_then(|node| NameRule::Dns1123Subdomain.problem(node))
+        if !self.spec.node.is_empty()
+            && let Some(problem) = NameRule::Dns1123Subdomain.problem(&self.spec.node)
         {
             errors.invalid(&spec.key("node"), &self.spec.node, &problem);
         }

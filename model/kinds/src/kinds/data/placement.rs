@@ -38,7 +38,7 @@ pub struct PlacementSpec {
     /// Paths of the dataset to cache; all if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
-    /// Fetch nothing ahead: files are cached when they are read or loaded, and may be evicted.
+    /// Do not prefetch: files are cached when they are read or loaded, and may be evicted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub on_demand: bool,
     /// How long a cluster must be Unreachable before another replaces it, such as `5m`. No failover if unset. A

@@ -63,8 +63,8 @@ impl SourceHook {
     pub fn called(&self, now: Timestamp, message: &str) -> Option<SourceHookStatus> {
         let last = self.status.as_ref().and_then(|status| status.called_time);
         let due = last.is_none_or(|last| now.duration_since(last).abs() >= STATUS_INTERVAL);
-        let known = self.status.clone().unwrap_or_default();
-        due.then(|| SourceHookStatus { called_time: Some(now), message: message.to_owned(), ..known })
+        let previous = self.status.clone().unwrap_or_default();
+        due.then(|| SourceHookStatus { called_time: Some(now), message: message.to_owned(), ..previous })
     }
 
     /// The status with these events counted, and the number of new ones; `None` if all are duplicates.
@@ -89,8 +89,8 @@ impl SourceHook {
             status.recent_events.push(event.name.clone());
             new += 1;
         }
-        let over = status.recent_events.len().saturating_sub(RECENT);
-        status.recent_events.drain(..over);
+        let excess = status.recent_events.len().saturating_sub(RECENT);
+        status.recent_events.drain(..excess);
         status.called_time = Some(now);
         Ok((new > 0).then_some((status, new)))
     }

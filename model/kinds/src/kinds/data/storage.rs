@@ -71,8 +71,8 @@ pub struct StorageSpec {
     /// versions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
-    /// The pause between two checks that the Storage answers and still has its copies. Without it, the Storage is checked
-    /// only while a rule, a follower or a reader depends on it: every `10s`, or `5s` for a folder.
+    /// The pause between two checks that the Storage answers and still has its copies. Without it, the Storage is
+    /// checked only while a rule, a follower or a reader depends on it: every `10s`, or `5s` for a folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check_every: Option<String>,
 }

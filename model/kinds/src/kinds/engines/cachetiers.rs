@@ -30,9 +30,9 @@ impl CacheTiers {
     /// The total capacity of all tiers; `None` if no quota is set.
     pub fn bytes(&self) -> Option<u64> {
         let quotas = self.levels.iter().flatten().flat_map(|level| {
-            let one = level.process_memory.iter().map(|memory| &memory.quota);
-            let other = level.empty_dir.iter().map(|directory| &directory.quota);
-            one.chain(other).chain(level.host_path.iter().flat_map(|path| &path.quotas))
+            let in_memory = level.process_memory.iter().map(|memory| &memory.quota);
+            let in_pod = level.empty_dir.iter().map(|directory| &directory.quota);
+            in_memory.chain(in_pod).chain(level.host_path.iter().flat_map(|path| &path.quotas))
         });
         quotas.map(Quantity::bytes).reduce(sum).flatten()
     }

@@ -202,6 +202,7 @@ pub(crate) const SCALE: Scale = Scale {
 /// Scaling without a selector. Autoscalers that use pod metrics do not work with it.
 pub(crate) const SCALE_WITHOUT_SELECTOR: Scale = Scale { selector: None, ..SCALE };
 
+/// A column that only wide output shows.
 const fn wide(name: &'static str, kind: &'static str, pointer: &'static str) -> PrinterColumn {
     PrinterColumn { name, kind, pointer, priority: 10 }
 }

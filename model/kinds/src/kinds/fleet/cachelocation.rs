@@ -76,7 +76,7 @@ pub struct ClaimProblem {
     /// The version as the Placement names it. Empty for the claim that follows the dataset.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
-    /// The Placements that have this problem. Empty if all have it that name `version`.
+    /// The Placements that have this problem. Empty if it affects all Placements that name `version`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub placements: Vec<String>,
     /// Such as `NameTaken`, `NamespaceMissing` or `ClaimPending`.
@@ -128,7 +128,7 @@ impl CacheLocationStatus {
     pub fn cached_bytes_of(&self, root: &str) -> Option<u64> {
         let pinned = self.versions.iter().map(|version| (&version.root, version.cached_bytes));
         let mut all = std::iter::once((&self.root, self.cached_bytes)).chain(pinned);
-        all.find(|(held, _)| held.as_deref() == Some(root)).map(|(_, bytes)| bytes)
+        all.find(|(cached_root, _)| cached_root.as_deref() == Some(root)).map(|(_, bytes)| bytes)
     }
 
     /// Whether the status takes a Placement with these paths into account.

@@ -127,14 +127,14 @@ pub struct ControlPlane {
     pub healthy: bool,
 }
 
-/// What a hub offers to agents that cannot reach each other.
+/// The relay that a hub offers to agents which cannot reach each other directly.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HubRelay {
     /// The bandwidth that all relays through the hub share. No limit if unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
-    /// Where the hubs are, as labels of a cluster.
+    /// The hubs' location, expressed in the same labels as a cluster's.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 }

@@ -104,6 +104,7 @@ impl Resource for ClusterIssuer {
         let is_plain = Url::parse(&spec.issuer).is_ok_and(|url| {
             url.scheme() == "https" && url.query().is_none() && url.fragment().is_none() && url.username().is_empty()
         });
+        // The first three segments are `https:`, an empty one and the host. None of them may have a wildcard.
         let is_misplaced = |(at, segment): (usize, &str)| segment.contains('*') && (at < 3 || segment != "*");
         if !is_plain {
             let problem = "must be an https URL without query and fragment, exactly as the cluster writes it";

@@ -45,6 +45,7 @@ impl JoinPolicy {
     pub fn validate(&self, at: &Path, errors: &mut FieldErrors) {
         for (field, patterns) in [("names", &self.names), ("approve", &self.approve)] {
             for pattern in patterns {
+                // A pattern is valid if it is a valid name with a letter in place of its one `*`.
                 if let Some(problem) = NameRule::Dns1035Label.problem(&pattern.replacen('*', "x", 1)) {
                     errors.invalid(&at.key(field), pattern, format!("{problem}; one * may stand for any text"));
                 }

@@ -93,7 +93,7 @@ pub struct LinkStatus {}
 /// One end of a Link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkEnd<'a> {
-    /// `*`
+    /// `*`, which matches every cluster and store.
     Any,
     /// `cloud:NAME` or `cloud:NAME/REGION`
     Cloud(&'a str, Option<&'a str>),
@@ -126,6 +126,7 @@ impl<'a> LinkEnd<'a> {
         }
     }
 
+    /// Why this end is not valid; `None` if it is valid.
     fn problem(self) -> Option<String> {
         match self {
             Self::Any => None,

@@ -82,6 +82,7 @@ impl Site {
         self.is_in(&other.cloud) && self.region == other.region
     }
 
+    /// Whether the two sites name different clouds or different regions. An empty field contradicts nothing.
     fn contradicts(&self, other: &Self) -> bool {
         !(self.cloud.is_empty() || other.cloud.is_empty() || self.is_in(&other.cloud))
             || !(self.region.is_empty() || other.region.is_empty() || self.region == other.region)
@@ -123,6 +124,7 @@ impl fmt::Display for Site {
 
 /// The region in a host such as `s3.eu-west-1.amazonaws.com` or `oss-cn-beijing-internal.aliyuncs.com`.
 fn region_in(host: &str) -> Option<&str> {
+    // Read the labels from the right, after the two of the domain. `vpce` marks a private AWS endpoint.
     let mut labels = host.trim_end_matches(".cn").rsplit('.').skip(2);
     let label = labels.find(|label| *label != "vpce")?;
     let region =

@@ -169,6 +169,7 @@ impl Resource for AccessGrant {
             }
             let Some(selector) = selector else { continue };
             selector.validate(&at.key(field), errors);
+            // A selector that requires no label would also match every object without labels.
             if selector.match_labels.is_empty()
                 && selector.match_expressions.iter().all(|expression| expression.operator == Operator::DoesNotExist)
             {

@@ -142,13 +142,15 @@ impl IdentityProvider {
         Ok(OidcUser { user, groups: groups.collect::<Result<_, _>>()?, until, warning })
     }
 
+    /// The name of a user or group with its prefix, which defaults to the provider's name and a colon. Fails if the
+    /// result is reserved, too long or has control characters.
     fn prefixed(&self, prefix: Option<&str>, name: &str) -> Result<String, ClaimProblem> {
         let full = match prefix {
             Some(prefix) => format!("{prefix}{name}"),
             None => format!("{}:{name}", self.metadata.name),
         };
-        let bad = full.starts_with(RESERVED) || full.len() > MAX_NAME || full.chars().any(char::is_control);
-        if bad { Err(ClaimProblem::Name { name: printable(&full) }) } else { Ok(full) }
+        let is_invalid = full.starts_with(RESERVED) || full.len() > MAX_NAME || full.chars().any(char::is_control);
+        if is_invalid { Err(ClaimProblem::Name { name: printable(&full) }) } else { Ok(full) }
     }
 }
 
@@ -198,10 +200,10 @@ impl Resource for IdentityProvider {
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let at = Path::root("spec");
         let spec = &self.spec;
-        let plain = Url::parse(&spec.issuer).is_ok_and(|url| {
+        let is_plain_https = Url::parse(&spec.issuer).is_ok_and(|url| {
             url.scheme() == "https" && url.query().is_none() && url.fragment().is_none() && url.username().is_empty()
         });
-        if !plain {
+        if !is_plain_https {
             let problem = "must be an https URL without query and fragment, exactly as the provider writes it";
             errors.invalid(&at.key("issuer"), &spec.issuer, problem);
         }

@@ -165,6 +165,7 @@ binding!(
     Scope::Cluster
 );
 
+/// Checks one rule of a role. A rule names either resources or non-resource paths, and paths need a ClusterRole.
 fn validate_rule(rule: &PolicyRule, at: &Path, scope: Scope, errors: &mut FieldErrors) {
     if rule.verbs.is_empty() {
         errors.required(&at.key("verbs"), "at least one verb, such as get, or *");

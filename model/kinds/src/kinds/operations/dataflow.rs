@@ -231,6 +231,7 @@ impl DataFlow {
         (&self.metadata.namespace, "")
     }
 
+    /// Checks each step's name, its dependencies and its spec.
     fn check_steps(&self, errors: &mut FieldErrors) {
         let at = Path::root("spec").key("steps");
         let steps = &self.spec.steps;
@@ -302,6 +303,7 @@ impl DataFlow {
             .iter()
             .map(|step| (step.name.as_str(), step.depends_on.iter().map(String::as_str).filter(is_step).collect()))
             .collect();
+        // Each round adds the dependencies of the known dependencies. No chain is longer than the number of steps.
         for _ in 0..self.spec.steps.len() {
             let known = before.clone();
             for all in before.values_mut() {
@@ -313,17 +315,19 @@ impl DataFlow {
         before
     }
 
+    /// Checks the `${…}` references of a step. `before` has the steps that it depends on, directly or not. If it uses
+    /// no result of another step, its operation is validated too.
     fn check_references(&self, step: &FlowStep, before: Option<&BTreeSet<&str>>, at: &Path, errors: &mut FieldErrors) {
-        let mut found = references(&Value::Object(step.spec.0.clone()));
+        let mut used = references(&Value::Object(step.spec.0.clone()));
         let conditions = step.conditions.iter().map(|condition| Value::String(condition.value.clone()));
-        found.extend(conditions.flat_map(|text| references(&text)));
-        let mut of_steps = false;
-        for reference in found {
+        used.extend(conditions.flat_map(|text| references(&text)));
+        let mut uses_step_results = false;
+        for reference in used {
             let problem = match reference.split('.').collect::<Vec<_>>().as_slice() {
                 ["parameters", name] if self.spec.parameters.contains_key(*name) => continue,
                 ["parameters", ..] => "is not a parameter of this flow",
                 ["steps", name, _, ..] if before.is_some_and(|before| before.contains(name)) => {
-                    of_steps = true;
+                    uses_step_results = true;
                     continue;
                 }
                 ["steps", ..] => "must be a field of a step that this one depends on: steps.NAME.FIELD",
@@ -332,15 +336,15 @@ impl DataFlow {
             errors.invalid(&at.key("spec"), &format!("${{{reference}}}"), problem);
         }
         // Step outputs are not known yet, so such an operation is validated when it is created.
-        if of_steps || !errors.is_empty() {
+        if uses_step_results || !errors.is_empty() {
             return;
         }
         let Some(object) = self.first_operation(step) else { return };
         match (step.kind.kind().validate)(&object, None) {
             Err(error) => errors.push(&at.key("spec"), fluvial_base::causes::chain(&error)),
-            Ok(found) => {
+            Ok(step_errors) => {
                 let below = |error: FieldError| FieldError { field: format!("{at}.{}", error.field), ..error };
-                errors.0.extend(found.0.into_iter().map(below));
+                errors.0.extend(step_errors.0.into_iter().map(below));
             }
         }
     }

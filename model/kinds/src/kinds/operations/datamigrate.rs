@@ -143,8 +143,8 @@ pub struct DataMigrateSpec {
     /// count against `maxDelete`. Excluded files stay.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_foreign: bool,
-    /// With mode `sync` or `cutover`: the cluster whose agent reads the source and relays it, compressed, to the target's
-    /// agent.
+    /// With mode `sync` or `cutover`: the cluster whose agent reads the source and relays it, compressed, to the
+    /// target's agent.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub through: String,
     #[serde(flatten)]
@@ -164,7 +164,7 @@ pub struct DataMigrateSpec {
     /// With mode `cutover`: read from the sources in the dataset's spec again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
-    /// With `undo`: go back although the old sources lack changes that were made since the cutover.
+    /// With `undo`: return to the old sources even if they lack changes that were made since the cutover.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub abandon_changes: bool,
     /// With mode `cutover`: the source is gone, so verify a copy and make it the source without syncing. Without
@@ -366,13 +366,8 @@ impl DataMigrate {
     /// The Storages that the operation writes to, each with the path of its field in the spec.
     pub fn storage_fields(&self) -> impl Iterator<Item = (&StorageRef, Path)> {
         let to = || Path::root("spec").key("to");
-        let several = self
-            .spec
-            .to
-            .storages
-            .iter()
-            .enumerate()
-            .map(move |(at, storage)| (storage, to().key("storages").index(at)));
+        let numbered = self.spec.to.storages.iter().enumerate();
+        let several = numbered.map(move |(at, storage)| (storage, to().key("storages").index(at)));
         self.spec.to.storage.iter().map(move |storage| (storage, to().key("storage"))).chain(several)
     }
 

@@ -274,7 +274,7 @@ impl DataProcess {
 impl DataProcessSpec {
     /// The effective number of retries.
     pub fn retries(&self) -> u32 {
-        let again = match (&self.processor.script, &self.processor.job) {
+        let restarts_on_failure = match (&self.processor.script, &self.processor.job) {
             (Some(script), _) => script.restart_policy == Some(RestartPolicy::OnFailure),
             (None, Some(job)) => job
                 .pod_spec
@@ -282,11 +282,11 @@ impl DataProcessSpec {
                 .is_some_and(|pod| pod.0.get("restartPolicy").is_some_and(|policy| policy == "OnFailure")),
             (None, None) => false,
         };
-        self.retries.unwrap_or(if again { RETRIES } else { 0 })
+        self.retries.unwrap_or(if restarts_on_failure { RETRIES } else { 0 })
     }
 
-    /// The additional datasets that the process mounts, through PVCs named after them. The names are as they are written;
-    /// [`DataProcess::claims`] resolves their namespaces.
+    /// The additional datasets that the process mounts, through PVCs named after them. The names are as they are
+    /// written; [`DataProcess::claims`] resolves their namespaces.
     pub fn claims(&self) -> Vec<ClaimedDataset> {
         let list = |of: Option<&Value>| of.and_then(Value::as_array).cloned().unwrap_or_default();
         let (volumes, mounts) = match (&self.processor.script, &self.processor.job) {
@@ -302,7 +302,7 @@ impl DataProcessSpec {
             }
         };
         let text = |of: &Value, name: &str| of.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
-        let seen = |mount: &Value| {
+        let claim_of = |mount: &Value| {
             let volume: &Value = volumes.iter().find(|volume| volume["name"] == mount["name"])?;
             let claim = volume.get("persistentVolumeClaim")?;
             let name = text(claim, "claimName");
@@ -315,7 +315,7 @@ impl DataProcessSpec {
                 read_only: version.is_some() || claim["readOnly"] == true || mount["readOnly"] == true,
             })
         };
-        mounts.iter().filter_map(seen).collect()
+        mounts.iter().filter_map(claim_of).collect()
     }
 
     /// The job's main dataset, without its namespace.
@@ -335,6 +335,7 @@ impl DataProcessSpec {
         all.filter_map(|claim| claim.version.clone().map(|reference| (claim, reference)))
     }
 
+    /// Validates the main dataset's fields, the version references, the retries, the timeout and the processor.
     fn check(&self, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
         let at = spec.key("dataset");
@@ -350,17 +351,20 @@ impl DataProcessSpec {
             }
         }
         let mount_path = &self.dataset.mount_path;
-        let goes_astray = |path: &str| path.split('/').any(|part| part == ".." || part == ".") || path.contains('\0');
+        let has_dots_or_nul =
+            |path: &str| path.split('/').any(|part| part == ".." || part == ".") || path.contains('\0');
         if mount_path.is_empty() {
             errors.required(&at.key("mountPath"), "the path at which the dataset is mounted, such as /data");
-        } else if !mount_path.starts_with('/') || mount_path.trim_matches('/').is_empty() || goes_astray(mount_path) {
+        } else if !mount_path.starts_with('/') || mount_path.trim_matches('/').is_empty() || has_dots_or_nul(mount_path)
+        {
             errors.invalid(
                 &at.key("mountPath"),
                 mount_path,
                 "must be an absolute path other than / without '.' and '..'",
             );
         }
-        if let Some(part) = self.dataset.sub_path.as_ref().filter(|part| part.starts_with('/') || goes_astray(part)) {
+        if let Some(part) = self.dataset.sub_path.as_ref().filter(|part| part.starts_with('/') || has_dots_or_nul(part))
+        {
             errors.invalid(&at.key("subPath"), part, "must be a path in the dataset, without a leading /");
         }
         if let Some(retries) = self.retries.filter(|retries| *retries > MAX_RETRIES) {
@@ -374,6 +378,8 @@ impl DataProcessSpec {
 }
 
 impl Processor {
+    /// Checks that there is exactly one of a job and a script, and that a script mounts nothing else at the dataset's
+    /// `mount_path`.
     fn check(&self, mount_path: &str, at: &Path, errors: &mut FieldErrors) {
         match (&self.job, &self.script) {
             (Some(_), Some(_)) => errors.push(at, "must have a job or a script, not both"),
@@ -388,8 +394,10 @@ impl Processor {
                 if script.source.is_empty() {
                     errors.required(&at.key("script").key("source"), "the script's text");
                 }
-                let taken = |mount: &VolumeMount| mount.0.get("mountPath").is_some_and(|path| path == mount_path);
-                for (number, _) in script.volume_mounts.iter().flatten().enumerate().filter(|(_, mount)| taken(mount)) {
+                let collides = |mount: &VolumeMount| mount.0.get("mountPath").is_some_and(|path| path == mount_path);
+                for (number, _) in
+                    script.volume_mounts.iter().flatten().enumerate().filter(|(_, mount)| collides(mount))
+                {
                     let at = at.key("script").key("volumeMounts").index(number).key("mountPath");
                     errors.invalid(&at, mount_path, "is where the dataset is mounted");
                 }

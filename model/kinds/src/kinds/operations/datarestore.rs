@@ -219,9 +219,9 @@ impl Resource for DataRestore {
         {
             errors.invalid(&spec.key("fromDataset"), &self.spec.from_dataset, "must be NAMESPACE/NAME");
         }
-        let word = self.spec.snapshot.as_str();
-        if !matches!(word, "" | "latest") && !word.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f')) {
-            errors.invalid(&spec.key("snapshot"), word, "must be latest or a prefix of a snapshot id");
+        let snapshot = self.spec.snapshot.as_str();
+        if !matches!(snapshot, "" | "latest") && !snapshot.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f')) {
+            errors.invalid(&spec.key("snapshot"), snapshot, "must be latest or a prefix of a snapshot id");
         }
         for (i, path) in self.spec.paths.iter().enumerate() {
             if let Err(problem) = RelativePath::parse(path.trim_matches('/')) {

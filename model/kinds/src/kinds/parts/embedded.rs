@@ -87,6 +87,8 @@ impl Quantity {
         self.whole(1000.0)
     }
 
+    /// Parses the quantity, multiplies it by `times` and rounds up. `None` if it is malformed, or the result is
+    /// negative or too large.
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the range is checked")]
     fn whole(&self, times: f64) -> Option<u64> {
         let text = match self {

@@ -72,8 +72,8 @@ pub trait Operation: Resource {
 
     /// Whether the operation is still waiting for its `runAfter` predecessor.
     fn is_blocked_by_predecessor(&self) -> bool {
-        let seen = self.operation_status().and_then(OperationStatus::waits_for_predecessor) == Some(false);
-        self.run_after().is_some() && self.phase() == OperationPhase::Pending && !seen
+        let is_released = self.operation_status().and_then(OperationStatus::waits_for_predecessor) == Some(false);
+        self.run_after().is_some() && self.phase() == OperationPhase::Pending && !is_released
     }
 }
 
@@ -287,7 +287,7 @@ pub struct OperationStatus {
     pub reason: Reason,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// What else a person should know about the outcome, or can do next. Each is one sentence.
+    /// Further facts about the outcome, or advice on what to do next. Each note is one sentence.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// The problem that blocks the operation. It is cleared when the operation makes progress again.
@@ -451,6 +451,7 @@ impl OperationStatus {
     pub fn record_progress(&mut self, reason: Reason, progress: &Progress, problem: Option<&Problem>) {
         self.phase = OperationPhase::Executing;
         self.reason = reason;
+        // An empty progress does not overwrite the last one that was recorded.
         if *progress != Progress::default() {
             self.progress = progress.clone();
         }
@@ -493,6 +494,7 @@ impl OperationStatus {
     }
 }
 
+/// Formats a duration in whole seconds, such as `45s`, `3m0s` or `1h2m3s`.
 fn duration_text(d: SignedDuration) -> String {
     let seconds = d.as_secs().max(0);
     match (seconds / 3600, seconds / 60 % 60, seconds % 60) {

@@ -146,6 +146,7 @@ enum Times {
 }
 
 impl Times {
+    /// Parses `@every DURATION` or a cron expression.
     fn parse(schedule: &str) -> Result<Self, String> {
         let schedule = schedule.trim();
         if let Some(interval) = schedule.strip_prefix("@every") {
@@ -227,13 +228,14 @@ pub(crate) fn check(
     match CronSchedule::read(schedule, &given.time_zone) {
         Err(("timeZone", why)) => errors.invalid(&at.key("timeZone"), &given.time_zone, why),
         Err((_, why)) => errors.invalid(&spec.key("schedule"), schedule, why),
-        Ok(clockwork) if clockwork.next(Timestamp::UNIX_EPOCH).is_none() => {
+        Ok(parsed) if parsed.next(Timestamp::UNIX_EPOCH).is_none() => {
             errors.invalid(&spec.key("schedule"), schedule, "never comes");
         }
         Ok(_) => {}
     }
 }
 
+/// Validates the event rules of `policy: OnEvent`: each has the fields that its event needs, and no others.
 fn check_events(at: &Path, events: &[EventRule], errors: &mut FieldErrors) {
     if events.is_empty() {
         errors.required(at, "the events that trigger it, such as {event: SourceChanged}");
@@ -256,16 +258,16 @@ fn check_events(at: &Path, events: &[EventRule], errors: &mut FieldErrors) {
                 "must be from 1 to 100 for the CacheBelow event, and is not valid for others",
             );
         }
-        let of_cluster = [EventKind::ClusterReady, EventKind::ClusterLost, EventKind::CacheBelow];
-        if rule.cluster.is_some() && !of_cluster.contains(&rule.event) {
+        let cluster_events = [EventKind::ClusterReady, EventKind::ClusterLost, EventKind::CacheBelow];
+        if rule.cluster.is_some() && !cluster_events.contains(&rule.event) {
             errors.push(&at.key("cluster"), "is only valid for events of clusters and caches");
         }
-        let is_reported = rule.event == EventKind::CloudEvent;
-        if is_reported && rule.hook.as_ref().is_none_or(String::is_empty) {
+        let is_cloud_event = rule.event == EventKind::CloudEvent;
+        if is_cloud_event && rule.hook.as_ref().is_none_or(String::is_empty) {
             errors.required(&at.key("hook"), "the SourceHook that receives the event");
         }
         for (field, _) in
-            [("hook", &rule.hook), ("type", &rule.kind)].iter().filter(|(_, value)| !is_reported && value.is_some())
+            [("hook", &rule.hook), ("type", &rule.kind)].iter().filter(|(_, value)| !is_cloud_event && value.is_some())
         {
             errors.push(&at.key(field), "is only valid for the CloudEvent event");
         }

@@ -64,6 +64,7 @@ impl Window {
         let day = wall.weekday();
         let since_today = time >= start && self.begins_on(day);
         let since_yesterday = time < end && self.begins_on(day.previous());
+        // A window whose end is not after its start runs past midnight.
         if start < end { since_today && time < end } else { since_today || since_yesterday }
     }
 

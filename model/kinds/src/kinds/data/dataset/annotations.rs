@@ -10,7 +10,7 @@ use crate::meta::ObjectMeta;
 
 /// Changing this annotation to any new value triggers a scan.
 pub const REQUESTED: &str = "fluvial.io/rescan-requested";
-/// A new value of this annotation has an agent read the files that have no digest.
+/// A new value of this annotation makes an agent read the files that have no digest.
 pub const DIGESTS_REQUESTED: &str = "fluvial.io/digests-requested";
 /// `true` or `false`: whether agents read the dataset's tables and README after a scan.
 pub const READ_CONTENTS: &str = "fluvial.io/read-contents";

@@ -94,7 +94,7 @@ pub struct DatasetCopy {
     pub account: Option<Box<CopyAccount>>,
 }
 
-/// The account of a copy, and the reports that list its entries.
+/// The counts of the entries at both ends of a copy after a pass, and the reports that list the entries which differ.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CopyAccount {
@@ -202,7 +202,8 @@ impl DatasetCopy {
     }
 }
 
-/// The state of the earlier versions that a copy keeps, and of the work on them.
+/// The state of the earlier versions that a copy keeps, and of the work on them. To keep a version, a pass sets aside
+/// the files that it replaces or removes.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]

@@ -106,6 +106,7 @@ fn merged_filter(mounts: &[Mount]) -> SourceFilter {
     let mut filter = top.first().map(|top| top.filter()).unwrap_or_default();
     let top_excludes = !filter.exclude.is_empty();
     let any_includes = mounts.iter().any(|mount| !mount.include.is_empty());
+    // Once any source has `include` patterns, a source without them needs a pattern that includes all its files.
     if any_includes && !top.is_empty() && filter.include.is_empty() {
         filter.include.push("/*".to_owned());
     }
@@ -135,6 +136,7 @@ fn merged_filter(mounts: &[Mount]) -> SourceFilter {
 /// Rewrites a pattern for the top of a source, so that it matches the same files below `directory`.
 fn moved(pattern: &str, directory: &str) -> String {
     let (negation, glob) = pattern.strip_prefix('!').map_or(("", pattern), |glob| ("!", glob));
+    // As in `.gitignore`, a pattern without a leading or inner slash matches at any depth.
     let depth = if glob.trim_end().trim_end_matches('/').contains('/') { "" } else { "**/" };
     format!("{negation}{directory}/{depth}{}", glob.trim_start_matches('/'))
 }

@@ -68,7 +68,7 @@ pub struct DescriptionFailure {
     pub message: String,
     /// The number of failures since the last success.
     pub count: u32,
-    /// A hash of the circumstances of the failed write. When they change, the write is retried at once.
+    /// A hash of the circumstances of the failed write. When they change, the write is retried immediately.
     pub attempt: String,
     /// When the write is retried. Unset once that time has passed.
     #[schemars(with = "Option<crate::schema::Time>")]

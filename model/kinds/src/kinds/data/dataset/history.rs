@@ -60,7 +60,8 @@ pub struct Version {
     /// Only caches have the version: no source and no copy does.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_cached: bool,
-    /// The request for the scan that must show whether the sources still have the version, before its last cache goes.
+    /// The number of the scan request whose result must show whether the sources still have the version, before the
+    /// version's last cache is removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_scan: Option<u64>,
     /// Set while the copies of a CopyRule keep the version's files.
@@ -77,14 +78,14 @@ pub struct Version {
     pub compared_with: Option<Comparison>,
 }
 
-/// The earlier versions whose makers a version inherits.
+/// The earlier versions whose jobs count in a version's lineage, because it still has files that they wrote.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Inheritance {
-    /// Their numbers, in ascending order.
+    /// The numbers of those versions, in ascending order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<u64>,
-    /// Older ones have been dropped, because there were too many.
+    /// Older versions have been dropped from the list, because there were too many.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
 }
@@ -107,8 +108,8 @@ pub struct Gap {
     pub until: Timestamp,
 }
 
-/// A manifest of a version's files with all digests that are known. Only the catalog reads it. It is not a name of the
-/// version, because which digests are known depends on the dataset's past.
+/// A manifest of a version's files with all digests that are known. Only the catalog reads it. Its root does not
+/// identify the version, because which digests are known depends on the dataset's past.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct KnownDigests {
@@ -278,7 +279,7 @@ pub struct Producer {
     /// The job has failed or was cancelled.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub failed: bool,
-    /// A client has reported the run, and Fluvial has not seen it.
+    /// The run took place outside Fluvial, and is known only because a client has reported it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reported: bool,
 }
@@ -304,7 +305,7 @@ pub struct VersionId {
     pub uid: String,
     pub version: u64,
     pub root: String,
-    /// The dataset has been deleted, whatever has its name now. Only the API route `lineage` sets this.
+    /// The dataset has been deleted, even if another dataset has its name now. Only the API route `lineage` sets this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schemars(skip)]
     pub deleted: bool,

@@ -5,6 +5,7 @@ use crate::kinds::site;
 use crate::kinds::source::{Mount, validate_uri};
 use crate::uri::is_reserved_scheme;
 
+/// Checks one mount of a Dataset: its mount point, path, cloud and region, and patterns.
 pub(super) fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
     let point = at.key("mountPoint");
     match mount.mount_point.split_once("://") {

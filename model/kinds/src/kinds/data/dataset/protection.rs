@@ -34,7 +34,8 @@ pub struct Protection {
     /// The drain cannot continue until a user acts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drain_stalled: bool,
-    /// The rules and drains that seem to need a user. They count as stalled once that has lasted a few seconds.
+    /// The rules and drains that seem unable to continue without a user's action. They count as stalled once that has
+    /// lasted a few seconds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub blocked: Vec<Blocked>,
     /// When the sources are listed next.

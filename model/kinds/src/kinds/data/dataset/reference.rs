@@ -57,8 +57,8 @@ pub(super) fn by_name<'a>(versions: &'a [Version], reference: &str) -> Result<&'
     let prefix = reference.to_ascii_lowercase();
     let has_prefix =
         |version: &&Version| prefix.len() >= MIN_ROOT_PREFIX && version.roots().any(|root| root.starts_with(&prefix));
-    let mut found = versions.iter().filter(has_prefix);
-    match (found.next(), found.next()) {
+    let mut matching = versions.iter().filter(has_prefix);
+    match (matching.next(), matching.next()) {
         (Some(version), None) => Ok(version),
         (Some(_), Some(_)) => Err(UnknownVersion::Ambiguous(prefix)),
         (None, _) => Err(UnknownVersion::NotFound(reference.to_owned())),
@@ -108,6 +108,7 @@ pub(super) fn by_time(
     // Version lists show whole seconds. A time that is copied from a list must select that version.
     let rest_of_second = SignedDuration::from_nanos(if time.subsec_nanosecond() == 0 { 999_999_999 } else { 0 });
     let latest = time.checked_add(rest_of_second).unwrap_or(time);
+    // Rank each version by its last period that began by `latest`: by its end, then its start, then the number.
     let ranked = versions.iter().filter_map(|version| {
         let period = version.periods(version.number == current).filter(|period| *period.start() <= latest).last()?;
         Some((version, (latest.min(*period.end()), *period.start(), version.number)))
@@ -149,6 +150,7 @@ pub fn split_reference(text: &str) -> (&str, Option<&str>) {
 /// Splits `NAME[@REF][:PATH]` before the path. The colons of a time of day belong to the reference.
 pub fn split_path(text: &str) -> (&str, &str) {
     let Some(first) = text.find(':') else { return (text, "") };
+    // The path begins after the longest reference that is a time, or else after the first colon.
     let ends_time = |end: &usize| match split_reference(&text[..*end]) {
         (name, Some(reference)) => name.len() < first && absolute_time(reference).is_some(),
         (_, None) => false,

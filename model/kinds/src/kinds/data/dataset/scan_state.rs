@@ -37,7 +37,8 @@ pub struct ScanState {
     /// The last handled value of the annotation `fluvial.io/rescan-requested`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub rescan_handled: String,
-    /// The requests for a scan that the clusters with a cache are making, and that have been counted.
+    /// The current scan requests of the clusters that cache the dataset. They are recorded so that each is counted only
+    /// once.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reader_requests: Vec<String>,
     /// Counts change notifications from the sources. Several between two scans may count as one.

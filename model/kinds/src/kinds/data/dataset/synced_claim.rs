@@ -1,21 +1,24 @@
-//! ⑧ What syncs have written to a PersistentVolumeClaim. The agent's journal knows that too, but ends with the agent's pod.
+//! ⑧ What syncs have written to a PersistentVolumeClaim. The agent's journal records that too, but is lost with the
+//! agent's pod.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A claim that the dataset has been synced into. It is no copy, since its application goes on to change it.
+/// A PersistentVolumeClaim that the dataset has been synced into. It does not count as a copy, because the application
+/// that uses it may change its files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SyncedClaim {
     pub cluster: String,
     pub uri: String,
-    /// The manifest of the files that the last finished pass has left in the claim.
+    /// The manifest root of the files that the last finished pass left in the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
-    /// The agent's process that may have written further files since then.
+    /// The agent process that may have written more files to the claim since the last finished pass.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writer: Option<String>,
-    /// Such a process has ended, so files that look foreign may be those of an unfinished pass.
+    /// An agent process ended during a pass. Files that Fluvial does not seem to have written may then be left over
+    /// from that pass.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_have_leftovers: bool,
 }

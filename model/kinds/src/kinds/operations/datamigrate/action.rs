@@ -1,9 +1,9 @@
 //! ① What a DataMigrate does, as a type.
 //!
-//! The spec is flat, as Fluid's is: it has a `mode`, and beside it the options of all modes. Three of those options select
-//! another kind of work altogether. [`DataMigrateSpec::action`] turns these fields into one variant that has only the options
-//! of its mode, and `misplaced_options` finds those that it would drop, so that validation refuses them.
-//! The options in `spec.copy` are no part of an action: `check_copy_options` says which modes have them.
+//! The spec is flat, as Fluid's is: it has a `mode`, and beside it the options of all modes. Three of those options
+//! select another kind of work altogether. [`DataMigrateSpec::action`] turns these fields into one variant that has
+//! only the options of its mode, and `misplaced_options` finds those that it would drop, so that validation refuses
+//! them. The options in `spec.copy` are not part of an action: `check_copy_options` says which modes have them.
 
 use super::{DataMigrateSpec, Follow, MigrateMode};
 

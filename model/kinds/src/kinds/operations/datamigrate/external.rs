@@ -20,8 +20,8 @@ pub(super) const ONLY_FOR_CLAIMS: &str = "must not be set, except for a target p
 #[schemars(extend("required" = ["uri"]))]
 pub struct ExternalStorage {
     pub uri: String,
-    /// For a target `pvc://CLAIM/DIR`: the cluster that has the claim, in the operation's namespace. By default it is the
-    /// cluster in which the DataMigrate was created, or else that of the Dataset.
+    /// For a target `pvc://CLAIM/DIR`: the cluster that has the claim, in the operation's namespace. By default it is
+    /// the cluster in which the DataMigrate was created, or else that of the Dataset.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster: String,
     /// The same options as for a Storage. Fluid puts them in the URI.

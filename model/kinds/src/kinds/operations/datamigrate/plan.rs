@@ -63,7 +63,7 @@ pub struct MigratePlan {
     /// `serverSide` would save.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub server_side: String,
-    /// In a dry run: how much `through` would save, if a sample of the files shows that it pays.
+    /// In a dry run: how much `through` would save, if a sample of the files shows that it is worthwhile.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub suggestion: String,
     /// Why this route was chosen, and why the others were not.

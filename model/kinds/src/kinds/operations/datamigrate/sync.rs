@@ -174,7 +174,7 @@ pub struct DryRunRefusal {
     pub message: String,
 }
 
-/// A choice among the two ends of a copy.
+/// Selects the source of a copy, its target, both or neither.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Ends {
@@ -217,9 +217,11 @@ pub struct PassStatus {
     /// The places that earlier passes failed to read. The next pass reads another place, if there is one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreadable: Vec<String>,
-    /// The files that a cutover goes back without, because no copy has them.
+    /// For a cutover that goes back to an earlier version: the files of that version that are left out, because no copy
+    /// has them.
     pub lost: Option<Box<Summary>>,
-    /// The stores that the next pass leaves to the agents of their own clusters.
+    /// The stores that an agent in another cluster could not reach. The next pass accesses each through the agent of
+    /// the store's own cluster.
     pub private_stores: Option<PrivateStores>,
     #[schemars(with = "Option<crate::schema::Time>")]
     pub next_time: Option<Timestamp>,
@@ -234,13 +236,14 @@ pub struct PassStatus {
     /// The result message of a cutover that has switched the source. It is kept here until the new source has been
     /// scanned.
     pub result: Option<String>,
-    /// For the result message of an undo: what happens to the mirror and the version that the dataset has left.
+    /// For an undo: text that is added to the result message. It names changes that were not copied back or could not
+    /// be counted, and says what happens to the mirror and the version that the dataset stops using.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub remark: String,
     /// The cutover has relocated its tables after the switch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub relocated: bool,
-    /// The cutover has taken files back into the dataset that were written to the copy while it was the source.
+    /// The cutover has added files to the dataset that were written to the copy when it was the source before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub took_back: bool,
 }

@@ -16,6 +16,7 @@ use crate::uri::Uri;
 const COPIES_NOTHING: &str = "must not be set for a verification, or with undo or sourceLost";
 
 impl DataMigrate {
+    /// Validates `spec.to.storages`, the list of a migration with several targets.
     fn check_targets(&self, at: &Path, errors: &mut FieldErrors) {
         let DataEnd { storage, storages, external_storage, .. } = &self.spec.to;
         if storage.is_some() || external_storage.is_some() {
@@ -36,12 +37,16 @@ impl DataMigrate {
         }
     }
 
+    /// Validates `spec.to` when the source is a dataset. The target is a Storage, several Storages or an external
+    /// location.
     pub(super) fn check_target(&self, to: &Path, errors: &mut FieldErrors) {
         if self.fans_out() {
             return self.check_targets(&to.key("storages"), errors);
         }
         let Some(outside) = &self.spec.to.external_storage else {
-            if self.target().map_or_else(|| self.spec.action().copies_dataset(), str::is_empty) {
+            // Only an action that copies needs a target, but a target that is given must have a name.
+            let lacks_name = self.target().map_or_else(|| self.spec.action().copies_dataset(), str::is_empty);
+            if lacks_name {
                 errors.required(&to.key("storage").key("name"), "the Storage to migrate to");
             }
             return;
@@ -62,6 +67,7 @@ impl DataMigrate {
         }
     }
 
+    /// Validates a target that is a PersistentVolumeClaim, and rejects the options that need a Storage.
     fn check_claim(&self, claim: &ExternalStorage, at: &Path, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
         if !matches!(self.spec.mode, MigrateMode::Copy | MigrateMode::Sync) {
@@ -231,6 +237,7 @@ impl DataMigrate {
         }
     }
 
+    /// Validates `noDelete` and `bytesPerSecond`.
     pub(super) fn check_limits(&self, at: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
         if spec.no_delete && (spec.delete_before || spec.delete_foreign || spec.max_replace.is_some()) {
@@ -244,6 +251,7 @@ impl DataMigrate {
         }
     }
 
+    /// Validates `spec.through`: it must be a cluster's name, and some options exclude it.
     pub(super) fn check_through(&self, at: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
         if spec.through.is_empty() {
