@@ -67,6 +67,7 @@ impl UserInfo<'_> {
         self.groups.iter().any(|group| group == MASTERS)
     }
 
+    /// Whether a binding's subject is this caller, or one of the caller's groups.
     fn is(&self, subject: &Subject) -> bool {
         match subject.kind.as_str() {
             "User" => subject.name == self.user,
@@ -203,12 +204,13 @@ impl Policy {
         if who.is_master() {
             return Ok(Allowed::Master);
         }
-        let inside = match action.on {
+        let request_namespace = match action.on {
             ActionTarget::Resource { namespace, .. } => namespace,
             ActionTarget::Path(_) => "",
         };
-        let allowing =
-            self.applicable_bindings(who, inside).find(|(_, _, rules)| rules.iter().any(|rule| rule.allows(action)));
+        let allowing = self
+            .applicable_bindings(who, request_namespace)
+            .find(|(_, _, rules)| rules.iter().any(|rule| rule.allows(action)));
         match allowing {
             Some((namespace, binding, _)) => {
                 Ok(Allowed::Binding { namespace: namespace.to_owned(), name: binding.name.clone() })
@@ -217,7 +219,7 @@ impl Policy {
         }
     }
 
-    /// The users and groups that bindings let do an action in a namespace. One may come several times.
+    /// The users and groups whose bindings allow an action in a namespace. A subject may be returned several times.
     pub fn subjects<'a>(&'a self, namespace: &'a str, action: Action<'a>) -> impl Iterator<Item = &'a Subject> {
         ["", namespace].into_iter().flat_map(move |scope| {
             let allows = move |binding: &&Binding| {

@@ -94,6 +94,7 @@ pub fn rows(key: &str, value: &[u8]) -> Vec<Row> {
     }
 }
 
+/// The rows to remove and add when the value at `key` changes from `old` to `new`.
 fn changes(key: &str, old: Option<&[u8]>, new: Option<&[u8]>) -> RowChanges {
     // A dataset's status is written often, while most of its history stays the same. So skip the rows of unchanged
     // versions.

@@ -35,6 +35,7 @@ pub enum EventError {
 /// # Errors
 /// If the request is not a CloudEvent, or a required attribute is missing or invalid.
 pub fn events(header: impl Fn(&str) -> Option<String>, body: &[u8]) -> Result<Vec<CloudEvent>, EventError> {
+    // In binary mode the attributes are headers. Otherwise the body is one event or a batch.
     if header("ce-id").is_some() {
         return Ok(vec![event(|attribute| header(&format!("ce-{attribute}")))?]);
     }
@@ -48,6 +49,7 @@ pub fn events(header: impl Fn(&str) -> Option<String>, body: &[u8]) -> Result<Ve
     parsed.as_array().map_or_else(|| Ok(vec![one(&parsed)?]), |all| all.iter().map(one).collect())
 }
 
+/// Builds one event from its attributes, which `attribute` looks up by name.
 fn event(attribute: impl Fn(&str) -> Option<String>) -> Result<CloudEvent, EventError> {
     let required = |name: &'static str| {
         let value = attribute(name).filter(|value| !value.is_empty());
@@ -62,6 +64,7 @@ fn event(attribute: impl Fn(&str) -> Option<String>) -> Result<CloudEvent, Event
     if kind.len() > MAX_TYPE {
         return Err(EventError::Attribute { attribute: "type", expected: "no longer than 256 bytes" });
     }
+    // The length of `source` comes first, so that different pairs of source and id never hash the same text.
     let digest = BlockHash::of(format!("{} {source}{id}", source.len()).as_bytes()).to_string();
     Ok(CloudEvent { kind, name: digest[..DIGEST].to_owned() })
 }

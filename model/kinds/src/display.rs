@@ -7,23 +7,24 @@ use jiff::Timestamp;
 /// How long ago, in the few characters that `kubectl` uses: `45s`, `5m30s`, `3h`, `2d4h`, `400d`, `3y40d`.
 pub fn age(then: Timestamp, now: Timestamp) -> String {
     let seconds = now.as_second() - then.as_second();
-    let two = |big: i64, big_unit: &str, small: i64, small_unit: &str| {
+    let two_units = |big: i64, big_unit: &str, small: i64, small_unit: &str| {
         if small == 0 { format!("{big}{big_unit}") } else { format!("{big}{big_unit}{small}{small_unit}") }
     };
     let minutes = seconds / 60;
     let hours = seconds / 3600;
     let days = seconds / 86_400;
     match seconds {
+        // As in `kubectl`, a time up to one second in the future counts as now.
         i64::MIN..=-2 => "<invalid>".to_owned(),
         -1..=0 => "0s".to_owned(),
         _ if seconds < 120 => format!("{seconds}s"),
-        _ if minutes < 10 => two(minutes, "m", seconds % 60, "s"),
+        _ if minutes < 10 => two_units(minutes, "m", seconds % 60, "s"),
         _ if minutes < 180 => format!("{minutes}m"),
-        _ if hours < 8 => two(hours, "h", minutes % 60, "m"),
+        _ if hours < 8 => two_units(hours, "h", minutes % 60, "m"),
         _ if hours < 48 => format!("{hours}h"),
-        _ if days < 8 => two(days, "d", hours % 24, "h"),
+        _ if days < 8 => two_units(days, "d", hours % 24, "h"),
         _ if days < 730 => format!("{days}d"),
-        _ if days < 365 * 8 => two(days / 365, "y", days % 365, "d"),
+        _ if days < 365 * 8 => two_units(days / 365, "y", days % 365, "d"),
         _ => format!("{}y", days / 365),
     }
 }
@@ -53,6 +54,7 @@ fn in_units(bytes: u64, limit: f64) -> (f64, &'static str) {
 
 /// A size for people: `12 B`, `63.1 KiB`, `115 MiB`.
 pub fn human_bytes(bytes: u64) -> String {
+    // From 1023.5 on, the value would be rounded to `1024`, and from 99.95 on to `100.0`.
     let (value, unit) = in_units(bytes, 1023.5);
     let decimals = usize::from(unit != "B" && value < 99.95);
     format!("{value:.decimals$} {unit}")
@@ -96,8 +98,9 @@ pub fn parse_duration(text: &str) -> Option<jiff::SignedDuration> {
 /// Formats an amount of money with two decimals, or with more if a small amount needs them to show two significant
 /// digits.
 pub fn amount(value: f64) -> String {
-    let is_hidden = |decimals: &u8| value > 0.0 && value * 10f64.powi((*decimals).into()) < 10.0;
-    format!("{value:.*}", 2 + (2..12).take_while(is_hidden).count())
+    let shows_too_few_digits = |decimals: &u8| value > 0.0 && value * 10f64.powi((*decimals).into()) < 10.0;
+    let decimals = 2 + (2..12).take_while(shows_too_few_digits).count();
+    format!("{value:.decimals$}")
 }
 
 #[cfg(test)]

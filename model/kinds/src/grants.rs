@@ -106,6 +106,7 @@ impl Grants {
             .filter(move |(_, spec)| chooses(&spec.namespaces, spec.namespace_selector.as_ref(), known, namespace))
     }
 
+    /// Whether everything is open, or one of the namespace's grants satisfies `allows`.
     fn any(&self, namespace: &str, allows: impl Fn(&AccessGrantSpec) -> bool) -> bool {
         self.is_open() || self.of(namespace).any(|(_, spec)| allows(spec))
     }
@@ -157,11 +158,13 @@ impl Grants {
         (!paths.contains("/")).then(|| paths.into_iter().collect())
     }
 
+    /// Whether the namespace is granted a place that it needs.
     pub fn allows(&self, namespace: &str, need: &Need) -> bool {
         match need {
             Need::Cluster(name) => self.allows_cluster(namespace, name),
             Need::Storage(name) => self.allows_storage(namespace, name),
             Need::Repository(name) => self.allows_repository(namespace, name),
+            // A default mirror needs only its Storage, unless its path is the prefix of an existing namespace.
             Need::DefaultMirror { storage, path } if !self.namespaces.contains_key(prefix_owner(path)) => {
                 self.allows_storage(namespace, storage)
             }
@@ -175,8 +178,9 @@ impl Grants {
                 self.allows_storage(namespace, storage) && (is_own || self.any(namespace, has_path))
             }
             Need::Folder { cluster, path } => self.any(namespace, |spec| {
-                let around = spec.folders.iter().filter(|folder| covers(&folder.path, path));
-                around.filter(|folder| path.starts_with('/') || folder.path == "/").any(|folder| match cluster {
+                // A relative path could be anywhere, so only a grant of `/` covers it.
+                let enclosing = spec.folders.iter().filter(|folder| covers(&folder.path, path));
+                enclosing.filter(|folder| path.starts_with('/') || folder.path == "/").any(|folder| match cluster {
                     Some(cluster) => is_named(&folder.cluster, cluster) && self.allows_cluster(namespace, cluster),
                     None => folder.cluster == ALL || self.allows_cluster(namespace, &folder.cluster),
                 })
@@ -281,9 +285,11 @@ impl Grants {
         (!names.is_empty()).then(|| format!("it may use the {kind} {named}{more}"))
     }
 
+    /// Formats the refusal of `what`, with the command that grants `needs`. `instead` is empty, or lists granted
+    /// alternatives and ends with a separator.
     fn refusal_with(&self, namespace: &str, what: &str, needs: &[Need], instead: &str) -> String {
         let names: Vec<&str> = self.of(namespace).map(|(name, _)| name.as_str()).collect();
-        let held = if names.is_empty() {
+        let own_grants = if names.is_empty() {
             "it has no AccessGrant".to_owned()
         } else {
             format!("its AccessGrants: {}", names.join(", "))
@@ -291,11 +297,13 @@ impl Grants {
         let command = command(namespace, needs);
         let rest = if instead.is_empty() { "it" } else { "the rest" };
         format!(
-            "namespace {namespace} is not granted {what} ({held}); {instead}an administrator grants {rest} with `{command}`"
+            "namespace {namespace} is not granted {what} ({own_grants}); {instead}an administrator grants {rest} with \
+             `{command}`"
         )
     }
 }
 
+/// Inserts the value for `name`, or removes it if `value` is `None`. Returns whether the map changed.
 fn set<T: PartialEq>(map: &mut BTreeMap<String, T>, name: &str, value: Option<T>) -> bool {
     let old = match value {
         Some(value) => map.insert(name.to_owned(), value),
@@ -321,19 +329,24 @@ pub fn labels_of(bytes: &[u8]) -> Labels {
     labels
 }
 
+/// Whether a name in a grant, which may be the wildcard, matches `name`.
 fn is_named(granted: &str, name: &str) -> bool {
     granted == ALL || granted == name
 }
 
+/// Whether a grant selects the object `name`, by its list of names or by its selector. `known` has the labels of all
+/// objects of that kind.
 fn chooses(names: &[String], selector: Option<&LabelSelector>, known: &BTreeMap<String, Labels>, name: &str) -> bool {
     names.iter().any(|granted| is_named(granted, name))
         || selector.zip(known.get(name)).is_some_and(|(selector, labels)| {
+            // Unlike in Kubernetes, `NotIn` does not match an object that lacks the label.
             let mut negated =
                 selector.match_expressions.iter().filter(|expression| expression.operator == Operator::NotIn);
             selector.matches(labels) && negated.all(|expression| labels.contains_key(&expression.key))
         })
 }
 
+/// The components of a path, without empty ones and `.`.
 fn parts(path: &str) -> Vec<&str> {
     path.split('/').filter(|part| !["", "."].contains(part)).collect()
 }

@@ -18,8 +18,10 @@ use fluvial_base::manifest::short_hash;
 
 /// The label that names the cluster which registered a Dataset.
 pub const CLUSTER_LABEL: &str = "fluvial.io/cluster";
-/// The annotation that says whose Dataset a dataset on the hub is: `CLUSTER/NAME`, followed by `/CLUSTER_UID` if that is
-/// known. Unlike [`CLUSTER_LABEL`], it stays when the Dataset or its cluster is removed.
+/// The annotation that records which cluster's Dataset a dataset on the hub came from: `CLUSTER/NAME`, followed by
+/// `/CLUSTER_UID` if that is known.
+///
+/// Unlike [`CLUSTER_LABEL`], it stays when the Dataset or its cluster is removed.
 pub const ORIGIN: &str = "fluvial.io/origin";
 /// The annotation that shares an object: comma-separated names, or `*` for all. They are namespaces on a cluster's
 /// Dataset, and clusters on the hub's Storages and BackupRepositories.
@@ -49,8 +51,8 @@ pub fn registration_key(cluster: &str, namespace: &str, name: &str) -> String {
 pub struct DatasetRegistration {
     pub namespace: String,
     pub name: String,
-    /// The uid of the cluster's namespace `kube-system`, which tells the cluster from a later one of the same name.
-    /// Empty if the agent does not know it.
+    /// The uid of the cluster's namespace `kube-system`, which distinguishes the cluster from a later one of the same
+    /// name. Empty if the agent does not know it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster_uid: String,
     #[serde(default)]
@@ -96,13 +98,13 @@ impl DatasetRegistration {
 
     /// Updates the annotations of the hub's Dataset. Annotations set only on the hub are kept.
     pub fn annotate(&self, annotations: &mut BTreeMap<String, String>) {
-        let before = annotations.remove(FORWARDED_KEYS).unwrap_or_default();
+        let forwarded_before = annotations.remove(FORWARDED_KEYS).unwrap_or_default();
         let mut keys = Vec::new();
         for key in FORWARDED {
             if let Some(value) = self.annotations.get(key) {
                 annotations.insert(key.to_owned(), value.clone());
                 keys.push(key);
-            } else if before.split(',').any(|known| known == key) {
+            } else if forwarded_before.split(',').any(|earlier| earlier == key) {
                 annotations.remove(key);
             }
         }
@@ -147,15 +149,15 @@ impl DatasetRegistration {
         self.labels.clone().into_iter().chain([own]).collect()
     }
 
-    /// The spec of the hub's Dataset.
+    /// The spec of the hub's Dataset. Its references to Secrets name the cluster, because the Secrets stay there.
     pub fn spec(&self, cluster: &str) -> DatasetSpec {
         let mut spec = self.spec.clone();
-        let stay = |option: &mut EncryptOption| {
+        let refer_to_cluster = |option: &mut EncryptOption| {
             cluster.clone_into(&mut option.value_from.secret_key_ref.cluster);
         };
-        spec.shared_encrypt_options.iter_mut().for_each(stay);
+        spec.shared_encrypt_options.iter_mut().for_each(refer_to_cluster);
         for mount in &mut spec.mounts {
-            mount.encrypt_options.iter_mut().for_each(stay);
+            mount.encrypt_options.iter_mut().for_each(refer_to_cluster);
         }
         spec
     }

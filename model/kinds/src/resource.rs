@@ -219,6 +219,7 @@ impl Kind {
     }
 }
 
+/// Decodes a value as the kind `R` and encodes it again, which drops its unknown fields. Their paths are returned too.
 fn decode<R: Resource>(value: &Value) -> Result<Decoded, DecodeError> {
     let flattened = R::unknown_flattened(value)?;
     let (object, mut unknown) = read::<R>(value)?;

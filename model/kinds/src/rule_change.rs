@@ -1,4 +1,4 @@
-//! ① What a request to protect datasets does to their CopyRule: the settings that it does not give stay as they are.
+//! ① How a request to protect datasets changes their CopyRule. Settings that the request omits stay as they are.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ use crate::selector::LabelSelector;
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct RuleChange {
     pub datasets: DatasetChoice,
-    /// If it is absent and the rule gets other Storages, there is one copy for each of their names.
+    /// The number of copies. If it is absent and the request names other Storages than before, each named Storage gets
+    /// one copy.
     pub copies: Option<u32>,
     pub storages: Option<StorageChoice>,
     pub spread_by: Option<String>,
@@ -81,6 +82,7 @@ impl RuleChange {
             Some(given) => given.clone(),
             None => StorageChoice { paths: Default::default(), ..old.storages.clone() },
         };
+        // An empty selector restores the default choice.
         if storages.names.is_empty() {
             storages.selector.take_if(|selector| *selector == LabelSelector::default());
         }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::field::{FieldErrors, Path};
 use crate::names::{label_key_problem, label_value_problem};
 
-/// Labels.
+/// The labels of an object, by key.
 pub type Labels = BTreeMap<String, String>;
 
 /// Chooses objects by labels: every requirement must hold; none at all chooses everything.
@@ -132,6 +132,7 @@ fn split_top_level(text: &str) -> impl Iterator<Item = &str> {
     .filter(|part| !part.is_empty())
 }
 
+/// Parses one requirement of the text form, such as `a=b`, `a in (b,c)` or `!a`.
 fn parse_requirement(part: &str) -> Result<Requirement, String> {
     let requirement = |key: &str, operator, values: Vec<String>| {
         let key = key.trim();

@@ -70,6 +70,7 @@ impl Filler<'_> {
         })
     }
 
+    /// Substitutes the references in one string. A `${` without a closing brace is left as it is.
     fn text(&mut self, mut rest: &str) -> Result<String, FillError> {
         let mut filled = String::new();
         while let Some((before, after)) = rest.split_once("${") {
@@ -84,6 +85,7 @@ impl Filler<'_> {
         Ok(filled)
     }
 
+    /// Appends `text` to `filled`, unless that would exceed the limit for all strings together.
     fn append(&mut self, filled: &mut String, text: &str) -> Result<(), FillError> {
         self.room = self.room.checked_sub(text.len()).ok_or(FillError::TooLarge)?;
         filled.push_str(text);

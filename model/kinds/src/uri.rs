@@ -53,7 +53,8 @@ const MAX_URI: usize = 1024;
 
 /// Whether a mount point with this scheme must be a valid [`Uri`]. Other schemes may be meant for an external engine.
 pub fn is_reserved_scheme(scheme: &str) -> bool {
-    // Earlier releases did not know the alias `az`, so stored mounts may use it in an engine's syntax, or as a host name.
+    // Earlier releases did not know the alias `az`, so stored mounts may use it in an engine's syntax, or as a host
+    // name.
     scheme != "az" && backends::find(scheme).is_some_and(|backend| !backend.is_shared_with_engines())
 }
 
@@ -123,8 +124,9 @@ impl Uri {
             return Err(UriError::Query(shown()));
         }
         check_authority(backend, authority, rest, shown)?;
+        // Only the URI of a web server keeps a final slash, which marks a directory.
         let is_web = matches!(backend.authority, Authority::WebHost);
-        let (path, tree) = match path.strip_suffix('/') {
+        let (path, is_web_directory) = match path.strip_suffix('/') {
             Some(path) => (path, is_web),
             None => (path, is_web && path.is_empty()),
         };
@@ -134,7 +136,7 @@ impl Uri {
         if !path.is_empty() && !path[1..].split('/').all(part_ok) {
             return Err(UriError::Path(shown()));
         }
-        let path = if tree { format!("{path}/") } else { path.to_owned() };
+        let path = if is_web_directory { format!("{path}/") } else { path.to_owned() };
         Ok(Self { scheme: scheme.to_owned(), authority: authority.to_owned(), path })
     }
 
@@ -219,6 +221,7 @@ fn user_at_host(authority: &str) -> bool {
         && port.is_none_or(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0))
 }
 
+/// Whether a URI with this authority and path seems to contain a password or a token.
 fn has_credentials(backend: &Backend, authority: &str, path: &str) -> bool {
     if let Some((login, _)) = authority.rsplit_once('@') {
         return !backend.is_name_before_at(login);

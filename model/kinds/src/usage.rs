@@ -159,6 +159,7 @@ fn inherited_id(batch: &str, uid: &str) -> String {
     if batch.contains(" of ") { batch.to_owned() } else { format!("{batch} of {uid}") }
 }
 
+/// Drops all but the `limit` entries that were used most recently.
 fn keep_newest<K: Ord>(totals: &mut BTreeMap<K, Total>, limit: usize) {
     if totals.len() > limit {
         let mut all = Vec::from_iter(std::mem::take(totals));

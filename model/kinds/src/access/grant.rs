@@ -29,14 +29,15 @@ pub fn ungranted(owned: &[&PolicyRule], requested: &[PolicyRule]) -> Option<Ungr
     (!missing.is_empty()).then_some(Ungranted::Parts(missing))
 }
 
+/// The number of single permissions that `split` would return for a rule.
 fn count(rule: &PolicyRule) -> usize {
-    let things = rule
+    let targets = rule
         .api_groups
         .len()
         .saturating_mul(rule.resources.len())
         .saturating_mul(rule.resource_names.len().max(1))
         .saturating_add(rule.non_resource_urls.len());
-    rule.verbs.len().saturating_mul(things)
+    rule.verbs.len().saturating_mul(targets)
 }
 
 /// Splits a rule into single permissions, each one verb on one resource or path.
@@ -64,16 +65,19 @@ fn split(rule: &PolicyRule) -> Vec<PolicyRule> {
 
 /// Whether the rule `owned` covers the single permission `part`.
 fn covers(owned: &PolicyRule, part: &PolicyRule) -> bool {
-    let names = owned.resource_names.is_empty()
+    let covers_names = owned.resource_names.is_empty()
         || (!part.resource_names.is_empty() && part.resource_names.iter().all(|n| owned.resource_names.contains(n)));
     part.verbs.iter().all(|verb| has(&owned.verbs, verb))
         && part.api_groups.iter().all(|group| has(&owned.api_groups, group))
-        && part.resources.iter().all(|requested| owned.resources.iter().any(|known| covers_resource(known, requested)))
-        && (part.resources.is_empty() || names)
+        && part
+            .resources
+            .iter()
+            .all(|requested| owned.resources.iter().any(|pattern| covers_resource(pattern, requested)))
+        && (part.resources.is_empty() || covers_names)
         && part
             .non_resource_urls
             .iter()
-            .all(|path| owned.non_resource_urls.iter().any(|known| path_matches(known, path)))
+            .all(|path| owned.non_resource_urls.iter().any(|pattern| path_matches(pattern, path)))
 }
 
 /// Whether the resource pattern `known` matches everything that `requested` matches.

@@ -80,11 +80,11 @@ impl PolicyRule {
     pub fn allows(&self, action: Action<'_>) -> bool {
         has(&self.verbs, action.verb)
             && match action.on {
-                ActionTarget::Path(path) => self.non_resource_urls.iter().any(|known| path_matches(known, path)),
+                ActionTarget::Path(path) => self.non_resource_urls.iter().any(|pattern| path_matches(pattern, path)),
                 ActionTarget::Resource { group, resource, subresource, name, .. } => {
                     has(&self.api_groups, group)
-                        && self.resources.iter().any(|known| resource_matches(known, resource, subresource))
-                        && (self.resource_names.is_empty() || self.resource_names.iter().any(|known| known == name))
+                        && self.resources.iter().any(|pattern| resource_matches(pattern, resource, subresource))
+                        && (self.resource_names.is_empty() || self.resource_names.iter().any(|listed| listed == name))
                 }
             }
     }

@@ -57,7 +57,8 @@ pub enum Availability {
     Unavailable,
 }
 
-/// Whether a version is described, and why not. `version` is `None` before the first scan.
+/// Whether a version's tables and README are known, and a message that says why if they are not. `version` is `None`
+/// before the first scan.
 pub fn availability(dataset: &Dataset, version: Option<&Version>) -> (Availability, String) {
     if !reads_contents(&dataset.metadata) {
         let message =

@@ -1,7 +1,7 @@
 //! ① The request and the answer of `POST /apis/fluvial.io/v1alpha1/namespaces/NS/locations`, with which clients work on
 //! folders and URIs instead of named objects.
 //!
-//! A client only makes its paths real and reads its environment. `fluvial_model::locations` decides all the rest.
+//! A client only resolves its paths and reads its environment. `fluvial_model::locations` decides everything else.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub const CONTINUES: &str = "fluvial.io/continues";
 pub const UMASK: &str = "fluvial.io/umask";
 
 /// The annotation of a sync that repeats an earlier one. The hub has skipped the usual test of its source and target,
-/// so the sync gives up at once if it cannot reach them.
+/// so the sync fails immediately if it cannot reach them.
 pub const UNTRIED: &str = "fluvial.io/untried";
 
 /// The label that names the owner of a Secret with options: `dataset.NAME` or `storage.NAME`.
@@ -103,7 +103,8 @@ pub struct LocationRequest {
     pub targets: Vec<String>,
     /// The directory in the Storages that are given by name.
     pub path: String,
-    /// The client's machine, as agents name theirs. A client on no agent's machine can name no folders.
+    /// The client's machine, identified as agents identify theirs. A client can name folders only if an agent runs on
+    /// its machine.
     pub machine: String,
     /// The variables from which the clouds' tools would take servers and identities.
     pub environment: SecretValues,
@@ -126,7 +127,7 @@ pub struct LocationRequest {
     pub compare: bool,
 }
 
-/// What the locations of a request mean.
+/// The hub's answer to a `LocationRequest`: the objects that stand for its locations, and the result of the command.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LocationAnswer {
@@ -136,7 +137,7 @@ pub struct LocationAnswer {
     pub storages: Vec<StorageRef>,
     /// Lines for the user: the server and identity of each URI, and what was or would be registered and changed.
     pub notes: Vec<String>,
-    /// Those of the notes that a client shows only on request.
+    /// The notes that a client shows only on request.
     pub minor_notes: Vec<String>,
     pub warnings: Vec<String>,
     /// The DataMigrate. After a dry run it has its final status, but is not stored.

@@ -24,7 +24,7 @@ pub fn fold(text: &str) -> String {
     }
     let mut folded = String::with_capacity(text.len());
     for letter in text.nfkd().filter(|character| !is_combining_mark(*character)).flat_map(char::to_lowercase) {
-        // Unicode does not take these letters apart, but people type them without their marks.
+        // Unicode has no decomposition for these letters, but people type them without their marks.
         match letter {
             'ß' => folded += "ss",
             'æ' => folded += "ae",
@@ -40,7 +40,7 @@ pub fn fold(text: &str) -> String {
     folded
 }
 
-/// Where a dataset has a text.
+/// The part of a dataset that a searchable text comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Field {
@@ -74,7 +74,7 @@ impl Field {
         Self::Readme,
     ];
 
-    /// How much a word counts here.
+    /// The factor by which a match in this field counts in a dataset's score.
     pub const fn weight(self) -> u32 {
         match self {
             Self::Name | Self::FullName => 20,
@@ -86,7 +86,7 @@ impl Field {
         }
     }
 
-    /// Whether only those who may read the files may know this text.
+    /// Whether the text comes from the contents of files, so that only users who may read the files may search it.
     pub const fn is_contents(self) -> bool {
         matches!(self, Self::Column | Self::Table | Self::Readme)
     }
@@ -167,7 +167,8 @@ impl Word {
         Some(start.unwrap_or(0))
     }
 
-    /// How well the word matches a folded text: as all of it, as a whole word, as the beginning of one, or inside one.
+    /// Scores a match in a folded text: 6 for the whole text, 4 for a whole word, 3 for the start of a word or a match
+    /// with wildcards, and 1 inside a word. `None` if there is no match.
     fn quality(&self, text: &str) -> Option<u32> {
         self.find(text)?;
         let [part] = &self.0[..] else { return Some(3) };
@@ -209,12 +210,10 @@ impl Query {
         Self(fold(text).split_whitespace().map(without_punctuation).map(word).collect())
     }
 
-    /// The query for files. Their paths have no slash at the beginning.
+    /// Parses a query for files. A leading `/` or `./` is removed from each word, because paths in a dataset have none.
     pub fn for_files(text: &str) -> Self {
-        Self::new(
-            &Vec::from_iter(text.split_whitespace().map(|word| word.trim_start_matches("./").trim_start_matches('/')))
-                .join(" "),
-        )
+        let words = text.split_whitespace().map(|word| word.trim_start_matches("./").trim_start_matches('/'));
+        Self::new(&Vec::from_iter(words).join(" "))
     }
 
     pub fn words(&self) -> &[Word] {
@@ -232,6 +231,7 @@ impl Query {
     pub fn rank(&self, texts: &[(Field, String)]) -> Option<(u32, Vec<Match>)> {
         let folded: Vec<String> = texts.iter().map(|(_, text)| fold(text)).collect();
         let mut total = 0;
+        // Both lists hold matches as (score, index in `texts`, word).
         let mut best = Vec::new();
         let mut others = Vec::new();
         for word in &self.0 {
@@ -313,7 +313,7 @@ pub struct DatasetHit {
     pub matches: Vec<Match>,
 }
 
-/// The fields are named as the columns of the table `files` are.
+/// A file that a search has found. The fields have the names of the columns of the SQL table `files`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileHit {
     pub namespace: String,

@@ -165,11 +165,15 @@ fn holding<'a>(meta: &'a ObjectMeta, status: &DatasetStatus, root: &'a str) -> S
     }
 }
 
+/// The `state` column of a dataset's source: the reason of its outage if it has one, and otherwise `Ready` or
+/// `Unreadable` according to the last scan.
 fn source_state(status: &DatasetStatus) -> &str {
     let scanned = if status.is_scanned() { CopyState::Ready.as_str() } else { "Unreadable" };
     status.source_outage.as_ref().map_or(scanned, |outage| outage.reason.as_str())
 }
 
+/// The one row of `copies` for all of a dataset's sources. `None` before the first scan, or if the source is itself one
+/// of the copies.
 fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
     let first = dataset.sources().first()?;
     let root = status.scanned_root.as_ref()?;
@@ -198,6 +202,7 @@ fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
     }))
 }
 
+/// A dataset's rows in `copies`, `homes` and `outside_grants`.
 pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> {
     let mut rows = Vec::from_iter(of_sources(dataset, status));
     rows.extend(
@@ -210,6 +215,7 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
     for copy in &status.homes {
         rows.push(home_row(&dataset.metadata, copy));
         let is_source = dataset.has_source_in(copy);
+        // A copy that only duplicates another one gets no row in `copies`, so that it is not counted twice.
         if !is_source && copy.state != CopyState::Removing && !distinct.contains(&copy) {
             continue;
         }
@@ -244,6 +250,7 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
     rows
 }
 
+/// The row of `copies` for the stored record of a deleted dataset's copy; none if the record is invalid.
 pub(super) fn of_orphan(value: &[u8]) -> Vec<Row> {
     let Some(orphan) = Orphan::from_bytes(value) else { return Vec::new() };
     vec![copy_row(&StoredCopy {

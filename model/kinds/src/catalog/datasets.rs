@@ -97,6 +97,8 @@ table! {
     }
 }
 
+/// The name of the engine that serves a dataset: its first external engine, or else a runtime that Fluid serves, or
+/// else the native cache.
 fn engine(dataset: &Dataset, status: &DatasetStatus) -> String {
     let served_by_fluid = dataset.spec.runtimes.iter().find(|runtime| runtime.served_by_fluid == Some(true));
     let served_by_fluid =

@@ -117,6 +117,7 @@ pub(super) fn of_dataset(meta: &ObjectMeta, status: &DatasetStatus, other: &Data
                 has_failed: producer.failed,
                 record: Some((producer, number)),
             };
+            // A job without inputs still gets one row.
             let inputs = job.inputs.iter().map(Some).chain(job.inputs.is_empty().then_some(None));
             rows.extend(inputs.map(|input| lineage_row(&job, input, Some((&meta.name, version)))));
         }

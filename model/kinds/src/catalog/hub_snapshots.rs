@@ -28,6 +28,7 @@ table! {
     }
 }
 
+/// The row for a stored `SavedSnapshot`; none if the value is invalid.
 pub(super) fn of_record(value: &[u8]) -> Vec<Row> {
     serde_json::from_slice::<SavedSnapshot>(value).iter().map(snapshot_row).collect()
 }

@@ -117,6 +117,7 @@ table! {
     }
 }
 
+/// The versions as a JSON array of `NAME@NUMBER`.
 fn names(versions: &[VersionId]) -> Option<String> {
     json(&versions.iter().map(ToString::to_string).collect::<Vec<_>>())
 }
@@ -125,6 +126,8 @@ fn problem(status: &OperationStatus) -> Option<String> {
     status.problem.as_ref().map(|problem| format!("{}: {}", problem.reason, problem.message))
 }
 
+/// When the operation last succeeded: its own completion, a run of its schedule, or a follower's pass, whichever is
+/// latest. `None` for a dry run.
 fn success_time(status: &OperationStatus, details: &Details<'_>) -> Option<Timestamp> {
     if details.is_dry_run {
         return None;
@@ -196,6 +199,7 @@ pub(super) fn of_restore(restore: &DataRestore) -> Vec<Row> {
     of_operation(restore, &Details { dataset, to: executor(restore), root, target, is_dry_run, ..Details::default() })
 }
 
+/// A migration's row in `operations` and, while it follows its source, its row in `syncs`.
 pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
     let status = migration.status.as_ref();
     let unplanned = MigratePlan::default();
@@ -220,6 +224,7 @@ pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
     rows
 }
 
+/// A job's row in `operations` and, if it has no outputs, its rows in `lineage`.
 pub(super) fn of_process(process: &DataProcess) -> Vec<Row> {
     let claim = process.main_claim();
     let details = Details { dataset: &claim.dataset, from: executor(process), ..Details::default() };

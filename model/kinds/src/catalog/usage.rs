@@ -39,6 +39,7 @@ table! {
     }
 }
 
+/// The rows of `usage` and `readers` for a stored usage record; none if the record is invalid.
 pub(super) fn of_record(value: &[u8]) -> Vec<Row> {
     let usage = Usage::from_bytes(value).unwrap_or_default();
     let days = usage.days.iter().map(|(day, total)| day_row(&usage, *day, total));

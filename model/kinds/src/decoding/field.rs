@@ -15,6 +15,7 @@ impl Path {
         Self(name.to_owned())
     }
 
+    /// The path of a field below this one. A name that contains a separator is written in brackets.
     pub fn key(&self, name: &str) -> Self {
         if name.contains(['.', '/', '[', ']']) {
             Self(format!("{}[{name}]", self.0))

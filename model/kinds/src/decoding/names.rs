@@ -69,6 +69,7 @@ fn label_characters(label: &str) -> bool {
     label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
+/// The rule for DNS-1035 labels as a message, if `name` breaks it.
 fn dns1035_problem(name: &str) -> Option<String> {
     let rule =
         "must have at most 63 lower-case letters, digits and '-', start with a letter, and end with a letter or digit";
@@ -77,11 +78,13 @@ fn dns1035_problem(name: &str) -> Option<String> {
     (name.len() > MAX_LABEL || !starts || !ends || !label_characters(name)).then(|| rule.to_owned())
 }
 
+/// The rule for DNS-1123 labels as a message, if `name` breaks it.
 fn dns1123_problem(name: &str) -> Option<String> {
     let rule = "must have at most 63 lower-case letters, digits and '-', and start and end with a letter or digit";
     (name.len() > MAX_LABEL || name.contains('.') || subdomain_problem(name).is_some()).then(|| rule.to_owned())
 }
 
+/// The rule for DNS-1123 subdomains as a message, if `name` breaks it.
 fn subdomain_problem(name: &str) -> Option<String> {
     let rule = "must have at most 253 lower-case letters, digits, '-' and '.', with a letter or digit at both ends of each part";
     let part_ok =
@@ -89,6 +92,7 @@ fn subdomain_problem(name: &str) -> Option<String> {
     (name.len() > MAX_SUBDOMAIN || !name.split('.').all(part_ok)).then(|| rule.to_owned())
 }
 
+/// The rule for URL path segments as a message, if `name` breaks it.
 fn segment_problem(name: &str) -> Option<String> {
     let rule = "must not be '.' or '..' or contain '/', '%' or control characters, and must be at most 253 bytes (for \
          example 'team:readers')";
@@ -123,6 +127,7 @@ pub fn label_value_problem(value: &str) -> Option<String> {
     })
 }
 
+/// Whether the text is valid as a label's value, or as the part of its key after the prefix.
 fn qualified_text(text: &str) -> bool {
     let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     let edge = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphanumeric);

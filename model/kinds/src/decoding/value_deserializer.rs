@@ -52,6 +52,7 @@ impl<'p> JsonPosition<'p> {
         Self { around: Some(self), step, diagnostics: self.diagnostics }
     }
 
+    /// Appends the path of this position, such as `spec.mounts[0]`, to `path`.
     fn write(&self, path: &mut String) {
         if let Some(around) = self.around {
             around.write(path);
@@ -99,6 +100,7 @@ impl<'de> ValueDeserializer<'de, '_> {
         read
     }
 
+    /// The error for a value that is not of the expected type.
     #[cold]
     fn mismatch(self, expected: &dyn serde::de::Expected) -> Error {
         let found = match self.value {
@@ -132,6 +134,7 @@ impl<'de> ValueDeserializer<'de, '_> {
         }
     }
 
+    /// Visits an array. It is an error if the visitor leaves any of its items unread.
     fn list<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
             Value::Array(items) => {
@@ -313,6 +316,8 @@ struct Variant<'de, 'p> {
 }
 
 impl<'de> Variant<'de, '_> {
+    /// Deserializes the variant's content with `read`, and records its path on failure. `expected` describes the
+    /// content in the error for a variant that has none.
     fn content<T>(
         self,
         expected: &str,

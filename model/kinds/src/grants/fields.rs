@@ -102,6 +102,7 @@ pub fn option_path<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     }
 }
 
+/// The path of a URI that names a local folder; `None` for other URIs.
 fn folder_of(uri: &str) -> Option<&str> {
     let (scheme, path) = uri.split_once("://")?;
     (backends::find(scheme)?.scheme == "file").then_some(path)
@@ -124,6 +125,7 @@ struct Found<'a> {
 }
 
 impl Found<'_> {
+    /// Collects the needs of the spec of an object of this kind.
     fn spec(&mut self, kind: &str, spec: &Value) {
         for event in items(&spec["trigger"]["events"]) {
             self.name(Need::Cluster, &event["cluster"]);
@@ -156,6 +158,7 @@ impl Found<'_> {
         }
     }
 
+    /// Collects the needs of a DataMigrate's spec: its external locations and its target Storages.
     fn migration(&mut self, spec: &Value) {
         for external in [&spec["from"]["externalStorage"], &spec["to"]["externalStorage"]] {
             self.uri(&external["uri"]);
@@ -163,6 +166,7 @@ impl Found<'_> {
             self.options(&external["options"], &external["encryptOptions"]);
         }
         let dataset = text(&spec["from"]["dataset"]["name"]).unwrap_or_default();
+        // In the namespace `default`, a mirror's default path is the dataset's name without a namespace prefix.
         let has_no_prefix = self.namespace == "default" && matches!(text(&spec["mode"]), Some("sync" | "cutover"));
         for target in items(&spec["to"]["storages"]).chain([&spec["to"]["storage"]]) {
             let Some(storage) = text(&target["name"]) else { continue };
@@ -182,20 +186,20 @@ impl Found<'_> {
             let value = reference.strip_prefix("parameters.").and_then(|name| flow["parameters"][name].as_str());
             Some(value.unwrap_or(UNKNOWN).to_owned())
         };
-        let mut known = std::mem::take(&mut self.needs);
+        let mut collected = std::mem::take(&mut self.needs);
         let mut room = fluvial_base::limits::MAX_BODY;
         for step in items(&flow["steps"]) {
             let Ok(spec) = substitution::fill(&step["spec"], &lookup) else { continue };
             self.clusters.clear();
             self.spec(text(&step["kind"]).unwrap_or_default(), &spec);
             for need in std::mem::take(&mut self.needs) {
-                let shown = format!("{need:?}");
-                if !shown.contains(UNKNOWN) && shown.len() <= room && known.insert(need) {
-                    room -= shown.len();
+                let need_text = format!("{need:?}");
+                if !need_text.contains(UNKNOWN) && need_text.len() <= room && collected.insert(need) {
+                    room -= need_text.len();
                 }
             }
         }
-        self.needs = known;
+        self.needs = collected;
     }
 
     /// Collects the `hostPath` volumes and path options anywhere in a runtime or a job. The path of a cache tier needs
@@ -208,6 +212,7 @@ impl Found<'_> {
         }
     }
 
+    /// Collects the paths that plain options name, and the clusters from which secret options are read.
     fn options(&mut self, plain: &Value, secret: &Value) {
         for (key, value) in plain.as_object().into_iter().flatten() {
             self.folder(text(value).and_then(|value| option_path(key, value)));
@@ -217,19 +222,23 @@ impl Found<'_> {
         }
     }
 
+    /// Records that the object needs this cluster, and that its folders are there.
     fn on_cluster(&mut self, name: &str) {
         self.needs.insert(Need::Cluster(name.to_owned()));
         self.clusters.push(name.to_owned());
     }
 
+    /// Records the need that `need` builds from the name in a field, unless the field is empty.
     fn name(&mut self, need: fn(String) -> Need, name: &Value) {
         self.needs.extend(text(name).map(|name| need(name.to_owned())));
     }
 
+    /// Records a need for the folder that a URI names, if it names one.
     fn uri(&mut self, uri: &Value) {
         self.folder(text(uri).and_then(folder_of));
     }
 
+    /// Records a need for a folder on each of the object's clusters, or on any cluster if it names none.
     fn folder(&mut self, path: Option<&str>) {
         let Some(path) = path else { return };
         if self.clusters.is_empty() {

@@ -47,6 +47,7 @@ impl Need {
         }
     }
 
+    /// The flag of `fluvial namespace allow` that grants this need.
     fn flag(&self) -> String {
         let (flag, value) = match self {
             Self::Cluster(name) => ("cluster", name.clone()),

@@ -1,7 +1,7 @@
 //! ① Which environment variables a client sends with a request for locations. The Python SDK has the same lists.
 //!
-//! Invariant: keys go only to a fleet that `fluvial up` runs on this machine. On a shared fleet, other people could read
-//! them.
+//! Invariant: keys go only to a fleet that `fluvial up` runs on this machine. On a shared fleet, other people could
+//! read them.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +23,8 @@ const SETTINGS: [&str; 5] = [
 /// agents could obtain the machine's cloud identity against the user's wish.
 const PROHIBITIONS: [&str; 3] = ["AWS_EC2_METADATA_DISABLED", "NO_GCE_CHECK", "ALIBABA_CLOUD_ECS_METADATA_DISABLED"];
 
-/// Whether a variable may choose a server or an identity. A fleet that a command starts must not inherit it, or it would
-/// apply to later commands too.
+/// Whether a variable may choose a server or an identity. A fleet that a command starts must not inherit it, or it
+/// would apply to later commands too.
 pub fn is_cloud_variable(name: &str) -> bool {
     belongs_to_a_cloud(name) && !PROHIBITIONS.contains(&name)
 }

@@ -133,27 +133,28 @@ pub fn is_secret(key: &str) -> bool {
 
 /// Translates the non-secret options of a location to their native names and formats.
 pub fn options(scheme: &str, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let mut read = translate(scheme, given.clone());
+    let mut translated = translate(scheme, given.clone());
     if !given.contains_key("endpoint")
-        && let Some(endpoint) = read.get_mut("endpoint")
+        && let Some(endpoint) = translated.get_mut("endpoint")
     {
         *endpoint = url(endpoint);
     }
-    read
+    translated
 }
 
 /// Translates option names for a scheme to the native ones, and drops engine-specific options.
 pub fn translate<V>(scheme: &str, options: impl IntoIterator<Item = (String, V)>) -> BTreeMap<String, V> {
-    let mut read = BTreeMap::new();
+    let mut translated = BTreeMap::new();
     for (key, value) in options {
-        let is_it = |name: &&Name| name.schemes.contains(&scheme) && name.others.contains(&key.as_str());
-        match NAMES.iter().find(is_it) {
-            Some(name) => drop(read.entry(name.own.to_owned()).or_insert(value)),
+        let has_alias = |name: &&Name| name.schemes.contains(&scheme) && name.others.contains(&key.as_str());
+        // An alias only fills a gap, whereas the native name overwrites an alias.
+        match NAMES.iter().find(has_alias) {
+            Some(name) => drop(translated.entry(name.own.to_owned()).or_insert(value)),
             None if ENGINES.iter().any(|engine| key.starts_with(engine)) => {}
-            None => drop(read.insert(key, value)),
+            None => drop(translated.insert(key, value)),
         }
     }
-    read
+    translated
 }
 
 /// Interprets an endpoint as those engines do: without a scheme it uses TLS, unless it has a port other than 443.

@@ -45,7 +45,7 @@ impl std::fmt::Display for Flag {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Translation {
     pub filter: SourceFilter,
-    /// Says where the flags may select other files than their author expects.
+    /// A warning if the flags may select other files than the user expects.
     pub warning: Option<String>,
 }
 
@@ -110,6 +110,7 @@ fn excludes_less(flag: &Flag) -> Option<String> {
     ))
 }
 
+/// Sorts the patterns into the `include` and `exclude` lists, unchanged and in their order.
 fn as_lists(flags: &[Flag]) -> SourceFilter {
     let patterns = |is_include: bool| {
         flags.iter().filter(|flag| flag.is_include() == is_include).map(|flag| flag.pattern().to_owned()).collect()
@@ -131,8 +132,8 @@ pub fn with_deep_stars(pattern: &str) -> String {
     if is_anchored(pattern) { pattern.split('/').map(deepen).collect::<Vec<_>>().join("/") } else { pattern.to_owned() }
 }
 
-/// Translates the flags before a final `--exclude '*'`. A `.gitignore` follows the rules of rsync if it is read backwards:
-/// the last line that matches decides, and an excluded directory is not entered.
+/// Translates the flags before a final `--exclude '*'`. A `.gitignore` follows the rules of rsync if it is read
+/// backwards: the last line that matches decides, and an excluded directory is not entered.
 fn as_rsync(flags: &[Flag]) -> Result<Translation, String> {
     let includes: Vec<&str> = flags.iter().filter(|flag| flag.is_include()).map(Flag::pattern).collect();
     let is_directory = |pattern: &&str| {
@@ -217,6 +218,7 @@ fn aws_alternatives(pattern: &str) -> Result<Vec<String>, String> {
     let mut parts = rest.split('*');
     let mut alternatives = vec![parts.next().unwrap_or_default().to_owned()];
     for part in parts {
+        // Each star matches either within one name, or across directories.
         let continued = |start: &String| [format!("{start}*{part}"), format!("{start}*/**/*{part}")];
         alternatives = alternatives.iter().flat_map(continued).collect();
     }

@@ -45,8 +45,9 @@ pub fn is_agent(options: &BTreeMap<String, String>) -> bool {
 
 /// The options that must be the same in a location and its grant, by their native names.
 pub fn restricted(options: &BTreeMap<String, String>) -> BTreeMap<&str, &str> {
-    let kept = options.iter().filter(|(key, _)| !FREE.contains(&key.as_str()) && !dialect::is_ignored(key));
-    kept.map(|(key, value)| (key.as_str(), if key == "endpoint" { value.trim_end_matches('/') } else { value }))
+    let significant = options.iter().filter(|(key, _)| !FREE.contains(&key.as_str()) && !dialect::is_ignored(key));
+    significant
+        .map(|(key, value)| (key.as_str(), if key == "endpoint" { value.trim_end_matches('/') } else { value }))
         .collect()
 }
 

@@ -116,6 +116,7 @@ pub struct Loans {
     pub local: BTreeSet<String>,
 }
 
+/// Whether a grant's list has `name` or the wildcard. An empty name never matches.
 fn includes(names: &[String], name: &str) -> bool {
     !name.is_empty() && names.iter().any(|listed| listed == name || listed == ALL)
 }
@@ -123,6 +124,7 @@ fn includes(names: &[String], name: &str) -> bool {
 impl Loans {
     /// Whether the agent of `cluster` may carry out the request.
     pub fn allow(&self, cluster: &str, request: Request<'_>) -> bool {
+        // A command's environment variables may be used only on the clusters that `fluvial up` runs.
         if request.options.contains_key(DIGEST_OPTION) && !self.local.contains(cluster) {
             return false;
         }
@@ -149,6 +151,7 @@ impl Loans {
         })
     }
 
+    /// Whether a grant, a Storage or a repository lends the identity that this cluster's agent has.
     fn lends_anything(&self, cluster: &str) -> bool {
         let lends = |grant: &IdentityGrantSpec| {
             !(grant.locations.is_empty() && grant.storages.is_empty())
@@ -161,6 +164,7 @@ impl Loans {
                 .any(|lender| lender.cluster.is_empty() || self.share_identity(&lender.cluster, cluster))
     }
 
+    /// Whether two clusters have the same cloud identity: they are the same cluster, or `fluvial up` runs both.
     fn share_identity(&self, one: &str, other: &str) -> bool {
         one == other || (self.local.contains(one) && self.local.contains(other))
     }
@@ -183,6 +187,7 @@ impl Request<'_> {
         Some(format!("{} is granted with exactly --option credentials=agent{options}", location.uri))
     }
 
+    /// The grant's locations that contain the requested URI and apply to the borrower, whatever their options.
     fn locations_in(self, grant: &IdentityGrantSpec) -> impl Iterator<Item = &GrantedLocation> {
         let Borrower { namespace, dataset, origin, .. } = self.borrower;
         let applies =
@@ -194,6 +199,7 @@ impl Request<'_> {
         })
     }
 
+    /// Whether the request has the same restricted options as a granted location.
     fn fits(self, location: &GrantedLocation) -> bool {
         lending::restricted(&dialect::options(self.uri.scheme(), &location.options))
             == lending::restricted(self.options)
@@ -230,6 +236,7 @@ impl Request<'_> {
     }
 }
 
+/// The restricted options as `--option` flags of a command, each with a leading space.
 fn option_flags(options: &BTreeMap<String, String>) -> String {
     let flag = |(key, value)| format!(" --option {}", quoted(&format!("{key}={value}")));
     lending::restricted(options).into_iter().map(flag).collect()

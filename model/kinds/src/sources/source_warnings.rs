@@ -77,6 +77,7 @@ fn is_folder(location: &Value) -> bool {
     uri.is_some_and(|uri| Uri::parse(uri).is_ok_and(|uri| uri.is_local()))
 }
 
+/// The warning for an option that a folder ignores, with a hint at what to use instead.
 fn unknown_option(key: &str) -> String {
     let hint = match key {
         "include" | "exclude" => format!("use --{key}, or the field `{key}` of a dataset's source"),

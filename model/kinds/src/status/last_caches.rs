@@ -1,7 +1,7 @@
 //! ③ What would become of the versions that only caches have, if a Placement or a cluster went away.
 //!
-//! The hub leaves a tagged or current version in its last cache when its Placement ends. Any other version goes with
-//! its Placement, and every version goes with its cluster.
+//! The hub leaves a tagged or current version in its last cache when its Placement ends. Any other version is removed
+//! with its Placement, and every version is lost with its cluster.
 
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{Dataset, DatasetStatus, PlacementSpec};

@@ -1,12 +1,12 @@
-//! ⑧ The conditions `Ready`, `Reconciling` and `Stalled`, and `status.observedGeneration`, as Kubernetes' kstatus library
-//! reads them. Helm and Flux judge health with it.
+//! ⑧ The conditions `Ready`, `Reconciling` and `Stalled`, and `status.observedGeneration`, as Kubernetes' kstatus
+//! library reads them. Helm and Flux judge health with it.
 //!
 //! The conditions are derived from the rest of an object: by the hub when it answers a request, and by a cluster's
 //! operator when it writes a status. So for most kinds the hub does not store them, and objects from earlier releases
 //! get them too.
 //!
-//! Invariants: the result depends on nothing but the object; deriving twice changes nothing; `Reconciling` and `Stalled`
-//! are present only while true; an object that no controller has seen is not ready.
+//! Invariants: the result depends on nothing but the object; deriving twice changes nothing; `Reconciling` and
+//! `Stalled` are present only while true; an object that no controller has seen is not ready.
 
 mod rules;
 #[cfg(test)]
@@ -48,6 +48,7 @@ impl Readiness {
         }
     }
 
+    /// The type and status of each condition that expresses this readiness.
     fn conditions(&self) -> Vec<(&'static str, ConditionStatus)> {
         match self.health {
             Health::Ready => vec![(READY, ConditionStatus::True)],
@@ -83,6 +84,7 @@ pub fn derive(kind: &str, server: Server, object: &mut Value) {
         Value::Array(conditions) => conditions,
         _ => Vec::new(),
     };
+    // Drop the conditions of an earlier derivation, but keep a `Ready` that a controller has stored.
     conditions.retain(|condition| !is_derived(text(&condition["type"])) || (is_stored && condition["type"] == READY));
     if let Some(outcome) = outcome.filter(|outcome| conditions.iter().all(|condition| condition["type"] != *outcome)) {
         conditions.push(condition(&outcome, ConditionStatus::True, &since));

@@ -65,7 +65,7 @@ impl DatasetStatus {
     pub fn broken_restore_points(&self) -> Option<String> {
         let broken: Vec<_> =
             self.restore_points().filter_map(|version| Some((version.number, self.lost_file_of(version)?))).collect();
-        let path = broken.first()?.1;
+        let &(_, path) = broken.first()?;
         let numbers = broken.iter().map(|(number, _)| number.to_string());
         Some(format!(
             "no copy has all files of the restore point of version {}, such as {path:?}: its other files can be read until \
@@ -105,10 +105,11 @@ impl Dataset {
         homes.into_iter().enumerate().filter(|(at, _)| is_first(*at)).map(|(_, copy)| copy).collect()
     }
 
-    /// The copies that could replace a lost source, each with its version, best first. Later versions come first. Among
-    /// equal versions, healthy copies come first, then those with the objects' attributes, and then those that keep the
-    /// most versions. A copy whose pass was interrupted is included, because it may still have all files or get them from
-    /// another copy.
+    /// The copies that could replace a lost source, each with its version, best first.
+    ///
+    /// Later versions come first. Among equal versions, healthy copies come first, then those with the objects'
+    /// attributes, and then those that keep the most versions. A copy whose pass was interrupted is included, because
+    /// it may still have all files or get them from another copy.
     pub fn successors(&self) -> Vec<(&DatasetCopy, &Version)> {
         let Some(status) = &self.status else { return Vec::new() };
         let is_usable =
@@ -120,12 +121,12 @@ impl Dataset {
             status.version_of(&copy.root).or_else(|| kept.max_by_key(|version| status.recency(version)))
         };
         let usable = self.distinct_copies().into_iter().filter(is_usable);
-        let mut found: Vec<_> = usable.filter_map(|copy| Some((copy, latest(copy)?))).collect();
-        found.sort_by_key(|(copy, version)| {
+        let mut candidates: Vec<_> = usable.filter_map(|copy| Some((copy, latest(copy)?))).collect();
+        candidates.sort_by_key(|(copy, version)| {
             let is_sound = copy.state == CopyState::Ready && copy.keeping.pass.is_none();
             std::cmp::Reverse((status.recency(version), is_sound, !self.lacks_attributes_in(copy), copy.kept.len()))
         });
-        found
+        candidates
     }
 
     /// Counts the places that hold the current version and the tagged versions, and decides whether the dataset is at
@@ -151,13 +152,16 @@ impl Dataset {
                 |copy: &DatasetCopy| copy.root != version.root && copy.supplies(version) && self.has_source_in(copy);
             (is_source_sound && at_source == version.number) || status.homes.iter().any(keeps)
         };
+        // A tagged version is at risk if no place has it, if a rule wants more copies of it, or if there is no rule and
+        // a loss has left it in one place.
         let is_at_risk = |version: &&Version| {
-            let keepers = count(homes.iter().filter(|copy| copy.supplies(version)));
-            let had = count(homes.iter().filter(|copy| copy.root == version.root || copy.kept.contains(&version.root)));
-            let places = keepers + u32::from(in_source(version));
+            let usable_copies = count(homes.iter().filter(|copy| copy.supplies(version)));
+            let recorded_copies =
+                count(homes.iter().filter(|copy| copy.root == version.root || copy.kept.contains(&version.root)));
+            let places = usable_copies + u32::from(in_source(version));
             places == 0
-                || (keepers < had && places == 1 && wanted.is_none())
-                || wanted.is_some_and(|wanted| keepers < wanted)
+                || (usable_copies < recorded_copies && places == 1 && wanted.is_none())
+                || wanted.is_some_and(|wanted| usable_copies < wanted)
         };
         let tagged = status.versions.iter().filter(|version| !version.tags.is_empty());
         let tags_at_risk: Vec<String> = tagged.filter(is_at_risk).flat_map(|version| version.tags.clone()).collect();
@@ -194,12 +198,14 @@ fn count<T>(items: impl Iterator<Item = T>) -> u32 {
     u32::try_from(items.count()).unwrap_or(u32::MAX)
 }
 
+/// A message about the first CopyRule that is not met for the dataset, if there is one.
 fn unmet_rule(status: &DatasetStatus) -> Option<String> {
     let mut rules =
         status.protection.iter().flat_map(|protection| &protection.rules).filter(|state| !state.rule.is_empty());
     rules.find_map(|state| Some(format!("rule {} is not met: {}", state.rule, state.problem.as_ref()?)))
 }
 
+/// A message that names a copy which is damaged or has an outage; `None` for any other copy.
 fn loss(copy: &DatasetCopy) -> Option<String> {
     let state = copy.state_name();
     (copy.outage.is_some() || copy.state == CopyState::Damaged)

@@ -1,8 +1,8 @@
 //! ①③ Binds an operation to the datasets that it was created for, so that it never works on a later dataset of the same
 //! name.
 //!
-//! Admission records their uids in `status.datasetUids`, and the planner adds those of datasets that appear later. Runs,
-//! flow steps and the parts of a migration inherit the uids of their parent.
+//! Admission records their uids in `status.datasetUids`, and the planner adds those of datasets that appear later.
+//! Runs, flow steps and the parts of a migration inherit the uids of their parent.
 //!
 //! Invariant: the uid recorded for a name changes only when the same dataset gets a new uid by being renamed.
 

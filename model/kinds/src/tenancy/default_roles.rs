@@ -50,7 +50,8 @@ fn plurals(group: &str, chosen: impl Fn(&KindInfo) -> bool) -> Vec<&'static str>
     of_group.map(|kind| kind.info.plural).collect()
 }
 
-/// Rules that allow `verbs` on the namespaced kinds of the Fluid and Fluvial API groups.
+/// Rules that allow `verbs` on the namespaced kinds of the Fluid and Fluvial API groups. With `writers`, only on the
+/// kinds that have those writers, except Quotas.
 fn of_namespaces(verbs: &[&str], writers: Option<Writers>) -> impl Iterator<Item = PolicyRule> {
     // A quota limits the namespace's users, so they must not be able to change it.
     let permitted = move |info: &KindInfo| {
@@ -64,6 +65,7 @@ fn of_namespaces(verbs: &[&str], writers: Option<Writers>) -> impl Iterator<Item
     })
 }
 
+/// The rules of the role `view`: reading a namespace's objects, without Secrets and the contents of files.
 fn view() -> Vec<PolicyRule> {
     let mut rules: Vec<PolicyRule> = of_namespaces(READ, None).collect();
     rules.push(rule(&["get"], DATA_GROUP, &["datasets/tree", "datasets/diff", "dataprocesses/log"]));
@@ -72,6 +74,7 @@ fn view() -> Vec<PolicyRule> {
     rules
 }
 
+/// The rules of the role `edit`: those of `view`, plus writing objects and Secrets, and reading files.
 fn edit() -> Vec<PolicyRule> {
     let mut rules = view();
     rules.extend(of_namespaces(WRITE, Some(Writers::Users)));
@@ -104,6 +107,7 @@ fn fleet_view() -> Vec<PolicyRule> {
     vec![rule(READ, FLUVIAL_GROUP, &of_fleet()), rule(&["list"], FLUVIAL_GROUP, &["hubs"])]
 }
 
+/// The rules of the role `fluvial:fleet-admin`, which manages the cluster-scoped objects and the join tokens.
 fn fleet_admin() -> Vec<PolicyRule> {
     let mut rules = fleet_view();
     rules.push(rule(WRITE, FLUVIAL_GROUP, &of_fleet()));
@@ -116,6 +120,7 @@ fn paths(verbs: &[&str], urls: &[&str]) -> PolicyRule {
     PolicyRule { verbs: texts(verbs), non_resource_urls: texts(urls), ..PolicyRule::default() }
 }
 
+/// A default ClusterRole, marked so that a hub restores its missing rules when it starts.
 fn role(name: &str, rules: Vec<PolicyRule>) -> ClusterRole {
     let mut role = ClusterRole::new("", name, rules);
     role.metadata.annotations.insert(AUTOUPDATE.to_owned(), "true".to_owned());
@@ -123,7 +128,7 @@ fn role(name: &str, rules: Vec<PolicyRule>) -> ClusterRole {
     role
 }
 
-/// The ClusterRoles.
+/// The default ClusterRoles.
 pub fn roles() -> Vec<ClusterRole> {
     let everything = vec![rule(&["*"], "*", &["*"]), paths(&["*"], &["*"])];
     let discovery = paths(&["get"], &["/api", "/api/*", "/apis", "/apis/*", "/openapi", "/openapi/*"]);
@@ -169,17 +174,18 @@ pub fn bindings() -> Vec<ClusterRoleBinding> {
     defaults.into_iter().map(binding).collect()
 }
 
-/// Returns `held` with its missing default rules added, or `None` if none is missing or auto-update is off. Extra rules
-/// are kept.
-pub fn completed(held: &ClusterRole, wanted: &ClusterRole) -> Option<ClusterRole> {
-    if held.metadata.annotations.get(AUTOUPDATE).is_none_or(|value| value != "true") {
+/// Returns `stored` with its missing default rules added, or `None` if none is missing or auto-update is off. Extra
+/// rules are kept.
+pub fn completed(stored: &ClusterRole, wanted: &ClusterRole) -> Option<ClusterRole> {
+    if stored.metadata.annotations.get(AUTOUPDATE).is_none_or(|value| value != "true") {
         return None;
     }
-    let owned: Vec<&PolicyRule> = held.rules.iter().collect();
+    let owned: Vec<&PolicyRule> = stored.rules.iter().collect();
+    // Return early if the role already allows everything.
     ungranted(&owned, &wanted.rules)?;
     let missing = wanted.rules.iter().filter(|rule| ungranted(&owned, std::slice::from_ref(rule)).is_some());
-    let rules = held.rules.iter().chain(missing).cloned().collect();
-    Some(ClusterRole { rules, ..held.clone() })
+    let rules = stored.rules.iter().chain(missing).cloned().collect();
+    Some(ClusterRole { rules, ..stored.clone() })
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! ①③ The datasets of other namespaces that a job reads, and the record of which of them its creator was allowed.
+//! ①③ The datasets of other namespaces that a job reads, and the record of which of them its creator was allowed to
+//! read.
 //!
 //! Invariants: a job gets such a dataset only if the record lists it, and only while its creator may read its files;
 //! clients cannot set, change or remove the record, and runs and flow steps inherit it.

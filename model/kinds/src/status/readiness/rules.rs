@@ -115,23 +115,23 @@ pub(super) fn of(kind: &str) -> Option<Rule> {
 /// Applies a kind's rule, and then the checks that all kinds share: an object is not ready while it is being deleted or
 /// its spec is unprocessed.
 pub(super) fn find(rule: Rule, server: Server, object: &Value) -> Finding {
-    let mut found = rule(server, object);
+    let mut finding = rule(server, object);
     let metadata = &object["metadata"];
-    let instead = if metadata["deletionTimestamp"].is_string() {
+    let overriding = if metadata["deletionTimestamp"].is_string() {
         Some(Readiness::new(Health::Reconciling, "Deleting", "it is being deleted"))
-    } else if found.observed != number(&metadata["generation"]) {
+    } else if finding.observed != number(&metadata["generation"]) {
         Some(Readiness::new(Health::Unknown, "Progressing", "waiting for its controller"))
     } else {
         None
     };
-    if let Some(readiness) = instead {
-        found = Finding { readiness, outcome: None, is_stored: false, hides_observed: false, ..found };
-        found.observed = number(&object["status"]["observedGeneration"]).max(0);
+    if let Some(readiness) = overriding {
+        finding = Finding { readiness, outcome: None, is_stored: false, hides_observed: false, ..finding };
+        finding.observed = number(&object["status"]["observedGeneration"]).max(0);
     }
-    if found.since.is_empty() {
-        metadata["creationTimestamp"].as_str().unwrap_or("1970-01-01T00:00:00Z").clone_into(&mut found.since);
+    if finding.since.is_empty() {
+        metadata["creationTimestamp"].as_str().unwrap_or("1970-01-01T00:00:00Z").clone_into(&mut finding.since);
     }
-    found
+    finding
 }
 
 pub(super) fn text(value: &Value) -> &str {
@@ -171,6 +171,7 @@ fn recorded(_: Server, object: &Value) -> Finding {
     own_ready(object, condition(object, STALLED)["status"] == "True")
 }
 
+/// The rule for a BackupRepository. If it is not ready it is stalled, unless it is only locked.
 fn repository(_: Server, object: &Value) -> Finding {
     own_ready(object, condition(object, READY)["reason"] != "Locked")
 }
@@ -181,6 +182,8 @@ fn setting(_: Server, object: &Value) -> Finding {
     Finding::new(readiness, &object["metadata"]["generation"], &Value::Null)
 }
 
+/// The rule for a Dataset. On the hub it is ready once a scan of its current spec has produced a version, unless its
+/// first engine has no ready worker or neither the sources nor a copy can be read.
 fn dataset(server: Server, object: &Value) -> Finding {
     let status = &object["status"];
     let generation = number(&object["metadata"]["generation"]);
@@ -194,8 +197,8 @@ fn dataset(server: Server, object: &Value) -> Finding {
     // The stored `observedGeneration` is that of the last scan that succeeded.
     let is_current = has_version && number(&status["observedGeneration"]) == generation;
     let has_copy = || items(&status["homes"]).any(|copy| copy["state"] == "Ready" && copy["root"] == status["root"]);
-    let down = items(&status["engines"]).next().filter(|engine| engine["readyWorkers"] == 0);
-    let readiness = match (reason, down) {
+    let engine_without_workers = items(&status["engines"]).next().filter(|engine| engine["readyWorkers"] == 0);
+    let readiness = match (reason, engine_without_workers) {
         (scanned::SOURCE_UNREADABLE, _) if !(is_current && has_copy()) => {
             Readiness::new(Health::Stalled, reason, message)
         }
@@ -217,6 +220,7 @@ fn dataset(server: Server, object: &Value) -> Finding {
     Finding { hides_observed, ..Finding::new(readiness, observed, &scan["lastTransitionTime"]) }
 }
 
+/// The rule for runtimes. In a cluster, the first of Fluid's conditions that is not true decides.
 fn runtime(server: Server, object: &Value) -> Finding {
     if server == Server::Hub {
         return recorded(server, object);
@@ -229,6 +233,8 @@ fn runtime(server: Server, object: &Value) -> Finding {
     }
 }
 
+/// The rule for operations. One is ready when it is complete, is a schedule, or is a follower that has synced. It is
+/// stalled when it has failed or was cancelled.
 fn operation(_: Server, object: &Value) -> Finding {
     let status = &object["status"];
     let phase = text_or(&status["phase"], "Pending");
@@ -240,16 +246,16 @@ fn operation(_: Server, object: &Value) -> Finding {
     let recurs = status["runs"].is_object() && object["spec"]["cancel"] != true;
     let follow = &status["follow"];
     let problem = &status["problem"];
-    let held_up = |health| Readiness::new(health, text(&problem["reason"]), text(&problem["message"]));
+    let with_problem = |health| Readiness::new(health, text(&problem["reason"]), text(&problem["message"]));
     let readiness = match phase {
         "Failed" if recurs => Readiness::new(Health::Ready, Reason::LastRunFailed.as_str(), message),
-        _ if recurs && problem.is_object() => held_up(Health::Ready),
+        _ if recurs && problem.is_object() => with_problem(Health::Ready),
         _ if recurs => Readiness::new(Health::Ready, "Scheduled", "its runs are separate operations"),
         "Complete" => Readiness::new(Health::Ready, reason, message),
         "Failed" | "Cancelled" => Readiness::new(Health::Stalled, reason, message),
         "Paused" => Readiness::new(Health::Reconciling, phase, message),
         // The operation is not stalled, because it continues by itself when the store or the agent is back.
-        _ if problem.is_object() => held_up(Health::Reconciling),
+        _ if problem.is_object() => with_problem(Health::Reconciling),
         _ if follow["syncedTime"].is_string() && number(&follow["failures"]) == 0 => {
             Readiness::new(Health::Ready, Reason::Following.as_str(), "the copy follows its source")
         }
@@ -268,6 +274,7 @@ fn operation(_: Server, object: &Value) -> Finding {
     Finding { outcome: is_over.then(|| phase.to_owned()), ..Finding::new(readiness, observed, since) }
 }
 
+/// The rule for a Cluster, which is ready while its agent is connected and stalled while it is unreachable.
 fn cluster(_: Server, object: &Value) -> Finding {
     let status = &object["status"];
     let state = text_or(&status["state"], "Pending");
