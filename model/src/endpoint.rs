@@ -70,8 +70,13 @@ pub struct Identity {
 const BORROWER: &str = "borrower";
 
 impl Identity {
-    fn asked(uri: &Uri, options: &BTreeMap<String, String>, by: impl FnOnce() -> Borrower) -> Option<Box<Self>> {
-        lending::asks(uri, options).then(|| Box::new(Self { borrower: by(), ..Self::default() }))
+    /// An unanswered request for the agent's identity, if the options ask for one. `make_borrower` is called only then.
+    fn asked(
+        uri: &Uri,
+        options: &BTreeMap<String, String>,
+        make_borrower: impl FnOnce() -> Borrower,
+    ) -> Option<Box<Self>> {
+        lending::asks(uri, options).then(|| Box::new(Self { borrower: make_borrower(), ..Self::default() }))
     }
 
     /// The identity request for a location in a Storage, or in the unnamed Storage that [`on_behalf_of`] returns.
@@ -102,8 +107,8 @@ pub(crate) fn source_borrower(object: &ObjectMeta, dataset: &Dataset) -> Borrowe
     Borrower { storage, ..borrower(object, &dataset.metadata.name) }
 }
 
-/// Whether the host of a URL or of `HOST:PORT` is the name of a Kubernetes Service. Each cluster resolves such a name to
-/// a Service of its own.
+/// Whether the host of a URL or of `HOST:PORT` is the name of a Kubernetes Service. Each cluster resolves such a name
+/// to a Service of its own.
 pub(crate) fn is_service_name(address: &str) -> bool {
     let authority = address.split_once("://").map_or(address, |(_, rest)| rest);
     let host = authority.split(['/', ':']).next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
@@ -207,10 +212,12 @@ impl Endpoint {
         self.misuse().or_else(|| is_refused.then(why))
     }
 
+    /// Why the endpoint's options for the agent's identity are invalid, whichever grants exist.
     pub(crate) fn misuse(&self) -> Option<String> {
         lending::misuse(&self.uri, &self.options, self.secrets.keys())
     }
 
+    /// The request to open the endpoint with an agent's identity; `None` if the endpoint does not ask for one.
     pub(crate) fn request(&self, access: Access) -> Option<Request<'_>> {
         Some(Request { borrower: &self.identity.as_ref()?.borrower, uri: &self.uri, options: &self.options, access })
     }

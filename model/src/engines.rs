@@ -92,8 +92,9 @@ pub const RESTARTED: &str = "EngineRestarted";
 /// The description of the latest component exit that is in `after` but not in `before`.
 pub fn new_exit<'a>(before: &[EngineStatus], after: &'a [EngineStatus]) -> Option<&'a str> {
     let is_new = |engine: &&EngineStatus| {
-        let known = before.iter().find(|known| known.cluster == engine.cluster);
-        engine.last_exit.as_str() > known.map_or("", |known| known.last_exit.as_str())
+        let earlier = before.iter().find(|earlier| earlier.cluster == engine.cluster);
+        // The description begins with the time of the exit, so a later exit sorts higher.
+        engine.last_exit.as_str() > earlier.map_or("", |earlier| earlier.last_exit.as_str())
     };
     after.iter().filter(is_new).map(|engine| engine.last_exit.as_str()).max()
 }

@@ -100,6 +100,8 @@ const LOGGING: &str = "log4j.rootLogger=WARN, console\nlog4j.appender.console=or
 
 type Properties = BTreeMap<String, String>;
 
+/// Whether a field of an AlluxioRuntime has an effect. JVM options and allowed properties may also be set for one
+/// component.
 fn honours(field: &str) -> bool {
     let shared = ["master.", "worker.", "fuse."].iter().find_map(|part| field.strip_prefix(part)).unwrap_or(field);
     shared == "jvmOptions[]"
@@ -113,6 +115,8 @@ fn buckets(mounts: &[EngineMount]) -> impl Iterator<Item = &EngineMount> {
     mounts.iter().filter(|mount| mount.scheme() == "s3")
 }
 
+/// Checks that Alluxio can mount these sources: only folders and S3, with one set of access keys and no S3 options
+/// other than `endpoint` and `region`.
 fn check(mounts: &[EngineMount]) -> Result<(), String> {
     if mounts.iter().any(|mount| !["file", "s3"].contains(&mount.scheme())) {
         return Err("Alluxio is set up for folders and S3 only".to_owned());
@@ -188,6 +192,8 @@ impl Renderer<'_> {
         self.node.port.saturating_add(offset).to_string()
     }
 
+    /// The master's component. Its script formats the journal once, and mounts the sources below the root in the
+    /// background once the master is ready.
     fn master(&self) -> Result<Component, String> {
         let node = self.node;
         let cache = self.node.cache(self.work);
@@ -230,6 +236,7 @@ impl Renderer<'_> {
         Ok(script.exec(Role::Master, &format!("{java} alluxio.master.AlluxioMaster"), readiness))
     }
 
+    /// The worker's component, with one cache tier in the node's cache directory. It waits for the master.
     fn worker(&self) -> Result<Component, String> {
         let Self { work, node, .. } = self;
         let watermark = |name, default| work.settings.get(name).unwrap_or(default).to_owned();
@@ -263,6 +270,7 @@ impl Renderer<'_> {
     }
 }
 
+/// The components that Alluxio runs on one node, and the probes for their readiness and usage.
 fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     check(&work.mounts)?;
     let options = buckets(&work.mounts).next().map(|mount| node.options(mount)).transpose()?.unwrap_or_default();
@@ -275,6 +283,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
 
     let master = Probe::Http(format!("http://{}/api/v1/master/info", node.master_address(MASTER_WEB)));
     let worker = Probe::Http(format!("http://{}/api/v1/worker/info", node.address(WORKER_WEB)));
+    // The node begins to serve once the master lists every mount and at least one worker.
     let mounted =
         work.mounts.iter().map(|mount| format!("{}:", serde_json::json!(format!("/{}", mount.endpoint.path))));
     let folders = work.mounts.iter().filter(|mount| mount.scheme() == "file");
@@ -289,6 +298,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     })
 }
 
+/// Reads the version and the cache's usage from a worker's answer to `/api/v1/worker/info`.
 fn usage(answers: &[String]) -> Option<Usage> {
     let info: serde_json::Value = serde_json::from_str(answers.first()?).ok()?;
     Some(Usage {

@@ -43,16 +43,19 @@ const METADATA_PARAMETERS: &str = "tls timeout readTimeout writeTimeout charset 
 /// The bytes that JuiceFS's cache counts for each block in addition to its data.
 const BLOCK_OVERHEAD: u64 = 4096;
 
+/// Whether a list of names that are separated by whitespace contains `option`.
 fn is_in(list: &str, option: &str) -> bool {
     list.split_whitespace().any(|known| known == option)
 }
 
+/// Whether a field of a JuiceFSRuntime has an effect.
 fn honours(field: &str) -> bool {
     let option = field.strip_prefix("fuse.options.").or_else(|| field.strip_prefix("worker.options."));
     option.is_some_and(|option| is_in(MOUNT_OPTIONS, option))
         || Settings::matches(&["replicas", "worker.replicas", "tieredstore.levels[].quota*"], field)
 }
 
+/// Checks that the dataset has exactly one `juicefs://` mount, with a `metaurl` and only allowed options.
 fn check(mounts: &[EngineMount]) -> Result<(), String> {
     let [mount] = mounts else { return Err(format!("JuiceFS mounts one volume, not {}", mounts.len())) };
     if mount.scheme() != "juicefs" {
@@ -82,6 +85,8 @@ struct Metadata {
 }
 
 impl Metadata {
+    /// Parses the option `metaurl` and takes the password out of it. Rejects forms that would expose a password on the
+    /// command line, or reach files and sockets of the node.
     fn parse(url: &str) -> Result<Self, String> {
         let (scheme, rest) = url.trim().split_once("://").unwrap_or(("redis", url.trim()));
         let mut metadata = Self { url: format!("{scheme}://{rest}"), password: None, folder: None };
@@ -127,6 +132,7 @@ impl Metadata {
     }
 }
 
+/// The options whose names are in `list`, as quoted flags of a command line.
 fn flags(options: &BTreeMap<String, String>, list: &str) -> String {
     command(options.iter().filter(|(name, _)| is_in(list, name)).map(|(name, value)| match value.as_str() {
         "" => format!("--{name}"),
@@ -134,6 +140,8 @@ fn flags(options: &BTreeMap<String, String>, list: &str) -> String {
     }))
 }
 
+/// The JuiceFS client for one node. If the mount names a bucket, the first worker formats the volume before it mounts
+/// it.
 fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     check(&work.mounts)?;
     let mount = &work.mounts[0];
@@ -184,6 +192,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     })
 }
 
+/// Reads the version and the cache's usage from the contents of the mount's files `.jfs.stats` and `.jfs.config`.
 fn usage(answers: &[String]) -> Option<Usage> {
     let [stats, config] = answers else { return None };
     let gauge = |name| stats.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());

@@ -17,6 +17,7 @@ const MAX_IGNORED: usize = 32;
 pub struct Settings(pub BTreeMap<String, String>);
 
 impl Settings {
+    /// Flattens a spec into a map from each field's path to its value as text. Null values are left out.
     pub fn flatten(spec: &Value) -> Self {
         let mut flat = BTreeMap::new();
         let mut pending = vec![(String::new(), spec)];
@@ -52,9 +53,9 @@ impl Settings {
 
     /// The settings that have an effect.
     pub fn honoured(&self, honours: impl Fn(&str) -> bool) -> Self {
-        let mut kept = self.0.clone();
-        kept.retain(|field, _| honours(&without_indexes(field)));
-        Self(kept)
+        let mut effective = self.0.clone();
+        effective.retain(|field, _| honours(&without_indexes(field)));
+        Self(effective)
     }
 
     /// The names of the fields that have no effect.
@@ -76,6 +77,7 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
     Quantity::Text(text.trim().trim_end_matches('B').to_owned()).bytes()
 }
 
+/// A field's path with its list indexes removed: `levels[0].quota` becomes `levels[].quota`.
 fn without_indexes(field: &str) -> String {
     let mut parts = field.split('[');
     let first = parts.next().unwrap_or_default().to_owned();

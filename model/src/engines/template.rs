@@ -107,6 +107,7 @@ pub fn mounts_at_root(dataset: &Dataset) -> bool {
         && THIN.check_dataset(dataset).is_ok()
 }
 
+/// Reads a container's command and its literal environment variables. Without `command`, `args` is ignored too.
 fn read_command(container: &Value, options: &Value) -> Command {
     let mut arguments = strings(&container["command"]);
     if !arguments.is_empty() {
@@ -167,6 +168,8 @@ pub fn contract_env(work: &EngineWork, template: &Template, role: Role, director
     variables.into_iter().chain([config]).map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
+/// A component's cache size: from the runtime's `tieredstore` if it has one, and otherwise from the component's own
+/// section.
 fn quota_bytes(work: &EngineWork, role: Role) -> u64 {
     let has_shared_tiers = work.settings.below("tieredstore").next().is_some();
     work.settings.quota_bytes(if has_shared_tiers { "tieredstore" } else { role.as_str() })
@@ -225,6 +228,7 @@ fn expand(text: &str, env: &[(String, String)]) -> String {
         let reference = after.strip_prefix('(').and_then(|inside| inside.split_once(')'));
         let found =
             reference.and_then(|(name, after)| Some((env.iter().rfind(|(known, _)| known == name)?.1.as_str(), after)));
+        // `$$` is an escaped `$`, and an unknown reference stays as it is.
         let (value, after) = found.unwrap_or(("$", after.strip_prefix('$').unwrap_or(after)));
         expanded.extend([before, value]);
         rest = after;
@@ -257,6 +261,8 @@ rm -f {done}
     )
 }
 
+/// Builds one component of a template: a script that exports the variables and then runs the template's command. The
+/// master also mounts the sources and reports its usage in the background.
 fn component(work: &EngineWork, node: &Node<'_>, template: &Template, role: Role) -> Result<Component, String> {
     let mut env = contract_env(work, template, role, node.directory);
     for (name, value) in &template.components[&role].env {
@@ -296,6 +302,7 @@ fn component(work: &EngineWork, node: &Node<'_>, template: &Template, role: Role
     Ok(Component { arguments, ..script.exec(role, "\"$@\"", readiness) })
 }
 
+/// The enabled components of a profile or class that run on one node, with their files and probes.
 fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     check(&work.mounts)?;
     let template = node.template.filter(|template| template.components.contains_key(&Role::Client));
@@ -318,6 +325,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     })
 }
 
+/// Reads the cache's usage from the JSON that the class's command `reportSummary` has printed.
 fn usage(answers: &[String]) -> Option<Usage> {
     let summary = Settings::flatten(&serde_json::from_str(answers.first()?).ok()?);
     Some(Usage {

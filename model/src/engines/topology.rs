@@ -30,7 +30,7 @@ impl Role {
     }
 }
 
-/// What the nodes of a cluster must agree on.
+/// The layout of an engine that all nodes of a cluster must agree on: its workers and its master's address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Topology {
@@ -49,9 +49,9 @@ pub struct Topology {
 impl Topology {
     /// The next workers. `eligible` is in order of preference; `may_return` is true for nodes that left only recently.
     pub fn next_workers(&self, eligible: &[String], may_return: impl Fn(&str) -> bool, replicas: usize) -> Vec<String> {
-        let kept = self.workers.iter().filter(|node| eligible.contains(node) || may_return(node));
+        let staying = self.workers.iter().filter(|node| eligible.contains(node) || may_return(node));
         let new = eligible.iter().filter(|node| !self.workers.contains(node));
-        kept.chain(new).take(replicas).cloned().collect()
+        staying.chain(new).take(replicas).cloned().collect()
     }
 }
 

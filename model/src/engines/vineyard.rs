@@ -45,6 +45,7 @@ const MAX_NAMES: u32 = 100_000;
 /// crashes if the client is in use.
 const ZEROED_HEAP: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.perturb=255:glibc.malloc.tcache_count=0");
 
+/// The master's component: a single etcd member, which holds Vineyard's names and metadata.
 fn etcd(work: &EngineWork, node: &Node<'_>) -> Component {
     let client = format!("http://{}", node.address(ETCD_CLIENT));
     let peer = format!("http://127.0.0.1:{}", node.port.saturating_add(ETCD_PEER));
@@ -61,6 +62,7 @@ fn etcd(work: &EngineWork, node: &Node<'_>) -> Component {
     Script::inside(node).exec(Role::Master, &code, Some(Probe::Connect(node.address(ETCD_CLIENT))))
 }
 
+/// The components for one node: a `vineyardd` and, on the first worker, etcd unless the runtime names an external one.
 fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     ENGINE.check(&work.mounts)?;
     let settings = &work.settings;
@@ -107,6 +109,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     })
 }
 
+/// Reads the usage from the replies of `vineyardd` to the registration, the status request and the listing of names.
 fn usage(answers: &[String]) -> Option<Usage> {
     let answers: Vec<Value> = answers.iter().filter_map(|answer| serde_json::from_str(answer).ok()).collect();
     let [registered, status, names] = &answers[..] else { return None };

@@ -112,19 +112,19 @@ fn conditions(cluster: &Cluster) -> [ProfileCondition; 3] {
     use ConditionStatus::{False, True, Unknown};
     let state = cluster.state();
     let status = cluster.status.clone().unwrap_or_default();
-    let joined = if has_joined(cluster) {
+    let (joined, joined_reason, joined_message) = if has_joined(cluster) {
         (True, "AgentJoined", "an agent has joined the hub")
     } else {
         (False, "NoAgent", "no agent has joined the hub yet")
     };
-    let connected = match state {
+    let (connected, connected_message) = match state {
         ClusterState::Ready => (True, "the hub hears from the agent"),
         ClusterState::Suspect => (Unknown, "the hub has not heard from the agent for 10 s"),
         ClusterState::Unreachable => (False, "the hub has not heard from the agent for 30 s"),
         ClusterState::Pending => (False, "the agent has not connected yet"),
         ClusterState::Leaving => (False, "the cluster is being removed"),
     };
-    let healthy = match status.control_plane {
+    let (healthy, health_reason, health_message) = match status.control_plane {
         _ if state != ClusterState::Ready => (Unknown, "AgentNotConnected", "only the agent can probe the API server"),
         None if status.platform == "host" => (Unknown, "NotKubernetes", "the cluster has no API server"),
         None => (Unknown, "NotProbed", "the agent has not reported on the API server"),
@@ -132,12 +132,24 @@ fn conditions(cluster: &Cluster) -> [ProfileCondition; 3] {
         Some(_) => (False, "ApiServerNotReady", "the API server's /readyz fails or does not answer"),
     };
     [
-        ProfileCondition { kind: "ControlPlaneHealthy", status: healthy.0, reason: healthy.1, message: healthy.2 },
-        ProfileCondition { kind: "Joined", status: joined.0, reason: joined.1, message: joined.2 },
-        ProfileCondition { kind: "AgentConnected", status: connected.0, reason: state.as_str(), message: connected.1 },
+        ProfileCondition {
+            kind: "ControlPlaneHealthy",
+            status: healthy,
+            reason: health_reason,
+            message: health_message,
+        },
+        ProfileCondition { kind: "Joined", status: joined, reason: joined_reason, message: joined_message },
+        ProfileCondition {
+            kind: "AgentConnected",
+            status: connected,
+            reason: state.as_str(),
+            message: connected_message,
+        },
     ]
 }
 
+/// The profile properties that describe a cluster; none until its agent has reported. Empty values and those that are
+/// too long for the API are left out.
 fn properties(status: &ClusterStatus) -> Vec<Value> {
     if status.agent_version.is_empty() {
         return Vec::new();
@@ -217,6 +229,7 @@ pub fn publish(manager: &str, clusters: &[Cluster], profiles: &[Profile], now: T
         };
         plan.writes.extend(write.map(|write| (name.clone(), write)));
     }
+    // The profiles that are left have no cluster to publish.
     for (name, profile) in profiles {
         if profile.manager() == manager && profile.metadata.deletion_timestamp.is_none() {
             plan.writes.insert(name.clone(), Write::Delete(profile.metadata.resource_version.clone()));
@@ -266,6 +279,7 @@ pub fn import(what: Import<'_>, clusters: &[Cluster], profiles: &[Profile]) -> P
         }
         paths.insert(path);
     }
+    // Handle the imported Clusters whose profiles are gone, or are no longer selected.
     for cluster in clusters.iter().filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) {
         let is_watched =
             |path: &&String| what.namespaces.iter().any(|namespace| path.split('/').next() == Some(namespace.as_str()));

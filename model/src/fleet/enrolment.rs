@@ -121,12 +121,14 @@ pub fn decide(request: Request<'_>) -> Result<Decision, Refusal> {
         let decision = Decision { approval: approval(is_approved), is_new: false };
         return if is_expired && has_connected { Err(Refusal::Expired) } else { Ok(decision) };
     }
+    // This key had the name before, but its Cluster has been deleted or is being deleted.
     if is_holder || registered.iter().any(|entry| entry.name == name && entry.key_hash == applicant.key_hash) {
         return Err(Refusal::Denied { name: name.to_owned() });
     }
     if is_expired {
         return Err(Refusal::Expired);
     }
+    // A service account token proves which cluster asks, so a reinstalled agent may take its name again.
     let is_proven = !applicant.issuer.is_empty();
     let is_reinstalled = is_proven
         && holder.is_some_and(|holder| holder.credential == applicant.credential && holder.issuer == applicant.issuer);
@@ -138,6 +140,8 @@ pub fn decide(request: Request<'_>) -> Result<Decision, Refusal> {
     if earlier.is_none() && registered.len() >= limit as usize {
         return Err(Refusal::Limit { credential: applicant.credential.clone(), limit });
     }
+    // No approval rule applies to a removed name, to a Cluster that is marked Pending, or to an existing Cluster that
+    // the applicant has not proved to be its own.
     let is_held = cluster.is_some_and(|cluster| cluster.spec.approval == Some(Approval::Pending));
     let may_rule_apply = !was_removed && !is_held && (cluster.is_none() || is_proven);
     let is_by_rule = may_rule_apply && policy.approve.iter().any(|pattern| matches(pattern, name));

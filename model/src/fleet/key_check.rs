@@ -32,7 +32,8 @@ pub enum Verdict {
     Refuse,
 }
 
-/// Judges a hub's key. `admitted` counts the fleet's hubs, including those that do not run.
+/// Decides whether a hub's key is the fleet's, from the other hubs' answers and the Secrets that it decrypts.
+/// `admitted` counts the fleet's hubs, including those that do not run.
 pub fn judge(admitted: usize, peers: PeerAnswers, secrets: SecretCounts) -> Verdict {
     let holders = 1 + peers.same;
     let answered = holders + peers.different;
@@ -44,6 +45,7 @@ pub fn judge(admitted: usize, peers: PeerAnswers, secrets: SecretCounts) -> Verd
     if peers.different > hubs / 2 {
         return Verdict::Refuse;
     }
+    // This hub is alone, or all hubs have answered without a majority either way. The stored Secrets then decide.
     if answered == hubs {
         return match secrets.unreadable {
             0 => Verdict::Record,
@@ -51,6 +53,7 @@ pub fn judge(admitted: usize, peers: PeerAnswers, secrets: SecretCounts) -> Verd
             _ => Verdict::Serve,
         };
     }
+    // Some hubs have not answered, so nothing is recorded. The hub serves if the evidence favours its key.
     let reads_all = secrets.readable > 0 && secrets.unreadable == 0;
     let is_undisputed = peers.different == 0 && holders > peers.silent && !reads_none;
     if reads_all || is_undisputed { Verdict::Serve } else { Verdict::Wait }

@@ -8,9 +8,9 @@ use crate::kinds::ClusterState;
 
 /// The interval between an agent's heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_secs(5);
-/// Two heartbeats missed.
+/// A cluster is Suspect after this long without a heartbeat, which means two missed ones.
 pub const SUSPECT_AFTER: Duration = Duration::from_secs(10);
-/// Six heartbeats missed.
+/// A cluster is Unreachable after this long without a heartbeat, which means six missed ones.
 pub const UNREACHABLE_AFTER: Duration = Duration::from_secs(30);
 
 /// The state of a cluster whose last heartbeat was `silence` ago (`None`: never), when the hubs have been observing for

@@ -126,12 +126,12 @@ pub fn step(
     now: Timestamp,
 ) -> Step {
     let missing = |what: &str, has: &dyn Fn(&HubKeyState) -> bool| {
-        let without = hubs.iter().filter(|(_, holding)| !holding.as_ref().is_some_and(has));
+        let without = hubs.iter().filter(|(_, state)| !state.as_ref().is_some_and(has));
         without.map(|(id, _)| format!("hub {id} {what}")).collect::<Vec<_>>()
     };
     match rotation.phase {
         Phase::Distribute => {
-            let waiting = missing("does not have the next key yet", &|holding| holding.held.contains(&rotation.next));
+            let waiting = missing("does not have the next key yet", &|state| state.held.contains(&rotation.next));
             if waiting.is_empty() {
                 Step::Change(Rotation { phase: Phase::Use, ..rotation.clone() })
             } else {
@@ -139,7 +139,7 @@ pub fn step(
             }
         }
         Phase::Use => {
-            let waiting = missing("does not use the next key yet", &|holding| holding.uses == rotation.next);
+            let waiting = missing("does not use the next key yet", &|state| state.uses == rotation.next);
             if !waiting.is_empty() {
                 return Step::Wait(waiting);
             }
@@ -148,7 +148,8 @@ pub fn step(
     }
 }
 
-/// Handles the grace period once every hub uses the new key.
+/// Decides the next step once every hub uses the new key: start the grace period, wait for its end or for an
+/// administrator, or remove the old key.
 fn handle_grace_period(
     key: SharedKey,
     rotation: &Rotation,
@@ -162,7 +163,7 @@ fn handle_grace_period(
         }
         SharedKey::Secrets => SECRETS_GRACE_PERIOD,
         SharedKey::Authority => {
-            let longest = hubs.values().flatten().map(|holding| holding.lifetime_seconds).max().unwrap_or_default();
+            let longest = hubs.values().flatten().map(|state| state.lifetime_seconds).max().unwrap_or_default();
             SignedDuration::from_secs(i64::try_from(longest).unwrap_or(i64::MAX))
         }
     };

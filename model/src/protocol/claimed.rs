@@ -1,4 +1,4 @@
-//! ④ How the hub takes a version away from a cluster without taking it from a pod.
+//! ④ How the hub unassigns a cached version from a cluster without removing it while a pod uses it.
 //!
 //! The agent reports every version that pods could be using, and the hub keeps those assigned. It marks the ones that
 //! nothing else asks for as released. Only then does the agent look for their pods, and it stops reporting a version

@@ -94,8 +94,8 @@ pub struct ScanWork {
     /// A sync is about to read the objects. So if their metadata would cost one request each, the scan only lists them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaves_objects: bool,
-    /// With `leaves_objects`, the scan stops once it has found this many files. Earlier releases neither send nor read it,
-    /// and stop at `LARGE_LISTING`.
+    /// With `leaves_objects`, the scan stops once it has found this many files. Earlier releases neither send nor read
+    /// it, and stop at `LARGE_LISTING`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stops_after: Option<u64>,
     #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
@@ -116,7 +116,8 @@ pub struct CacheWork {
     /// The relay through which the version is read instead of `sources`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relayed: Option<Box<RelayedSources>>,
-    /// The [ids](place_id) of the sources, of any version, for which the cluster's agent reports whether it reaches them.
+    /// The [ids](place_id) of the sources, of any version, for which the cluster's agent reports whether it reaches
+    /// them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub probes: BTreeSet<String>,
     /// Why the claims that follow the dataset do not get its current version, for the status of the cluster's Dataset.
@@ -539,7 +540,7 @@ impl Work {
         }
     }
 
-    /// The area of kept files that the work uses in addition to its target.
+    /// The directory with the files of a copy's earlier versions, if the work uses it in addition to its target.
     pub fn target_area(&self) -> Option<&Uri> {
         match self.underlying() {
             Self::Migrate(w) => w.keep().map(|keep| &keep.area),

@@ -11,14 +11,14 @@ use crate::copy_options::CopyOptions;
 use crate::kinds::Cluster;
 use crate::protocol::desired::{Endpoint, Pass, Relocation, RestoreWork, Task, Work};
 
-/// Writes that the hub passes on, without a mount.
+/// Writes that the hub forwards from a client to an agent, without a mount.
 pub const DIRECT_WRITES: &str = "direct-writes";
 /// Copies that are updated in place, and their verification.
 pub const SYNC: &str = "sync";
 /// The option `deleteForeign` of a sync.
 pub const DELETE_FOREIGN: &str = "delete-foreign";
-/// `deleteForeign` outside tables and claims, and within the limit on deletions. An agent or exporter with this feature also
-/// copies links that leave their folder; one without it leaves them out, and says so.
+/// `deleteForeign` outside tables and claims, and within the limit on deletions. An agent or exporter with this feature
+/// also copies links that leave their folder; one without it leaves them out, and says so.
 pub const EXACT_MIRRORS: &str = "exact-mirrors";
 /// The option `serverSide` of a sync.
 pub const SERVER_SIDE: &str = "server-side";
@@ -73,10 +73,10 @@ pub const RELAYED_CACHES: &str = "relayed-caches";
 /// `credentials=agent`, where the hub has lent it.
 pub const AGENT_IDENTITY: &str = "agent-identity";
 
-/// Work keeps to the folders that its namespace is granted.
+/// The agent confines work to the folders that its namespace is granted.
 pub const GRANTED_FOLDERS: &str = "granted-folders";
 
-/// Copies and restores keep to the size that a Quota allows.
+/// Copies and restores stay within the size that a Quota allows.
 pub const STORAGE_QUOTA: &str = "storage-quota";
 
 /// The option `restoreArchived` of a copy, and storage classes in other stores than S3.
@@ -186,7 +186,7 @@ pub fn needed(work: &Work) -> Vec<String> {
         _ => false,
     };
     features.extend(relays_cache.then(|| RELAYED_CACHES.to_owned()));
-    let works_in_passes = match work.underlying() {
+    let needs_sync = match work.underlying() {
         Work::Migrate(migrate) => migrate.pass.is_some(),
         // An older agent would remove other people's files with the mirror's.
         Work::Remove(remove) => remove.mirror_root.is_some(),
@@ -204,10 +204,11 @@ pub fn needed(work: &Work) -> Vec<String> {
     features.extend(work.target_area().map(|_| KEPT_VERSIONS.to_owned()));
     features.extend(work.endpoints().any(|endpoint| endpoint.identity.is_some()).then(|| AGENT_IDENTITY.to_owned()));
     features.extend(has_granted_folders(work).then(|| GRANTED_FOLDERS.to_owned()));
-    features.extend(works_in_passes.then(|| SYNC.to_owned()));
+    features.extend(needs_sync.then(|| SYNC.to_owned()));
     features.into_iter().collect()
 }
 
+/// The features that an agent needs for the task and the options of a pass.
 fn of_pass(pass: &Pass) -> Vec<&'static str> {
     // All fields are named, so that whoever adds a field must decide whether it needs a feature or older agents may
     // ignore it.
@@ -259,6 +260,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
     needs.into_iter().filter_map(|(is_needed, feature)| is_needed.then_some(feature)).collect()
 }
 
+/// Whether the work, or any of its endpoints, is limited to a list of granted folders.
 fn has_granted_folders(work: &Work) -> bool {
     let own = match work.underlying() {
         Work::Mount(mount) => Some(&mount.folder_access),
@@ -293,6 +295,7 @@ pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
         .collect()
 }
 
+/// The features that an agent needs for an endpoint's scheme, and for its file name or a `#` in its prefix.
 fn of_location(endpoint: &Endpoint) -> impl Iterator<Item = &'static str> {
     let has_names = endpoint.options.contains_key(backends::FILE_NAME_OPTION)
         || (endpoint.uri.is_object_store() && endpoint.uri.path().contains('#'));

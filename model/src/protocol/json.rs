@@ -9,12 +9,16 @@ use crate::protocol::report::{AgentReport, Report, StoredReport};
 macro_rules! json_methods {
     ($($name:ty),*) => {$(
         impl $name {
+            /// Decodes the value from JSON.
+            ///
             /// # Errors
             /// If `json` is not a value of this type.
             pub fn from_json(json: &[u8]) -> serde_json::Result<Self> {
                 serde_json::from_slice(json)
             }
 
+            /// Encodes the value as JSON.
+            ///
             /// # Errors
             /// If a field cannot be written as JSON.
             pub fn to_json(&self) -> serde_json::Result<String> {

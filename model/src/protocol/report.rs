@@ -136,6 +136,7 @@ pub struct LeaveReport {
 /// much as its fullest node; the workers of a distributed engine add up. The phase is that of the least advanced node.
 pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>) -> CacheReport {
     let mut merged = own;
+    // Nodes that report no version are skipped, unless they have failed.
     for other in others.filter(|other| other.phase == CachePhase::Failed || !other.root.is_empty()) {
         let both = merged.verification.take().zip(other.verification.as_ref());
         merged.verification = both.and_then(|(own, theirs)| own.plus(theirs)).map(Box::new);
@@ -195,12 +196,13 @@ pub fn merge_loads(root: &str, reported: &[LoadReport]) -> LoadReport {
         true => LoadPhase::Failed,
         false => LoadPhase::Done,
     };
-    let nobody = || Problem {
+    let no_node_connected = || Problem {
         reason: Reason::NodeAway,
         message: "no node that may cache the dataset is connected to the cluster's agent".to_owned(),
         retrying: true,
     };
-    let problem = reported.iter().find_map(|load| load.problem.clone()).or_else(|| reported.is_empty().then(nobody));
+    let problem =
+        reported.iter().find_map(|load| load.problem.clone()).or_else(|| reported.is_empty().then(no_node_connected));
     LoadReport {
         phase,
         idle: false,
@@ -360,7 +362,7 @@ pub struct Inventory {
     pub versions: Vec<(String, Option<String>)>,
 }
 
-/// The result of maintaining a copy's area.
+/// The result of maintaining the directory in which a copy keeps the files of earlier versions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeepReport {
     /// Set when the work is done. The inventory's versions are the imported ones.
@@ -404,7 +406,8 @@ pub struct RemoveReport {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServeReport {
     pub problem: Option<Problem>,
-    /// The first few pods that have used the claims among the sources meanwhile. `None` without claims, or if unknown.
+    /// The first few pods that have used the PersistentVolumeClaims among the sources while they were served. `None` if
+    /// there are no claims, or if this is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_users: Option<BTreeSet<String>>,
 }

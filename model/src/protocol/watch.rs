@@ -30,6 +30,7 @@ impl Pace {
     /// The seconds to wait after `quiet_seconds` without a change. By default each pause is twice the one before.
     pub fn pause(self, quiet_seconds: u64) -> u64 {
         let least = self.pass_seconds.saturating_mul(5).clamp(MIN_PAUSE, MAX_PAUSE);
+        // After n doubling pauses, `least * (2^n - 1)` seconds have passed. Solve that for n.
         let doubled = least << (quiet_seconds.min(2 * MAX_PAUSE) / least + 1).ilog2();
         self.interval_seconds.map_or(doubled.min(MAX_PAUSE), |seconds| seconds.max(1).into())
     }

@@ -52,13 +52,13 @@ pub fn charge(quota: &Quota, cost: &Cost, now: Timestamp) -> Result<Option<Quota
         cost.clone().map_err(|why| format!("the cost is unknown, and quota \"{name}\" has a monthlyCost: {why}"))?;
     // For example, `2026-12` from `2026-12-31T…Z`.
     let month: String = now.to_string().chars().take(7).collect();
-    let known = quota.status.clone().unwrap_or_default();
-    let spent = if known.month == month { known.cost } else { 0.0 };
+    let previous = quota.status.clone().unwrap_or_default();
+    let spent = if previous.month == month { previous.cost } else { 0.0 };
     if spent + cost > max {
         let [cost, left, max] = [cost, (max - spent).max(0.0), max].map(amount);
         return Err(format!("it would cost {cost}, and quota \"{name}\" has {left} left of {max} for {month}"));
     }
-    Ok(Some(QuotaStatus { month, cost: spent + cost, ..known }))
+    Ok(Some(QuotaStatus { month, cost: spent + cost, ..previous }))
 }
 
 #[cfg(test)]

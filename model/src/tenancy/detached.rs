@@ -28,6 +28,7 @@ pub fn refusal(dataset: &Dataset) -> Option<String> {
     ))
 }
 
+/// Whether a source has a meaning only in one cluster, because it names a claim, a Secret or a Service there.
 fn depends_on_cluster(source: &Endpoint) -> bool {
     source.uri.is_claim()
         || source.secrets.values().any(|secret| !secret.cluster.is_empty())

@@ -77,8 +77,8 @@ pub fn share_machine(one: &str, other: &str, clusters: &BTreeMap<String, Cluster
     one == other || machine(one).is_some_and(|id| machine(other) == Some(id))
 }
 
-/// Whether a cluster may well see the dataset's folders: it is on their machine, the dataset names it, or they are on a
-/// network file system. The same holds if nothing is known about the folders.
+/// Whether a cluster is likely to see the dataset's folders: it is on their machine, the dataset names it, or they are
+/// on a network file system. The same holds if nothing is known about the folders.
 pub(crate) fn may_see(dataset: &Dataset, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> bool {
     annotations::source_clusters(&dataset.metadata).any(|name| name == cluster)
         || known(dataset).iter().all(|folder| folder.is_network || share_machine(&folder.cluster, cluster, clusters))
@@ -108,6 +108,7 @@ pub(crate) fn clusters(
 pub(crate) fn check(dataset: &Dataset, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> FolderCheck {
     let known = known(dataset);
     let is_elsewhere = known.first().is_some_and(|folder| !share_machine(&folder.cluster, cluster, clusters));
+    // The user has named this cluster as one that sees the folders, so it need not prove that.
     if is_elsewhere && annotations::source_clusters(&dataset.metadata).any(|name| name == cluster) {
         return FolderCheck::default();
     }
@@ -136,8 +137,8 @@ pub struct Found<'a> {
 /// Why the folder that an agent has found is not the folder that was recorded. `None` if it is accepted.
 pub fn mismatch(check: &FolderCheck, known: &SourceFolder, found: Found<'_>) -> Option<String> {
     let SourceFolder { uri, cluster, mount_point, file_system, .. } = known;
-    let now = found.folder;
-    if now.place.is_none() || now.place == known.place {
+    let current = found.folder;
+    if current.place.is_none() || current.place == known.place {
         return None;
     }
     if check.is_elsewhere {
@@ -146,14 +147,16 @@ pub fn mismatch(check: &FolderCheck, known: &SourceFolder, found: Found<'_>) -> 
              both clusters with `fluvial dataset set-source --cluster`"
         ));
     }
+    // The path has fallen back to a parent file system, which means that its own was unmounted.
     let is_uncovered =
-        crate::place::is_within(found.real_path, mount_point) && now.mount_point.len() < mount_point.len();
+        crate::place::is_within(found.real_path, mount_point) && current.mount_point.len() < mount_point.len();
     let server = |folder: &SourceFolder| match &folder.place {
         Some(place) if folder.is_network => Some(place.server.clone()),
         _ => None,
     };
-    let is_replaced =
-        now.mount_point == *mount_point && (now.file_system != *file_system || server(now) != server(known));
+    // Another file system or server is mounted at the same mount point.
+    let is_replaced = current.mount_point == *mount_point
+        && (current.file_system != *file_system || server(current) != server(known));
     ((is_uncovered || is_replaced) && !(check.accepts_move && found.has_entries)).then(|| {
         format!(
             "{uri} was on the {file_system} file system at {mount_point}, which is not mounted there now; mount it, or if the \

@@ -54,6 +54,8 @@ impl ImpactAnalysis {
         Self { before, after, storages, repositories, losses: BTreeMap::new(), bound: BTreeSet::new() }
     }
 
+    /// Records the places that an object would lose: those that it names, those of its copies, and the clusters that
+    /// work for it. Operations that have ended are skipped.
     pub fn add_object(&mut self, kind: &str, object: &Value) {
         let metadata = &object["metadata"];
         let status = &object["status"];
@@ -70,7 +72,7 @@ impl ImpactAnalysis {
         if has_ended {
             return;
         }
-        let is_users = !grants::is_exempt_value(object);
+        let is_by_user = !grants::is_exempt_value(object);
         // Placements and rules obey the grants even if an administrator made them. If the namespace has no grant at
         // all, they use only the places that they name.
         let choice = match kind {
@@ -78,16 +80,16 @@ impl ImpactAnalysis {
             "CopyRule" => Some(&object["spec"]["storages"]),
             _ => None,
         };
-        let mut needs = if is_users || choice.is_some() { grants::needs(kind, object) } else { Vec::new() };
+        let mut needs = if is_by_user || choice.is_some() { grants::needs(kind, object) } else { Vec::new() };
         needs.retain(|need| !matches!(need, Need::Folder { path, .. } if is_within(path, JOB_MOUNTS)));
-        if is_users || choice.is_some_and(|choice| choice["names"][0].is_null()) {
+        if is_by_user || choice.is_some_and(|choice| choice["names"][0].is_null()) {
             self.bound.insert(namespace.to_owned());
         }
         for dataset_copy in status["homes"].as_array().into_iter().flatten() {
             let Some(storage) = self.storage(text(&dataset_copy["storage"])) else { continue };
             let base = Uri::parse(&storage.spec.uri).map(|uri| uri.to_string()).unwrap_or_default();
             needs.push(match text(&dataset_copy["uri"]).strip_prefix(&base) {
-                Some(path) if is_users => Need::copy((namespace, name), &storage.metadata.name, path),
+                Some(path) if is_by_user => Need::copy((namespace, name), &storage.metadata.name, path),
                 _ => Need::Storage(storage.metadata.name.clone()),
             });
         }

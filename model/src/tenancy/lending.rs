@@ -82,6 +82,8 @@ pub(crate) fn preconditions_mut(work: &mut Work) -> Option<&mut Preconditions> {
     }
 }
 
+/// All endpoints of the work to which an identity may be lent, including fallbacks. Those of its preconditions are not
+/// included.
 pub(crate) fn endpoints_mut(work: &mut Work) -> Vec<&mut Endpoint> {
     match work {
         Work::Scan(w) => w.sources.iter_mut().collect(),

@@ -19,7 +19,7 @@ use crate::reason::Reason;
 const MISSING_GRACE: Duration = Duration::from_secs(10);
 /// How long a Workload holds its quota without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
-/// The delays of retries.
+/// The delays after which Kueue queues a Workload again.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(600));
 /// Retries after which a Workload is rejected: about an hour's worth.
 const MAX_RETRIES: u64 = 10;
@@ -100,10 +100,10 @@ pub fn is_cached(cache: &CacheWork, version: Option<&PinnedVersion>, report: &Ca
     if !is_whole || cache.external.is_some() || report.describes_other_paths(&cache.paths_digest()) {
         return false;
     }
-    report.of_root(version.map_or(&cache.root, |version| &version.root)).is_some_and(|held| match held.phase {
+    report.of_root(version.map_or(&cache.root, |version| &version.root)).is_some_and(|cached| match cached.phase {
         CachePhase::Ready => workers > 0,
         // The report has the figures of the fullest node, so it proves a complete cache only if there is one worker.
-        CachePhase::OnDemand => workers == 1 && held.total_files > 0 && held.cached_files == held.total_files,
+        CachePhase::OnDemand => workers == 1 && cached.total_files > 0 && cached.cached_files == cached.total_files,
         _ => false,
     })
 }
@@ -118,7 +118,8 @@ pub struct Demand {
     pub workers: BTreeMap<String, u64>,
 }
 
-/// Why the datasets of a Workload cannot be cached at the same time, if they cannot. Each would otherwise evict the other.
+/// Why the datasets of a Workload cannot be cached at the same time, if they cannot. Each would otherwise evict the
+/// other.
 pub fn lack_of_room(demands: &[(&str, Demand)]) -> Option<String> {
     let workers: BTreeMap<&String, &u64> = demands.iter().flat_map(|(_, demand)| &demand.workers).collect();
     workers.into_iter().find_map(|(node, capacity)| {
@@ -195,6 +196,7 @@ pub fn decide(findings: &[(&str, Finding)], waited: Waited) -> (State, String) {
         Finding::Missing(_) if waited.in_all >= MISSING_GRACE => Some(MAX_RETRIES),
         _ => None,
     });
+    // The failure that allows the fewest retries decides.
     match allowed_retries.min() {
         Some(0) => (State::Rejected, message),
         Some(allowed) if waited.retries >= allowed => {

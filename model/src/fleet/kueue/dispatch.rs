@@ -122,14 +122,16 @@ impl Inputs<'_> {
                 caches: &caches,
             })
         });
-        let one =
-            ranking.iter().find(|one| one.cluster == cluster).ok_or(format!("the hub has no cluster {cluster}"))?;
-        if !one.fits {
-            return Err(one.reasons.join(", "));
+        let candidate = ranking
+            .iter()
+            .find(|candidate| candidate.cluster == cluster)
+            .ok_or(format!("the hub has no cluster {cluster}"))?;
+        if !candidate.fits {
+            return Err(candidate.reasons.join(", "));
         }
         let has_version = |cache: &CacheLocation| {
             version.is_none()
-                || cache.status.iter().flat_map(|status| &status.versions).any(|held| held.version == version)
+                || cache.status.iter().flat_map(|status| &status.versions).any(|pinned| pinned.version == version)
         };
         if !caches.filter(|cache| cache.spec.cluster == cluster).any(has_version) {
             if !self.may_place {
@@ -139,13 +141,13 @@ impl Inputs<'_> {
         }
         let sum = |a: Option<f64>, b: Option<f64>| a.into_iter().chain(b).reduce(|a, b| a + b);
         let total = &mut worker.total;
-        total.cached_bytes = total.cached_bytes.saturating_add(one.cached_bytes);
-        total.missing_bytes = total.missing_bytes.saturating_add(one.missing_bytes);
-        total.relayed |= one.relayed;
-        total.room_bytes = one.room_bytes;
-        total.seconds = sum(total.seconds, one.seconds);
-        total.cost = sum(total.cost, one.cost);
-        total.reasons.push(format!("{claim}: {}", one.reasons.join(", ")));
+        total.cached_bytes = total.cached_bytes.saturating_add(candidate.cached_bytes);
+        total.missing_bytes = total.missing_bytes.saturating_add(candidate.missing_bytes);
+        total.relayed |= candidate.relayed;
+        total.room_bytes = candidate.room_bytes;
+        total.seconds = sum(total.seconds, candidate.seconds);
+        total.cost = sum(total.cost, candidate.cost);
+        total.reasons.push(format!("{claim}: {}", candidate.reasons.join(", ")));
         Ok(())
     }
 }

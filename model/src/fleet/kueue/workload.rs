@@ -12,7 +12,7 @@ pub const SKIP_LOAD: &str = "fluvial.io/skip-load";
 pub struct Claim {
     /// The `subPath` of each mount; an empty one stands for the whole volume.
     pub paths: BTreeSet<String>,
-    /// The `subPath` of each read-only mount.
+    /// The `subPath` of each mount of a volume that is marked `readOnly`.
     pub read_only_paths: BTreeSet<String>,
 }
 
@@ -81,6 +81,7 @@ impl Workload {
         Some(workload)
     }
 
+    /// Adds the annotations of a pod template, and the claims that its containers mount.
     fn add_pod(&mut self, template: &Value) {
         let annotations = template["metadata"]["annotations"].as_object().into_iter().flatten();
         self.annotations.extend(annotations.map(|(key, value)| (key.clone(), text(value))));

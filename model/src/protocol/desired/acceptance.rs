@@ -5,7 +5,7 @@
 pub enum Acceptance {
     /// Persist it, then act on it.
     Accept,
-    /// Already known.
+    /// The agent already has this generation, with the same content.
     Duplicate,
     /// Older than the known generation: a late message.
     Stale,
@@ -15,11 +15,12 @@ pub enum Acceptance {
 
 /// Compares a received `(generation, content)` with the persisted one.
 pub fn accept<T: PartialEq>(known: Option<(u64, &T)>, offered: (u64, &T)) -> Acceptance {
+    let (offered_generation, offered_content) = offered;
     match known {
         None => Acceptance::Accept,
-        Some((generation, _)) if offered.0 > generation => Acceptance::Accept,
-        Some((generation, _)) if offered.0 < generation => Acceptance::Stale,
-        Some((_, content)) if content == offered.1 => Acceptance::Duplicate,
+        Some((generation, _)) if offered_generation > generation => Acceptance::Accept,
+        Some((generation, _)) if offered_generation < generation => Acceptance::Stale,
+        Some((_, content)) if content == offered_content => Acceptance::Duplicate,
         Some(_) => Acceptance::Contradiction,
     }
 }

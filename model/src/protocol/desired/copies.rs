@@ -85,6 +85,7 @@ impl MigrateWork {
         self.pass.as_ref().is_some_and(|pass| pass.imports_kept)
     }
 
+    /// The root of the report that lists the lost files which this pass leaves out, if there is one.
     pub fn without_lost(&self) -> Option<&str> {
         self.pass.as_ref()?.without_lost.as_deref()
     }
@@ -97,7 +98,8 @@ impl MigrateWork {
         self.pass.as_ref()?.location.as_ref()
     }
 
-    /// See [`LocationPass::gives_up`].
+    /// Whether the work fails after a lasting fault instead of retrying; see [`LocationPass::gives_up`]. Cancelled work
+    /// never does.
     pub fn gives_up(&self) -> bool {
         !self.cancel && self.location().is_some_and(|location| location.gives_up)
     }
@@ -126,6 +128,7 @@ impl MigrateWork {
         matches!(self.relocation(), Some(Relocation::Write { .. }))
     }
 
+    /// The earlier versions whose files this pass must preserve or check, if there are any.
     pub fn keep(&self) -> Option<&Keep> {
         self.pass.as_ref()?.keep.as_ref()
     }
@@ -218,7 +221,7 @@ pub struct LocationPass {
     pub filters: Vec<(String, SourceFilter)>,
     /// The pass fails once a fault has kept it from making progress for [`Self::PATIENCE`].
     pub gives_up: bool,
-    /// The hub has not tested the source and target beforehand. The pass gives up at once if they fail before it has
+    /// The hub has not tested the source and target beforehand. The pass fails immediately if they fail before it has
     /// made any progress.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_untried: bool,
@@ -242,7 +245,8 @@ pub enum Relocation {
     /// After copying, find out which tables can be relocated, unless the mirror still has the root that was `checked`.
     Check { checked: Option<String> },
     /// The target has become the source, so the pass copies nothing. It gives each table new metadata that refers to
-    /// the new location. `report` is the root of the operation's file report, to which the pass adds a row for each table.
+    /// the new location. `report` is the root of the operation's file report, to which the pass adds a row for each
+    /// table.
     Write { report: Option<String> },
 }
 
@@ -323,8 +327,8 @@ pub struct ServeWork {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub through_hub: bool,
     pub sources: Vec<Endpoint>,
-    /// The peer updates a mirror and removes the files that a listing lacks, so it must be told which entries the
-    /// listing skipped.
+    /// The peer updates a mirror and removes the files that a listing lacks, so the listing must name the entries that
+    /// it skipped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub for_mirror: bool,
     #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
@@ -353,7 +357,7 @@ pub struct RemoveWork {
     /// mirror's manifest, or empty if it has none yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror_root: Option<String>,
-    /// The copy's area, if files may have been set aside there.
+    /// The directory with the files of the copy's earlier versions, if any may have been set aside there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub area: Option<Uri>,
     #[serde(rename = "guard", default, skip_serializing_if = "Option::is_none")]

@@ -27,7 +27,7 @@ pub struct PinnedVersion {
     /// The places to read from if `sources` fail, nearest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fallbacks: Vec<Fallback>,
-    /// The agent reads through the cluster's nodes, and is not told the sources.
+    /// The agent reads through the cluster's nodes, and does not receive the sources.
     pub through_nodes: bool,
     /// Paths to hold; all if empty.
     pub paths: Vec<String>,

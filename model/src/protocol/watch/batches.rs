@@ -42,6 +42,7 @@ impl Span {
     }
 }
 
+/// When a series of events counts as complete, unless another event comes.
 fn end(span: Span, wait: Wait) -> Duration {
     (span.last + wait.quiet).min(span.first + wait.longest)
 }
@@ -89,6 +90,7 @@ impl Batches {
         let earliest = written.chain(self.span.map(|span| end(span, BATCH_WAIT))).min()?;
         let removals = self.removals.filter(|(files, _)| *files >= MANY_REMOVALS);
         let earliest = removals.map_or(earliest, |(_, span)| earliest.max(end(span, REMOVAL_WAIT)));
+        // The batch also waits until the token bucket has a token.
         Some(earliest.max(self.refilled.saturating_sub(SUSTAINED_INTERVAL * BURST)))
     }
 
@@ -96,6 +98,7 @@ impl Batches {
     pub fn take(&mut self, now: Duration) -> Option<Vec<String>> {
         self.due().filter(|due| *due <= now)?;
         let mut paths = std::mem::take(&mut self.paths);
+        // A file that is still being written joins the batch only if its own wait is almost over.
         self.being_written.retain(|path, span| {
             let waits = end(*span, WRITE_WAIT) > now + BATCH_WAIT.quiet;
             if !waits {

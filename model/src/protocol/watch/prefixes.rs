@@ -6,6 +6,7 @@ pub(crate) const MAX_PREFIX_BYTES: usize = 256;
 /// The most bytes for the prefixes of one change, which is enough for about two hundred keys.
 pub(crate) const MAX_BYTES: usize = 8 << 10;
 
+/// The size of these prefixes as a JSON array, roughly.
 pub(crate) fn bytes(prefixes: &[String]) -> usize {
     // Each prefix takes three more bytes in JSON, for its quotes and a comma.
     prefixes.iter().map(|prefix| prefix.len() + 3).sum()

@@ -55,10 +55,14 @@ impl<'a> Boundary<'a> {
     pub fn confine(&self, cluster: &str, endpoint: &mut Endpoint) {
         let mut access = self.folder_access(cluster);
         if access.is_unrestricted() && !self.scope.grants.is_open() && endpoint.uri.is_folder() {
-            let users = self.of_user().folder_access(cluster);
-            if users.granted().into_iter().flatten().any(|folder| crate::place::is_within(endpoint.uri.path(), folder))
+            let user_access = self.of_user().folder_access(cluster);
+            if user_access
+                .granted()
+                .into_iter()
+                .flatten()
+                .any(|folder| crate::place::is_within(endpoint.uri.path(), folder))
             {
-                access = users;
+                access = user_access;
             }
         }
         endpoint.confine(&access);
@@ -129,6 +133,7 @@ impl<'a> Boundary<'a> {
         let stores = stores.filter(|(other, _)| is_here(other)).filter_map(|(_, uri)| Uri::parse(uri).ok());
         let granted =
             self.scope.grants.specs.values().flat_map(|spec| &spec.folders).filter(|folder| is_here(&folder.cluster));
+        // Hide the folders that any grant names on this machine, except those within this namespace's own folders.
         let others = granted
             .map(|folder| folder.path.trim_end_matches('/').to_owned())
             .filter(|path| !path.is_empty() && !own.iter().any(|own| crate::place::is_within(path, own)));
@@ -230,6 +235,7 @@ impl<'a> Boundary<'a> {
         cluster: &str,
         endpoints: &[Endpoint],
     ) -> Result<Vec<Endpoint>, String> {
+        // The cluster counts as named by the dataset if the files are on its own machines.
         let has_files = endpoints.iter().all(|endpoint| endpoint.uri.is_local())
             && dataset.status.as_ref().is_some_and(|status| {
                 status.source_cluster.as_deref() == Some(cluster)

@@ -97,6 +97,7 @@ pub fn maintenance_clusters<T>(grants: &Grants, place: &Need, clusters: &BTreeMa
     let users: Vec<&String> =
         grants.namespaces.keys().filter(|namespace| !grants.is_open() && grants.allows(namespace, place)).collect();
     let count = |cluster: &String| users.iter().filter(|namespace| grants.allows_cluster(namespace, cluster)).count();
+    // If any namespace may use the place, a cluster must be granted to at least one of them.
     let most = clusters.keys().map(count).max().unwrap_or_default().max(usize::from(!users.is_empty()));
     clusters.keys().filter(|cluster| count(cluster) == most).cloned().collect()
 }
