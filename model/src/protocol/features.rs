@@ -10,6 +10,7 @@ use crate::backends;
 use crate::copy_options::CopyOptions;
 use crate::kinds::Cluster;
 use crate::protocol::desired::{Endpoint, Pass, Relocation, RestoreWork, Task, Work};
+use crate::transfer::MirrorRules;
 
 /// Writes that the hub forwards from a client to an agent, without a mount.
 pub const DIRECT_WRITES: &str = "direct-writes";
@@ -242,16 +243,31 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         without_lost: _,
     } = pass;
     let CopyOptions { server_side, keep_locks, keep_owners, restore_archived } = *options;
+    let MirrorRules {
+        allow_empty,
+        keep_foreign,
+        delete_before,
+        delete_foreign,
+        is_exact,
+        no_delete,
+        max_delete: _,
+        recently_removed: _,
+        takes_equal: _,
+        accepts_later_commits: _,
+        defers_doubtful: _,
+        skips_busy: _,
+        reports_lost: _,
+    } = if let Task::Mirror { rules, .. } = task { *rules } else { MirrorRules::default() };
     let needs = [
-        (matches!(task, Task::Mirror { rules, .. } if rules.has_options()), MIRROR_RULES),
-        (matches!(task, Task::Mirror { rules, .. } if rules.delete_foreign), DELETE_FOREIGN),
-        (matches!(task, Task::Mirror { rules, .. } if rules.is_exact), EXACT_MIRRORS),
+        (allow_empty || keep_foreign || delete_before, MIRROR_RULES),
+        (delete_foreign, DELETE_FOREIGN),
+        (is_exact, EXACT_MIRRORS),
         (replace_limit.is_some(), REPLACE_LIMIT),
         (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
         (server_side, SERVER_SIDE),
         (keep_owners, KEEP_OWNERS),
         (keep_locks, KEEP_LOCKS),
-        (matches!(task, Task::Mirror { rules, .. } if rules.no_delete), LOCATION_SYNCS),
+        (no_delete, LOCATION_SYNCS),
         (bytes_per_second.is_some() || location.is_some(), LOCATION_SYNCS),
         (*imports_kept, KEPT_IMPORTS),
         (restore_archived.is_some(), ARCHIVES),

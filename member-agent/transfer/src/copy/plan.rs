@@ -92,8 +92,7 @@ fn intent(pass: &Pass, stopped_by: Option<Limit>) -> Result<Intent, TransferErro
     let Pass { job, steps, .. } = pass;
     // A first pass is never idle, because it claims the target for the dataset even if the source is empty.
     let is_idle = !matches!(job.mode, Mode::Mirror { previous: None, .. })
-        && !job.options.keep_owners
-        && !job.options.keep_locks
+        && !job.options.keeps_more_than_version()
         && steps.retained(None)?.is_empty()
         && steps.writes.page(None)?.is_empty()
         && !steps.has_removals(true)?

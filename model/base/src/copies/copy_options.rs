@@ -39,6 +39,13 @@ impl CopyOptions {
         let Self { restore_archived, server_side: _, keep_locks: _, keep_owners: _ } = self;
         Self { restore_archived, ..Self::default() }
     }
+
+    /// Whether the copy keeps something that is no part of a version. Such a copy must read the sources themselves, and
+    /// may have work to do although no file has changed.
+    pub const fn keeps_more_than_version(self) -> bool {
+        let Self { keep_locks, keep_owners, server_side: _, restore_archived: _ } = self;
+        keep_locks || keep_owners
+    }
 }
 
 /// The names that the options have in a pass, which hubs and agents of earlier releases read and write. Use it as

@@ -197,9 +197,26 @@ impl MirrorRules {
         Self { max_delete: Some(u64::MAX), allow_empty: true, ..Self::default() }
     }
 
-    /// Whether an option is set that the oldest agents with mirror support would ignore.
-    pub const fn has_options(&self) -> bool {
-        self.allow_empty || self.keep_foreign || self.delete_before
+    /// Whether files that others have written stop the pass or are removed first, so that nothing may be written
+    /// before the whole pass is planned.
+    pub const fn needs_plan(&self) -> bool {
+        // There is no `..` here, so a new rule does not compile until this is decided for it.
+        let Self {
+            keep_foreign,
+            takes_equal,
+            delete_before,
+            max_delete: _,
+            recently_removed: _,
+            allow_empty: _,
+            delete_foreign: _,
+            is_exact: _,
+            accepts_later_commits: _,
+            defers_doubtful: _,
+            no_delete: _,
+            skips_busy: _,
+            reports_lost: _,
+        } = *self;
+        keep_foreign || takes_equal || delete_before
     }
 
     /// Why a pass with this plan must not run.

@@ -104,9 +104,8 @@ fn is_new_or_interrupted(Run { job, ctx, .. }: &Run, at_target: &Listing) -> Res
     if !at_target.has_more_than(0)? {
         return Ok(true);
     }
-    // Others may have written there since the interruption. Under these rules, their files stop the pass or go first.
-    let needs_plan =
-        job.mode.rules().is_some_and(|rules| rules.keep_foreign || rules.takes_equal || rules.delete_before);
+    // Others may have written there since the interruption.
+    let needs_plan = job.mode.rules().is_some_and(|rules| rules.needs_plan());
     let unfinished = if job.mode.is_in_place() { Stage::Updating } else { Stage::Copying };
     Ok(!needs_plan && ctx.journal.job(&job.id)?.is_some_and(|(_, root, stage)| root.is_none() && stage == unfinished))
 }

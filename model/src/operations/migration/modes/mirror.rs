@@ -203,10 +203,9 @@ pub(crate) fn sources(
     // out, which `deleteForeign` and a sync between locations must not remove. And a PersistentVolumeClaim gets the
     // links that versions leave out.
     let has_left_out = state.known.report.as_ref().is_some_and(|report| report.left_out > 0);
-    let needs_sources = inputs.operation.spec.copy.keep_owners
+    let needs_sources = inputs.operation.spec.copy.keeps_more_than_version()
         || state.action.mirror().delete_foreign
         || (has_left_out && inputs.operation.target_claim().is_some())
-        || inputs.operation.spec.copy.keep_locks
         || location_sync::applies(inputs.operation)
         || state.known.has_unreadable_files();
     let is_best = |own| needs_sources || !rate(&all).is_some_and(|best| prices.saves(own, best));

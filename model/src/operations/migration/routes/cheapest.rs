@@ -176,8 +176,7 @@ pub(crate) fn reason_to_wait(state: &State<'_>, prices: &Prices<'_>, rate: Rate,
         matches!(operation.spec.mode, MigrateMode::Copy | MigrateMode::Sync)
             && operation.spec.from.dataset.is_some()
             && operation.spec.follow.is_none()
-            && !own.spec.copy.keep_owners
-            && !own.spec.copy.keep_locks
+            && !own.spec.copy.keeps_more_than_version()
             && !operation.spec.common.dry_run
     };
     let running = state.inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);
