@@ -7,7 +7,6 @@ mod contents;
 mod snapshot_backend;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -144,7 +143,6 @@ struct Top {
 
 /// Opens the repository, chooses the snapshot, and lists what is restored from it.
 fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: CancellationToken) -> Result<Opened, BackupError> {
-    refuse_mount_point(&job.target)?;
     let repository = Repository::open(&job.repository, handle, cancel)?;
     let lock = repository.lock_to_read()?;
     let snapshot = choose_snapshot(job, &repository)?;
@@ -215,20 +213,6 @@ fn read_snapshot(
     }));
     let store = repository.store.clone();
     Ok(Opened { repository: place.to_owned(), backend, snapshot: summary, entry, root, top_mode, lacks, lock, store })
-}
-
-/// Refuses a target that is a mount point. The files would be written beside it, to the other file system, and could not
-/// be renamed into place.
-fn refuse_mount_point(target: &Location) -> Result<(), TransferError> {
-    let Some(directory) = target.uri.strip_prefix("file://").map(Path::new) else { return Ok(()) };
-    let device = |path: &Path| path.symlink_metadata().ok().map(|found| found.dev());
-    match (device(directory), device(&directory.join(".."))) {
-        (Some(own), Some(parent)) if own != parent => {
-            let why = "it is a mount point; name a new directory in it".to_owned();
-            Err(TransferError::BadLocation { uri: target.redacted(), why })
-        }
-        _ => Ok(()),
-    }
 }
 
 /// The tree to restore from: the dataset's directory, or a foreign snapshot's single path.

@@ -57,6 +57,7 @@ pub use self::worker::{NodeJob, work};
 pub use self::write::spool::clear_spool;
 use crate::TransferError;
 use crate::access::location::SourceMount;
+use crate::backend::local::LocalBackend;
 use crate::backend::{StorageBackend, TargetState};
 use crate::records::journal::Stage;
 
@@ -146,6 +147,10 @@ async fn run(
         }
     }
     let recorded = ctx.journal.job(&job.id)?;
+    let folder = target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>());
+    if let Some(folder) = folder.filter(|_| recorded.is_none()) {
+        folder.refuse_mount_point().await?;
+    }
     match resume::decide(&job, recorded, state)? {
         Resume::Done(report) => return Ok(*report),
         Resume::Committed(report, json) => {

@@ -291,14 +291,35 @@ fn a_repository_on_a_full_or_read_only_disk_is_restored_and_checked() {
         run(&["restore", "set", "--repository", "safe", "--directory", &directory, "--path", "./file", "--wait"]);
         assert_eq!(fs::read_to_string(format!("{directory}/file")).unwrap(), "text");
     };
-    let _spare = Disk::new(path("spare-image").into(), path("spare").into(), 32);
-    let refused = up.api.fluvial(&["restore", "set", "--repository", "safe", "--directory", &path("spare"), "--wait"]);
-    assert!(refused.as_ref().is_err_and(|error| error.contains("it is a mount point")), "{refused:?}");
     disk.fill();
     restore_to("from-full");
     disk.set_read_only(true);
     restore_to("from-read-only");
     assert!(run(&["repository", "check", "safe"]).contains("no problems"));
+}
+
+#[test]
+fn a_mount_point_is_refused_as_the_target_of_a_restore() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = up.folder().join("source");
+    tree::make(&source, 5, 10, 1000);
+    api.path_dataset("set", &source);
+    path_repository(api, "safe", "a", &up.folder().join("repository"), &[]);
+    backup(api, "set", "safe", "first");
+    let mount_point = up.folder().join("spare");
+    let _disk = Disk::new(up.folder().join("image"), mount_point.clone(), 32);
+    let refused = api.fluvial(&[
+        "restore",
+        "set",
+        "--repository",
+        "safe",
+        "--directory",
+        mount_point.to_str().unwrap(),
+        "--wait",
+    ]);
+    assert!(refused.as_ref().is_err_and(|error| error.contains("it is a mount point")), "{refused:?}");
+    assert!(!up.folder().join("spare.partial").exists(), "files were written to the other file system");
 }
 
 // Promise: backups/late-secret

@@ -154,6 +154,23 @@ impl LocalBackend {
         Ok(Self { inner: Arc::new(Inner { name, visible: Some(visible), calls, view, ..plain }) })
     }
 
+    /// Refuses the target of a new copy if it is a mount point. The files would be written beside it, to the other file
+    /// system, and could not be renamed into place.
+    pub(crate) async fn refuse_mount_point(&self) -> Result<(), TransferError> {
+        let Some(visible) = self.inner.visible.clone() else { return Ok(()) };
+        blocking(move || {
+            let device = |path: &Path| path.symlink_metadata().ok().map(|found| found.dev());
+            match device(&visible).zip(device(&visible.join(".."))) {
+                Some((own, parent)) if own != parent && !visible.is_symlink() => {
+                    let why = "it is a mount point; name a new directory in it".to_owned();
+                    Err(TransferError::BadLocation { uri: format!("file://{}", visible.display()), why })
+                }
+                _ => Ok(()),
+            }
+        })
+        .await
+    }
+
     /// Opens a regular file for reading, and describes what was opened.
     pub async fn open_file(&self, path: &RelativePath) -> Result<(FsFile, File), TransferError> {
         self.run("open", path, |inner, full| {
