@@ -7,7 +7,6 @@
 use fluvial_base::store::KeyValue;
 use fluvial_hub_core::admission;
 use fluvial_hub_core::objects::visit_all;
-use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::{Cluster, Dataset, Namespace, Placement};
 use fluvial_kinds::last_caches;
@@ -114,19 +113,19 @@ fn list(names: &[String]) -> String {
 /// If a version would be lost, and the request forbids that.
 pub(crate) async fn check_deletion(
     state: &ApiState,
-    target: &Target,
+    info: &KindInfo,
+    namespace: &str,
     name: &str,
     options: &Options,
 ) -> Result<Vec<String>, ApiError> {
-    let info = &target.kind.info;
     let affected = if admission::is::<Cluster>(info) {
         Affected::of_cluster(state, name).await?
     } else if admission::is::<Namespace>(info) {
         Affected::of_datasets(state, name, None).await?
     } else if admission::is::<Dataset>(info) {
-        Affected::of_datasets(state, target.namespace_text(), Some(name)).await?
+        Affected::of_datasets(state, namespace, Some(name)).await?
     } else if admission::is::<Placement>(info)
-        && let Some(found) = state.objects.get::<Placement>(target.namespace_text(), name, Consistency::Stale).await?
+        && let Some(found) = state.objects.get::<Placement>(namespace, name, Consistency::Stale).await?
     {
         Affected::of_placement(state, &found.object).await?
     } else {

@@ -136,6 +136,10 @@ async fn a_secret_that_a_spec_names_is_not_unused() {
     hub.post(DATASETS, &json!({ "metadata": { "name": "d" }, "spec": spec })).await.ok(201);
     let if_unused = format!("{SECRETS}/keys?requireUnused=true");
     hub.delete(&if_unused).await.ok(422);
+    // The deletion of a collection makes the same check, and then deletes nothing.
+    hub.post(SECRETS, &json!({ "metadata": { "name": "another" } })).await.ok(201);
+    hub.delete(&format!("{SECRETS}?requireUnused=true")).await.ok(422);
+    hub.get(&format!("{SECRETS}/another")).await.ok(200);
     hub.delete(&format!("{DATASETS}/d")).await.ok(200);
     hub.delete(&if_unused).await.ok(200);
 }

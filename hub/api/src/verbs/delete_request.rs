@@ -11,7 +11,7 @@ use fluvial_hub_core::status::{ApiError, Subject, deleted, json_response};
 use fluvial_hub_core::stored;
 use fluvial_hub_core::{garbage, namespaces};
 use fluvial_kinds::kinds::{Dataset, Namespace, Secret};
-use fluvial_kinds::resource::{Kind, Writers};
+use fluvial_kinds::resource::{Kind, KindInfo, Writers};
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
@@ -28,6 +28,8 @@ use crate::warnings::copies;
 
 /// How many objects a namespace deletion removes before responding; the leader removes the rest.
 const MAX_INLINE_DELETES: usize = 200;
+/// How many warnings about last copies the deletion of a collection gets, because clients limit the size of headers.
+const MAX_LOSS_WARNINGS: usize = 10;
 
 /// The fields of `DeleteOptions` that matter here.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -86,6 +88,21 @@ fn may_delete(kind: &Kind) -> Result<(), ApiError> {
     })
 }
 
+/// Refuses the deletion of an object if the request's options forbid what it would lose. Otherwise returns warnings about
+/// that.
+async fn check_guards(
+    state: &ApiState,
+    info: &KindInfo,
+    namespace: &str,
+    name: &str,
+    options: &Options,
+) -> Result<Vec<String>, ApiError> {
+    if admission::is::<Secret>(info) && options.flag("requireUnused")? {
+        Box::pin(fleet_keys::require_unused(&state.objects, namespace, name)).await?;
+    }
+    last_caches::check_deletion(state, info, namespace, name, options).await
+}
+
 /// Handles `DELETE` of one object. The response warns about what the deletion loses or leaves behind.
 pub async fn delete(
     state: &ApiState,
@@ -101,10 +118,7 @@ pub async fn delete(
     let mut remaining_copies = copies::within(state, &target.kind.info, name).await;
     let info = &target.kind.info;
     let namespace = target.namespace_text();
-    if admission::is::<Secret>(info) && options.flag("requireUnused")? {
-        Box::pin(fleet_keys::require_unused(&state.objects, namespace, name)).await?;
-    }
-    let loss_warnings = Box::pin(last_caches::check_deletion(state, target, name, options)).await?;
+    let loss_warnings = Box::pin(check_guards(state, info, namespace, name, options)).await?;
     let is_dataset = admission::is::<Dataset>(info) && !deletion.dry_run && !deletion.orphan;
     let runtimes = if is_dataset { admission::runtimes_of(&state.objects, namespace, name).await? } else { Vec::new() };
     let is_namespace = admission::is::<Namespace>(info);
@@ -142,7 +156,8 @@ pub async fn delete(
 /// `DELETE` of a collection: deletes every object that the selectors match.
 ///
 /// # Errors
-/// The first error of [`delete_object`]. The objects that were deleted before the error stay deleted.
+/// A refusal for any of the objects, or else the first error of [`delete_object`]. The objects that were deleted
+/// before that error stay deleted.
 pub async fn delete_collection(
     state: &ApiState,
     target: &Target,
@@ -161,6 +176,15 @@ pub async fn delete_collection(
     while let Some(objects) = pages.next(state).await? {
         let name = |object| ["namespace", "name"].map(|field| stored::meta(object, field).to_owned());
         names.extend(objects.iter().map(name));
+    }
+    // Check all objects first, so that a refused request deletes none.
+    let mut loss_warnings = Vec::new();
+    for [namespace, name] in &names {
+        loss_warnings.extend(Box::pin(check_guards(state, info, namespace, name, options)).await?);
+    }
+    if loss_warnings.len() > MAX_LOSS_WARNINGS {
+        let omitted = loss_warnings.split_off(MAX_LOSS_WARNINGS).len();
+        loss_warnings.push(format!("{omitted} more warnings about last copies in caches are left out"));
     }
     let mut memory = state.memory.empty("deleted objects");
     let mut items = Vec::new();
@@ -188,6 +212,7 @@ pub async fn delete_collection(
         "kind": format!("{}List", info.kind), "apiVersion": info.api_version(), "metadata": metadata, "items": items,
     });
     let mut response = json_response(StatusCode::OK, &list);
+    warn(&mut response, &loss_warnings);
     warn(&mut response, &copies::warnings(remaining_copies));
     Ok(response)
 }
