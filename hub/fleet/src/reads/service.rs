@@ -112,6 +112,7 @@ impl ReadService for ReadCalls {
         let reference = Some(root.as_str()).filter(|root| !root.is_empty()).or(reference);
         let root = resolve(&self.objects, &dataset, reference).await.map_err(|error| match error {
             ApiError::NoSuchVersion { .. } => no_version(Reason::NoSuchVersion.as_str(), error.to_string()),
+            ApiError::VersionGone { message } => no_version(Reason::VersionGone.as_str(), message),
             _ if reference.is_none() => Status::failed_precondition(about("has not been scanned yet")),
             _ => unavailable(error),
         })?;
