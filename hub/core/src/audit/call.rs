@@ -118,8 +118,10 @@ fn audit_action(method: &Method, uri: &Uri) -> AuditAction {
         [resource, name, part, ..] => (*resource, *name, *part),
         [] => ("", "", ""),
     };
-    let watches =
-        uri.query().is_some_and(|query| query.split('&').any(|pair| matches!(pair, "watch=true" | "watch=1")));
+    // These are the spellings that the API accepts for a boolean parameter that is true.
+    let is_watch =
+        |pair: &str| matches!(pair.strip_prefix("watch"), Some("" | "=" | "=true" | "=True" | "=TRUE" | "=t" | "=1"));
+    let watches = uri.query().is_some_and(|query| query.split('&').any(is_watch));
     let verb = match (method.as_str(), name.is_empty()) {
         ("POST", _) if resource == "query" => "query",
         ("GET" | "HEAD", true) if watches => "watch",
@@ -155,6 +157,8 @@ mod tests {
     fn audit_action_is_derived_from_method_and_path() {
         for (method, uri, expected) in [
             ("GET", "/api/v1/namespaces/a/secrets?watch=true", "watch .secrets a/"),
+            ("GET", "/api/v1/namespaces/a/secrets?limit=1&watch=True", "watch .secrets a/"),
+            ("GET", "/api/v1/namespaces/a/secrets?watch=false", "list .secrets a/"),
             ("GET", "/api/v1/namespaces/a", "get .namespaces /a"),
             ("PUT", "/api/v1/namespaces/a/status", "update .namespaces/status /a"),
             ("POST", "/apis/data.fluid.io/v1alpha1/namespaces/a/datasets", "create data.fluid.io.datasets a/"),
