@@ -20,7 +20,9 @@ pub struct MountLine {
 
 /// The mounts at or below a directory, the oldest first.
 pub fn mounted_below(directory: &Path) -> io::Result<Vec<MountLine>> {
-    Ok(listed_below(&std::fs::read_to_string("/proc/self/mountinfo")?, directory))
+    let table = std::fs::read("/proc/self/mountinfo")?;
+    // The kernel does not escape bytes that are not UTF-8. One such mount point must not hide all the others.
+    Ok(listed_below(&String::from_utf8_lossy(&table), directory))
 }
 
 /// Returns the mounts at or below a directory, the oldest first. `table` is the text of a `mountinfo` file.
