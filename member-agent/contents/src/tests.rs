@@ -157,6 +157,14 @@ fn no_value_of_a_row_is_described() {
     assert!(!format!("{contents:?}").contains("secret"), "{contents:?}");
 }
 
+#[test]
+fn json_lines_may_have_the_numbers_that_only_python_writes() {
+    for value in ["[1.0, Infinity]", "[-Infinity]", "[1,NaN,-Infinity]"] {
+        let line = format!(r#"{{"loss":Infinity, "gain": -Infinity, "steps": {value}}}"#);
+        assert_eq!(found_in("t.jsonl", line.into_bytes()), "1: loss double, gain double, steps list", "{value}");
+    }
+}
+
 // Promise: catalog/text-files
 #[test]
 fn json_lines_are_read_also_compressed() {

@@ -63,9 +63,17 @@ pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
 /// Replaces `NaN` and `Infinity`, which Python writes but JSON does not allow, with an ordinary float. Matches inside
 /// strings are replaced too, which is harmless because only the values' types are used.
 fn without_python_numbers(line: &str) -> String {
-    [": NaN", ":NaN", ", NaN", "[NaN", ": Infinity", ": -Infinity"].into_iter().fold(line.to_owned(), |line, word| {
-        if line.contains(word) { line.replace(word, &format!("{}0.5", &word[..1])) } else { line }
-    })
+    let mut line = line.to_owned();
+    for word in ["NaN", "Infinity", "-Infinity"] {
+        if !line.contains(word) {
+            continue;
+        }
+        // A value follows one of these, with or without the space that Python writes by default.
+        for before in [":", ": ", ",", ", ", "["] {
+            line = line.replace(&format!("{before}{word}"), &format!("{before}0.5"));
+        }
+    }
+    line
 }
 
 /// Infers the column type of one value, which is given as JSON text.
