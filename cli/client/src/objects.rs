@@ -12,6 +12,7 @@ use kube::Client;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::args::namespace_flag;
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
 use crate::output;
@@ -105,8 +106,11 @@ pub async fn until<R: Resource, T>(
 ) -> Result<T> {
     let check = async |_: &mut _| Ok(evaluate(get(client, namespace, name).await?)?.map_or(Check::QUIET, Check::Done));
     wait::until(limit, check).await?.map_err(|why| {
+        let flag =
+            if namespace.is_empty() { String::new() } else { namespace_flag(namespace, client.default_namespace()) };
         anyhow!(
-            "{what} is not done after {limit:?}{why}; it is still in progress: check its status with `fluvial get {} {name}`",
+            "{what} is not done after {limit:?}{why}; it is still in progress: check its status with \
+             `fluvial get {} {name}{flag}`",
             R::INFO.singular
         )
     })

@@ -460,11 +460,8 @@ async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Dura
         }
     })
     .await;
-    let waited = waited.and_then(|ended| {
-        ended.map_err(|_| {
-            anyhow!("the mount is not done after {limit:?}; it is still in progress: check its status with `fluvial get datasetmount {name}`")
-        })
-    });
+    let timed_out = |_| anyhow!("the mount is not done after {limit:?}, and is given up; --timeout allows more time");
+    let waited = waited.and_then(|ended| ended.map_err(timed_out));
     if last.is_empty() { waited } else { waited.with_context(|| format!("mounting: {last}")) }
 }
 

@@ -15,7 +15,7 @@ use kube::Client;
 use serde_json::{Value, json};
 
 use super::process;
-use crate::args::{Namespace, duration};
+use crate::args::{Namespace, duration, namespace_flag};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::commands::common::{operation, outcome, report};
 use crate::commands::objects::get::{self, ObjectFilter};
@@ -144,8 +144,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         }
         Command::Logs { name, follow, namespace } => process::logs(&client, namespace.of(&client), &name, follow).await,
         Command::Pause { name, namespace } => {
-            change(&client, namespace.of(&client), &name, "pause", true).await?;
-            output::print(&format!("operation \"{name}\" is being paused; to continue it: fluvial op resume {name}"))
+            let namespace = namespace.of(&client);
+            change(&client, namespace, &name, "pause", true).await?;
+            let flag = namespace_flag(namespace, client.default_namespace());
+            output::print(&format!(
+                "operation \"{name}\" is being paused; to continue it: fluvial op resume {name}{flag}"
+            ))
         }
         Command::Resume { name, namespace } => {
             change(&client, namespace.of(&client), &name, "pause", false).await?;
