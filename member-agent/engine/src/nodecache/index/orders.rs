@@ -29,9 +29,29 @@ impl Index {
     pub(in crate::nodecache) fn store_order(&self, uid: &str, body: &str) -> Result<(), EngineError> {
         let keep = || {
             self.connection.execute("INSERT OR REPLACE INTO orders(uid, body) VALUES(?1, ?2)", params![uid, body])?;
-            self.connection
-                .execute("DELETE FROM orders WHERE number <= (SELECT MAX(number) FROM orders) - ?1", [ORDERS])
+            // Each update takes a new number, so the numbers have gaps, and the rows must be counted.
+            self.connection.execute(
+                "DELETE FROM orders WHERE number <= (SELECT number FROM orders ORDER BY number DESC LIMIT 1 OFFSET ?1)",
+                [ORDERS],
+            )
         };
         keep().map(drop).map_err(failed("keep order"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_order_is_dropped_for_those_of_other_datasets_but_not_for_their_updates() {
+        let folder = tempfile::tempdir().unwrap();
+        let index = Index::open(&folder.path().join("index")).unwrap();
+        index.store_order("idle", "kept").unwrap();
+        (0..=ORDERS).for_each(|update| index.store_order("busy", &update.to_string()).unwrap());
+        (2..ORDERS).for_each(|other| index.store_order(&other.to_string(), "").unwrap());
+        assert_eq!(index.order("idle").unwrap().as_deref(), Some("kept"));
+        index.store_order("one too many", "").unwrap();
+        assert_eq!(index.order("idle").unwrap(), None);
     }
 }
