@@ -49,8 +49,11 @@ impl Inner {
         store: &Store,
         should_keep: impl Fn(&Index, &str) -> Result<bool, EngineError>,
     ) -> Result<(), EngineError> {
-        for suspended in std::mem::take(&mut self.suspended) {
-            if should_keep(&self.index, &suspended.file.object)? {
+        // Decide about all of them first, so that an error leaves the queue as it is.
+        let decisions = self.suspended.iter().map(|suspended| should_keep(&self.index, &suspended.file.object));
+        let decisions: Vec<bool> = decisions.collect::<Result<_, _>>()?;
+        for (suspended, is_kept) in std::mem::take(&mut self.suspended).into_iter().zip(decisions) {
+            if is_kept {
                 self.suspended.push_back(suspended);
             } else {
                 self.discard(store, &suspended);
