@@ -423,8 +423,9 @@ fn failed_rescan_keeps_the_version() {
 
 #[test]
 fn invalid_rescan_interval_is_rejected() {
-    for (text, good) in [("10m", true), ("1h 30m", true), ("5s", true), ("1s", false), ("-1h", false), ("often", false)]
-    {
+    let valid = ["10m", "1h 30m", "1.5h", "5s", "1d", "366 days"].map(|text| (text, true));
+    let invalid = ["1s", "-1h", "367d", "often"].map(|text| (text, false));
+    for (text, good) in valid.into_iter().chain(invalid) {
         let mut dataset = dataset("s3://bucket/x");
         dataset.metadata.annotations.insert(rescan::EVERY.into(), text.into());
         let mut errors = crate::field::FieldErrors::default();

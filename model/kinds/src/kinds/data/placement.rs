@@ -233,7 +233,7 @@ impl Placement {
 
     /// The parsed `failoverAfter`, if it is set and valid.
     pub fn failover_after(&self) -> Option<SignedDuration> {
-        let after: SignedDuration = self.spec.failover_after.as_ref()?.trim().parse().ok()?;
+        let after = crate::display::parse_duration(self.spec.failover_after.as_ref()?)?;
         (SignedDuration::from_secs(1)..=SignedDuration::from_hours(366 * 24)).contains(&after).then_some(after)
     }
 }

@@ -45,7 +45,7 @@ pub(crate) fn validate_read_contents(metadata: &ObjectMeta, errors: &mut FieldEr
 
 /// The interval for periodic scans, if set and valid.
 pub fn every(metadata: &ObjectMeta) -> Option<SignedDuration> {
-    let every: SignedDuration = metadata.annotations.get(EVERY)?.trim().parse().ok()?;
+    let every = parse_duration(metadata.annotations.get(EVERY)?)?;
     (MIN_INTERVAL..=MAX_INTERVAL).contains(&every).then_some(every)
 }
 
