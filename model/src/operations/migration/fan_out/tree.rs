@@ -27,7 +27,7 @@ pub(super) fn existing<'s>(state: &'s State<'_>, storage: &str) -> Option<&'s Da
         copy.storage == storage
             && copy.state == CopyState::Ready
             && copy.mirror != spec.mode.makes_new_copy()
-            && copy.uri.ends_with(path)
+            && (path.is_empty() || copy.uri.ends_with(&format!("/{path}")))
     })
 }
 
