@@ -75,6 +75,7 @@ pub(crate) fn preconditions_mut(work: &mut Work) -> Option<&mut Preconditions> {
     match work {
         Work::Migrate(w) | Work::Restore(RestoreWork { copy: w, .. }) => w.preconditions.as_deref_mut(),
         Work::Remove(w) => w.preconditions.as_deref_mut(),
+        Work::Keep(w) => w.preconditions.as_deref_mut(),
         Work::Repository(w) => w.preconditions.as_deref_mut(),
         Work::Claim(w) => Some(&mut w.preconditions),
         Work::Paused(w) => preconditions_mut(&mut w.paused),
