@@ -45,7 +45,7 @@ const INITIAL_DIAL_DELAY: Duration = Duration::from_millis(100);
 /// Maximum redial backoff: one TLS handshake per ten seconds when no connection is needed.
 const MAX_DIAL_DELAY: Duration = Duration::from_secs(10);
 /// The most connections at once. Each node of the cluster needs one, or two while it reconnects. Peers add more.
-const MAX_CONNECTIONS: usize = 1024;
+const MAX_CONNECTIONS: usize = 4096;
 /// Concurrent requests per connection. Each buffers at most two 1 MiB chunks.
 const STREAMS: u32 = 64;
 /// HTTP/2 receive windows. Requests are small, and blocks are at most 256 KiB.
