@@ -242,8 +242,8 @@ pub struct DatasetStatus {
     /// The version number that each Placement's `version` first resolved to, keyed by `UID@REF`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub placed_versions: BTreeMap<String, u64>,
-    /// How often files were found rewritten without a change of size or time. This count makes the ETags of the files
-    /// change even so.
+    /// A number that grows whenever files are found rewritten without a change of size or time. It makes the ETags of
+    /// the files change even so.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewrites: Option<u32>,
     /// The uids that the dataset had before it was renamed.
