@@ -77,7 +77,7 @@ pub enum Error {
 pub enum SubjectAltName {
     /// A host name, lower case.
     Dns(String),
-    /// An address.
+    /// An IPv4 or IPv6 address.
     Ip(IpAddr),
 }
 
@@ -88,17 +88,18 @@ impl SubjectAltName {
         bare.parse().map_or_else(|_| Self::Dns(host.to_ascii_lowercase()), Self::Ip)
     }
 
+    /// Converts the name to the type that `rcgen` writes into a certificate. Fails for an invalid DNS name.
     fn to_san(&self) -> Result<SanType, Error> {
         match self {
             Self::Ip(address) => Ok(SanType::IpAddress(*address)),
             Self::Dns(name) => {
-                let wrong = || Error::ExtraName { name: name.chars().take(120).collect() };
+                let invalid_name = || Error::ExtraName { name: name.chars().take(120).collect() };
                 // Accept only lower-case DNS names that are valid by the rules that TLS will apply.
-                rustls_pki_types::DnsName::try_from(name.as_str()).map_err(|_| wrong())?;
+                rustls_pki_types::DnsName::try_from(name.as_str()).map_err(|_| invalid_name())?;
                 if name.bytes().any(|b| b.is_ascii_uppercase()) {
-                    return Err(wrong());
+                    return Err(invalid_name());
                 }
-                Ok(SanType::DnsName(Ia5String::try_from(name.as_str()).map_err(|_| wrong())?))
+                Ok(SanType::DnsName(Ia5String::try_from(name.as_str()).map_err(|_| invalid_name())?))
             }
         }
     }
@@ -136,12 +137,12 @@ impl Authority {
         let end = now.checked_add(AUTHORITY_LIFETIME).map_err(|_| Error::Time { now })?;
 
         let mut params = CertificateParams::default();
-        params.serial_number = Some(serial(now)?);
-        params.not_before = to_time(backdated(now)?)?;
-        params.not_after = to_time(end)?;
+        params.serial_number = Some(new_serial(now)?);
+        params.not_before = to_offset_date_time(backdated(now)?)?;
+        params.not_after = to_offset_date_time(end)?;
         // Path length 1 allows cross-signing the successor CA.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
-        describe(&mut params, &key, &trust_domain)?;
+        set_ca_fields(&mut params, &key, &trust_domain)?;
 
         let certificate = params.self_signed(&key).map_err(Error::Sign)?;
         Self::assemble(certificate.der().clone(), key)
@@ -158,12 +159,12 @@ impl Authority {
         }
         self.check_valid(now)?;
         let mut params = CertificateParams::default();
-        params.serial_number = Some(serial(now)?);
-        params.not_before = to_time(backdated(now)?)?;
-        params.not_after = to_time(self.not_after.min(other.not_after))?;
+        params.serial_number = Some(new_serial(now)?);
+        params.not_before = to_offset_date_time(backdated(now)?)?;
+        params.not_after = to_offset_date_time(self.not_after.min(other.not_after))?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.use_authority_key_identifier_extension = true;
-        describe(&mut params, other.issuer.key(), &other.trust_domain)?;
+        set_ca_fields(&mut params, other.issuer.key(), &other.trust_domain)?;
         let certificate = params.signed_by(other.issuer.key(), &self.issuer).map_err(Error::Sign)?;
         Ok(certificate_pem(certificate.der()))
     }
@@ -178,8 +179,8 @@ impl Authority {
         let key = KeyPair::from_pem(key_pem).map_err(Error::Key)?;
         let mut roots = parse_roots(certs_pem).map_err(|_| Error::Malformed)?;
         roots.retain(|der| is_self_signed(der));
-        let own = key.pin().find_in(&roots).ok_or(Error::KeyMismatch)?;
-        Self::assemble(own, key)
+        let own_certificate = key.pin().find_in(&roots).ok_or(Error::KeyMismatch)?;
+        Self::assemble(own_certificate, key)
     }
 
     /// Builds the authority from its certificate and key, after checking that the certificate is a CA for that key.
@@ -192,9 +193,9 @@ impl Authority {
             return Err(Error::KeyMismatch);
         }
         let trust_domain = trust_domain_of(&certificate)?;
-        let bound = |seconds| Timestamp::from_second(seconds).map_err(|_| Error::Malformed);
-        let not_before = bound(certificate.validity().not_before.timestamp())?;
-        let not_after = bound(certificate.validity().not_after.timestamp())?;
+        let to_timestamp = |seconds| Timestamp::from_second(seconds).map_err(|_| Error::Malformed);
+        let not_before = to_timestamp(certificate.validity().not_before.timestamp())?;
+        let not_after = to_timestamp(certificate.validity().not_after.timestamp())?;
         let issuer = Issuer::from_ca_cert_der(&der, key).map_err(Error::Sign)?;
         Ok(Self { trust_domain, not_before, not_after, issuer, der })
     }
@@ -209,7 +210,7 @@ impl Authority {
         &self.der
     }
 
-    /// The certificate in PEM; public.
+    /// The CA's certificate in PEM. It is not secret.
     pub fn cert_pem(&self) -> String {
         certificate_pem(&self.der)
     }
@@ -219,7 +220,7 @@ impl Authority {
         self.issuer.key().to_pem()
     }
 
-    /// The public key pin that join tokens carry.
+    /// The hash of the CA's public key. Join tokens carry it, so that a joining peer can recognize the CA.
     pub fn spki_pin(&self) -> SpkiPin {
         self.issuer.key().pin()
     }
@@ -242,10 +243,11 @@ impl Authority {
         self.issue_dated(csr, identity, extra, now, now, lifetime)
     }
 
-    /// As [`Authority::issue`], but revocations see the leaf as issued at `issued_at`.
+    /// As [`Authority::issue`], but records `issued_at` as the leaf's time of issue, which revocations are compared
+    /// with.
     ///
-    /// Its validity still begins `now`, so it works immediately even after a revocation that a wrong clock has dated in
-    /// the future.
+    /// A hub with a wrong clock may have dated a revocation in the future. The caller can then pass a later
+    /// `issued_at`, so that the revocation does not cover the new leaf. The leaf's validity still begins `now`.
     pub fn issue_dated(
         &self,
         csr: &Csr,
@@ -270,6 +272,7 @@ impl Authority {
         self.issue_for(key, identity, extra, now, now, lifetime)
     }
 
+    /// Fails unless the CA's own certificate is valid at `now`.
     fn check_valid(&self, now: Timestamp) -> Result<(), Error> {
         let Self { not_before, not_after, .. } = *self;
         if now < not_before || now >= not_after {
@@ -300,20 +303,22 @@ impl Authority {
             return Err(Error::Lifetime { lifetime });
         }
         self.check_valid(now)?;
+
         let not_before = backdated(now)?;
-        // A lifetime that overflows certainly exceeds the CA's expiry.
+        // The leaf is valid for the requested lifetime, but never beyond the CA's expiry. If the addition overflows,
+        // the CA's expiry applies.
         let requested_end = SignedDuration::try_from(lifetime).ok().and_then(|life| now.checked_add(life).ok());
         let not_after = whole_second(requested_end.map_or(self.not_after, |end| end.min(self.not_after)))
             .ok_or(Error::Time { now })?;
 
-        let serial = serial(issued_at)?;
+        let serial = new_serial(issued_at)?;
         let mut params = CertificateParams::default();
-        params.not_before = to_time(not_before)?;
-        params.not_after = to_time(not_after)?;
+        params.not_before = to_offset_date_time(not_before)?;
+        params.not_after = to_offset_date_time(not_after)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = purposes(identity);
+        params.extended_key_usages = extended_key_usages(identity);
         params.subject_alt_names = vec![uri_san(&identity.uri(&self.trust_domain))?];
         for name in extra {
             params.subject_alt_names.push(name.to_san()?);
@@ -339,7 +344,7 @@ impl fmt::Debug for Authority {
 }
 
 /// Sets the fields common to self-signed and cross-signed CA certificates.
-fn describe(params: &mut CertificateParams, key: &KeyPair, trust_domain: &TrustDomain) -> Result<(), Error> {
+fn set_ca_fields(params: &mut CertificateParams, key: &KeyPair, trust_domain: &TrustDomain) -> Result<(), Error> {
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.distinguished_name = DistinguishedName::new();
     // The name includes the key's pin, so that the old and the new CA have different names during a rotation.
@@ -351,7 +356,7 @@ fn describe(params: &mut CertificateParams, key: &KeyPair, trust_domain: &TrustD
 
 /// The extended key usages of a leaf. Hubs, clusters, nodes and PVC exporters are clients and servers; the others are
 /// only clients.
-fn purposes(identity: &Identity) -> Vec<ExtendedKeyUsagePurpose> {
+fn extended_key_usages(identity: &Identity) -> Vec<ExtendedKeyUsagePurpose> {
     match identity {
         Identity::Hub { .. } | Identity::Cluster { .. } | Identity::Node { .. } | Identity::Claims { .. } => {
             vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth]
@@ -373,12 +378,13 @@ fn trust_domain_of(certificate: &X509Certificate<'_>) -> Result<TrustDomain, Err
     TrustDomain::new(name).map_err(|_| Error::TrustDomain)
 }
 
+/// Wraps `uri` as a subject alternative name (SAN). Fails unless it is ASCII.
 fn uri_san(uri: &str) -> Result<SanType, Error> {
     Ia5String::try_from(uri).map(SanType::URI).map_err(Error::Sign)
 }
 
 /// A new serial number: the time of issue, followed by random bytes.
-fn serial(now: Timestamp) -> Result<SerialNumber, Error> {
+fn new_serial(now: Timestamp) -> Result<SerialNumber, Error> {
     let mut random = [0u8; 8];
     rand::fill(&mut random);
     let serial = identity::serial_for(now, random).ok_or(Error::Time { now })?;
@@ -390,16 +396,16 @@ fn backdated(now: Timestamp) -> Result<Timestamp, Error> {
     now.checked_sub(BACKDATE).ok().and_then(whole_second).ok_or(Error::Time { now })
 }
 
-/// Certificates count whole seconds; the fraction is truncated, so that the record matches the certificate.
+/// Truncates `time` to whole seconds, which is the precision of the times in a certificate.
 fn whole_second(time: Timestamp) -> Option<Timestamp> {
     Timestamp::from_second(time.as_second()).ok()
 }
 
-fn to_time(at: Timestamp) -> Result<OffsetDateTime, Error> {
+fn to_offset_date_time(at: Timestamp) -> Result<OffsetDateTime, Error> {
     OffsetDateTime::from_unix_timestamp(at.as_second()).map_err(|_| Error::Time { now: at })
 }
 
-/// A certificate as PEM.
+/// Encodes a DER certificate as PEM, in lines of 64 characters.
 pub(crate) fn certificate_pem(der: &[u8]) -> String {
     use base64::Engine as _;
     let body = base64::engine::general_purpose::STANDARD.encode(der);

@@ -52,7 +52,7 @@ impl Bundle {
         // Append the signers of each certificate in the chain, breadth first, until no new ones are found.
         let mut visited = 0;
         while let Some(certificate) = chain.get(visited).cloned() {
-            let signers = authorities.iter().filter(|authority| signed(authority, &certificate));
+            let signers = authorities.iter().filter(|authority| is_signer_of(authority, &certificate));
             let new_signers: Vec<_> = signers.filter(|authority| !chain.contains(authority)).cloned().collect();
             chain.extend(new_signers);
             visited += 1;
@@ -79,22 +79,23 @@ impl Bundle {
         self.key.clone_key()
     }
 
-    /// The trusted root that issued `leaf`, matched by issuer name. The TLS handshake must already have verified the
-    /// leaf.
+    /// The public key pin of the trusted root that issued `leaf`, or `None` if there is no such root.
+    ///
+    /// Only names are compared, so the TLS handshake must already have verified the leaf.
     pub fn root_of(&self, leaf: &[u8]) -> Option<SpkiPin> {
         let (_, leaf) = X509Certificate::from_der(leaf).ok()?;
-        let named = |root: &&CertificateDer<'_>| {
+        let is_issuer = |root: &&CertificateDer<'_>| {
             X509Certificate::from_der(root).is_ok_and(|(_, c)| c.subject() == leaf.issuer())
         };
-        self.roots.iter().find(named).and_then(|root| SpkiPin::of_certificate(root))
+        self.roots.iter().find(is_issuer).and_then(|root| SpkiPin::of_certificate(root))
     }
 
-    /// The root that issued this bundle's leaf.
+    /// The public key pin of the root that issued this bundle's leaf.
     pub fn issuer(&self) -> Option<SpkiPin> {
         self.root_of(&self.chain[0])
     }
 
-    /// The identity in this bundle's leaf.
+    /// Reads the identity, serial number and validity from this bundle's own leaf certificate.
     pub fn verified(&self, trust_domain: &TrustDomain) -> Result<Verified, identity::Error> {
         Identity::from_leaf(&self.chain[0], trust_domain)
     }
@@ -119,8 +120,8 @@ impl Drop for Bundle {
 pub fn parse_roots(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     let roots: Vec<_> =
         CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().map_err(|_| Error::Roots)?;
-    let authority = |der: &CertificateDer<'_>| X509Certificate::from_der(der).is_ok_and(|(_, c)| c.is_ca());
-    if roots.is_empty() || !roots.iter().all(authority) { Err(Error::Roots) } else { Ok(roots) }
+    let is_authority = |der: &CertificateDer<'_>| X509Certificate::from_der(der).is_ok_and(|(_, c)| c.is_ca());
+    if roots.is_empty() || !roots.iter().all(is_authority) { Err(Error::Roots) } else { Ok(roots) }
 }
 
 /// Checks that CA certificates in PEM are undamaged.
@@ -129,12 +130,12 @@ pub fn parse_roots(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
 /// [`Error::Roots`] unless each is signed by itself or by one of the others.
 pub fn verify_roots(pem: &str) -> Result<(), Error> {
     let all = parse_roots(pem)?;
-    let is_intact = all.iter().all(|certificate| all.iter().any(|authority| signed(authority, certificate)));
+    let is_intact = all.iter().all(|certificate| all.iter().any(|authority| is_signer_of(authority, certificate)));
     if is_intact { Ok(()) } else { Err(Error::Roots) }
 }
 
 /// Whether `certificate` was signed with the key of `authority`.
-fn signed(authority: &[u8], certificate: &[u8]) -> bool {
+fn is_signer_of(authority: &[u8], certificate: &[u8]) -> bool {
     let (Ok((_, authority)), Ok((_, certificate))) =
         (X509Certificate::from_der(authority), X509Certificate::from_der(certificate))
     else {
@@ -145,7 +146,7 @@ fn signed(authority: &[u8], certificate: &[u8]) -> bool {
 
 /// Whether a certificate is a self-signed root, as opposed to a cross-signed one.
 pub(crate) fn is_self_signed(der: &[u8]) -> bool {
-    signed(der, der)
+    is_signer_of(der, der)
 }
 
 #[cfg(test)]

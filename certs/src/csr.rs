@@ -45,7 +45,7 @@ impl Csr {
         Self::from_der(&der)
     }
 
-    /// As [`Csr::from_pem`], for DER.
+    /// Parses a request in DER, and checks that its key has a supported algorithm and has signed the request.
     pub fn from_der(der: &[u8]) -> Result<Self, Error> {
         let (rest, request) = X509CertificationRequest::from_der(der).map_err(|_| Error::Malformed)?;
         if !rest.is_empty() {

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 use secrecy::{ExposeSecret, SecretString};
 
-/// Readable and writable only by the owner.
+/// The mode of secret files: only the owner may read or write them.
 const SECRET_MODE: u32 = 0o600;
-/// World-readable.
+/// The mode of public files: everyone may read them, and only the owner may write them.
 const PUBLIC_MODE: u32 = 0o644;
 
 /// Why a file could not be written or read.
@@ -52,17 +52,17 @@ pub fn read_secret(path: &Path) -> Result<SecretString, Error> {
     }
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes).map_err(failed)?;
-    Ok(text(bytes).into())
+    Ok(to_text_lossy(bytes).into())
 }
 
 /// Reads a public file.
 pub fn read_public(path: &Path) -> Result<String, Error> {
-    fs::read(path).map(text).map_err(|source| Error::Read { path: path.to_owned(), source })
+    fs::read(path).map(to_text_lossy).map_err(|source| Error::Read { path: path.to_owned(), source })
 }
 
 /// Converts a file's bytes to text, replacing those that are not UTF-8. The caller's parser then reports the damage,
 /// with advice that fits the kind of file.
-fn text(bytes: Vec<u8>) -> String {
+fn to_text_lossy(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
 }
 

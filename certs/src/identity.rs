@@ -102,9 +102,9 @@ impl TrustDomain {
     /// [`Error::TrustDomain`] unless it is 1 to 255 characters of `a-z 0-9 . - _`.
     pub fn new(name: impl Into<String>) -> Result<Self, Error> {
         let name = name.into();
-        let good = (1..=TRUST_DOMAIN_MAX).contains(&name.len())
+        let is_valid = (1..=TRUST_DOMAIN_MAX).contains(&name.len())
             && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_'));
-        if good { Ok(Self(name)) } else { Err(Error::TrustDomain { value: name }) }
+        if is_valid { Ok(Self(name)) } else { Err(Error::TrustDomain { value: name }) }
     }
 
     /// The name without a scheme.
@@ -244,8 +244,10 @@ impl Identity {
         }
     }
 
-    /// Whether a hub renews this identity's certificate even after it has expired. The other identities need no grace
-    /// period: hubs issue their own certificates, pods join again, and a user's certificate is meant to expire.
+    /// Whether a hub renews this identity's certificate even after it has expired, as it does for clusters and nodes.
+    ///
+    /// The other identities need no grace period: hubs issue their own certificates, pods join again, and a user's
+    /// certificate is meant to expire.
     pub fn has_grace_period(&self) -> bool {
         matches!(self, Self::Cluster { .. } | Self::Node { .. })
     }
@@ -263,13 +265,13 @@ impl Identity {
     /// # Errors
     /// If the URI is not exactly one of the six forms, or names another trust domain.
     pub fn parse(uri: &str, trust_domain: &TrustDomain) -> Result<Self, Error> {
-        let form = || Error::Form { uri: shorten(uri) };
-        let rest = uri.strip_prefix("spiffe://").ok_or_else(form)?;
-        let (domain, path) = rest.split_once('/').ok_or_else(form)?;
+        let malformed = || Error::Form { uri: shorten(uri) };
+        let rest = uri.strip_prefix("spiffe://").ok_or_else(malformed)?;
+        let (domain, path) = rest.split_once('/').ok_or_else(malformed)?;
         if domain != trust_domain.as_str() {
             return Err(Error::OtherTrustDomain { uri: shorten(uri), expected: trust_domain.to_string() });
         }
-        let (kind, name) = path.split_once('/').ok_or_else(form)?;
+        let (kind, name) = path.split_once('/').ok_or_else(malformed)?;
         // Nodes, readers and PVC exporters have a path of the form `cluster/NAME/PART/NAME`.
         type Constructor = fn(String, String) -> Identity;
         let cluster_parts: [(&str, Constructor); 3] = [
@@ -277,19 +279,24 @@ impl Identity {
             ("/reader/", |cluster, dataset| Self::Reader { cluster, dataset }),
             ("/claims/", |cluster, namespace| Self::Claims { cluster, namespace }),
         ];
-        let matched = cluster_parts.into_iter().find_map(|(part, build)| Some((build, name.split_once(part)?)));
-        if let ("cluster", Some((build, (cluster, rest)))) = (kind, matched) {
-            let identity = build(cluster.to_owned(), rest.to_owned());
-            return identity.check().map(|()| identity);
+        for (separator, build) in cluster_parts {
+            if kind == "cluster"
+                && let Some((cluster, part_name)) = name.split_once(separator)
+            {
+                let identity = build(cluster.to_owned(), part_name.to_owned());
+                return identity.check().map(|()| identity);
+            }
         }
+
+        // Hubs, clusters and users have a path of the form `KIND/NAME`.
         if name.contains('/') {
-            return Err(form());
+            return Err(malformed());
         }
         match kind {
             "hub" => Ok(Self::Hub { id: parse_hub_id(name)? }),
             "cluster" => check_cluster_name(name).map(|()| Self::Cluster { name: name.to_owned() }),
             "user" => check_user_name(name).map(|()| Self::User { name: name.to_owned(), groups: Vec::new() }),
-            _ => Err(form()),
+            _ => Err(malformed()),
         }
     }
 
@@ -306,6 +313,9 @@ impl Identity {
         if leaf.is_ca() {
             return Err(Error::IsAuthority);
         }
+
+        // The URI determines the identity, and the subject must agree with it. A user's groups come from the subject's
+        // organizations; other identities must have none.
         let mut identity = Self::parse(only_uri(&leaf)?, trust_domain)?;
         let (common_name, organizations) =
             subject_parts(leaf.subject()).ok_or_else(|| Error::Subject { uri: identity.uri(trust_domain) })?;
@@ -319,14 +329,14 @@ impl Identity {
 
         let serial = hex::encode(leaf.raw_serial());
         let issued_at = issued_at(leaf.raw_serial()).ok_or_else(|| Error::Serial { serial: shorten(&serial) })?;
-        let time =
+        let to_timestamp =
             |time: x509_parser::time::ASN1Time| Timestamp::from_second(time.timestamp()).map_err(|_| Error::Validity);
         Ok(Verified {
             identity,
             serial,
             issued_at,
-            not_before: time(leaf.validity().not_before)?,
-            not_after: time(leaf.validity().not_after)?,
+            not_before: to_timestamp(leaf.validity().not_before)?,
+            not_after: to_timestamp(leaf.validity().not_after)?,
             fingerprint: hex::encode(Sha256::digest(der)),
             authority: None,
         })
@@ -350,16 +360,20 @@ pub struct Verified {
     pub not_after: Timestamp,
     /// SHA-256 of the certificate, lower-case hex.
     pub fingerprint: String,
-    /// The issuing root, if the caller has resolved it.
+    /// The public key pin of the root that issued the certificate. It is `None` until the caller has looked the root
+    /// up.
     pub authority: Option<SpkiPin>,
 }
 
 impl Verified {
-    /// When the certificate's lifetime began, which is normally its time of issue. A certificate that follows a
-    /// revocation by a hub whose clock was ahead has a time of issue in the future. Its lifetime then counts from the
-    /// start of its validity.
+    /// The time from which the certificate's lifetime counts: its time of issue, but at most 61 seconds after
+    /// `not_before`.
+    ///
+    /// The cap matters when the time of issue lies in the future. A certificate is dated like that to escape a
+    /// revocation by a hub whose clock was ahead.
     pub fn lifetime_start(&self) -> Timestamp {
-        // The start of validity is backdated by a minute and truncated to whole seconds, so add 61 seconds.
+        // `not_before` is the real time of issue, backdated by a minute and truncated to whole seconds. The real time
+        // of issue is therefore at most 61 seconds later.
         let latest = self.not_before.checked_add(jiff::SignedDuration::from_secs(61));
         latest.map_or(self.issued_at, |latest| latest.min(self.issued_at))
     }
@@ -383,7 +397,8 @@ pub(crate) fn serial_for(now: Timestamp, random: [u8; 8]) -> Option<[u8; SERIAL_
     Some(serial)
 }
 
-/// The inverse of [`serial_for`].
+/// Reads the time of issue from the first 8 bytes of a serial number. Returns `None` unless [`serial_for`] could have
+/// made the serial number.
 fn issued_at(serial: &[u8]) -> Option<Timestamp> {
     let serial: [u8; SERIAL_BYTES] = serial.try_into().ok()?;
     let (nanos, _) = serial.split_first_chunk::<8>()?;
@@ -410,7 +425,10 @@ fn only_uri<'a>(leaf: &'a X509Certificate<'_>) -> Result<&'a str, Error> {
     }
 }
 
-/// The common name and the organizations of a subject that has exactly one common name and nothing else.
+/// Returns a subject's common name and its organizations.
+///
+/// Returns `None` if the subject lacks a common name or has several, if it has any other attribute, or if a value is
+/// not text.
 fn subject_parts(subject: &X509Name<'_>) -> Option<(String, Vec<String>)> {
     let texts = |attributes: Vec<&x509_parser::x509::AttributeTypeAndValue<'_>>| {
         attributes.into_iter().map(|a| a.as_str().ok().map(str::to_owned)).collect::<Option<Vec<_>>>()
@@ -427,48 +445,53 @@ fn parse_hub_id(text: &str) -> Result<u64, Error> {
     id.ok_or_else(|| Error::HubId { value: shorten(text) })
 }
 
+/// Checks that `name` is a DNS label that starts with a letter.
 pub(crate) fn check_cluster_name(name: &str) -> Result<(), Error> {
-    let good = (1..=NAME_MAX).contains(&name.len())
+    let is_valid = (1..=NAME_MAX).contains(&name.len())
         && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'))
         && name.starts_with(|c: char| c.is_ascii_lowercase())
         && !name.ends_with('-');
-    if good { Ok(()) } else { Err(Error::ClusterName { value: shorten(name) }) }
+    if is_valid { Ok(()) } else { Err(Error::ClusterName { value: shorten(name) }) }
 }
 
+/// Checks that `name` has 1 to 63 lower-case letters, digits, dots and hyphens, and starts and ends with a letter or a
+/// digit.
 fn check_node_name(name: &str) -> Result<(), Error> {
-    let edge = |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
-    let good = name.len() <= NAME_MAX
-        && edge(name.as_bytes().first())
-        && edge(name.as_bytes().last())
+    let is_letter_or_digit = |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
+    let is_valid = name.len() <= NAME_MAX
+        && is_letter_or_digit(name.as_bytes().first())
+        && is_letter_or_digit(name.as_bytes().last())
         && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-'));
-    if good { Ok(()) } else { Err(Error::NodeName { value: shorten(name) }) }
+    if is_valid { Ok(()) } else { Err(Error::NodeName { value: shorten(name) }) }
 }
 
 /// Whether `name` consists of 1 to 63 lower-case letters, digits and hyphens.
-fn is_plain(name: &str) -> bool {
+fn is_plain_name(name: &str) -> bool {
     (1..=NAME_MAX).contains(&name.len()) && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
 
 fn check_dataset_uid(uid: &str) -> Result<(), Error> {
-    if is_plain(uid) { Ok(()) } else { Err(Error::DatasetUid { value: shorten(uid) }) }
+    if is_plain_name(uid) { Ok(()) } else { Err(Error::DatasetUid { value: shorten(uid) }) }
 }
 
 fn check_namespace(name: &str) -> Result<(), Error> {
-    if is_plain(name) { Ok(()) } else { Err(Error::Namespace { value: shorten(name) }) }
+    if is_plain_name(name) { Ok(()) } else { Err(Error::Namespace { value: shorten(name) }) }
 }
 
+/// Checks that `name` has 1 to 63 lower-case letters, digits, dots, hyphens and underscores, and starts and ends with a
+/// letter or a digit.
 fn check_user_name(name: &str) -> Result<(), Error> {
-    let edge = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let good = (1..=NAME_MAX).contains(&name.len())
+    let is_letter_or_digit = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_valid = (1..=NAME_MAX).contains(&name.len())
         && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_'))
-        && name.starts_with(edge)
-        && name.ends_with(edge);
-    if good { Ok(()) } else { Err(Error::UserName { value: shorten(name) }) }
+        && name.starts_with(is_letter_or_digit)
+        && name.ends_with(is_letter_or_digit);
+    if is_valid { Ok(()) } else { Err(Error::UserName { value: shorten(name) }) }
 }
 
 fn check_group(group: &str) -> Result<(), Error> {
-    let good = (1..=GROUP_MAX).contains(&group.len()) && group.bytes().all(|b| b.is_ascii_graphic());
-    if good { Ok(()) } else { Err(Error::Group { value: shorten(group) }) }
+    let is_valid = (1..=GROUP_MAX).contains(&group.len()) && group.bytes().all(|b| b.is_ascii_graphic());
+    if is_valid { Ok(()) } else { Err(Error::Group { value: shorten(group) }) }
 }
 
 /// Truncates untrusted input so that it cannot flood a log.

@@ -63,7 +63,7 @@ impl KeyPair {
         self.0.subject_public_key_info()
     }
 
-    /// The pin of the public half.
+    /// The SHA-256 hash of the public key, by which peers recognize this key.
     pub fn pin(&self) -> SpkiPin {
         SpkiPin::of_spki(&self.spki())
     }

@@ -23,7 +23,7 @@ pub struct UserCertificate {
 }
 
 impl UserCertificate {
-    /// Reads the first certificate in `pem`.
+    /// Reads the user name and the validity from the first certificate in `pem`. Returns `None` if it is malformed.
     pub fn from_pem(pem: &[u8]) -> Option<Self> {
         let der = CertificateDer::from_pem_slice(pem).ok()?;
         let (_, leaf) = X509Certificate::from_der(&der).ok()?;
@@ -33,7 +33,8 @@ impl UserCertificate {
         Some(Self { user, not_before, not_after })
     }
 
-    /// Reads the value of `client-certificate-data`.
+    /// Parses the value of a kubeconfig's `client-certificate-data`, which is a PEM certificate in base64. Returns
+    /// `None` if it is malformed.
     pub fn from_data(data: &str) -> Option<Self> {
         Self::from_pem(&STANDARD.decode(data.trim()).ok()?)
     }
@@ -73,7 +74,8 @@ pub fn render(url: &str, ca: &[u8], name: &str, user: &Value, namespace: &str) -
     serde_yaml_ng::to_string(&config)
 }
 
-/// The certificate in a YAML kubeconfig that has one user.
+/// Reads the client certificate of a YAML kubeconfig. Returns `None` unless it has exactly one user, and that user has
+/// a readable embedded certificate.
 pub fn certificate(kubeconfig: &str) -> Option<UserCertificate> {
     let config: Value = serde_yaml_ng::from_str(kubeconfig).ok()?;
     let [only] = config["users"].as_array()?.as_slice() else { return None };
@@ -85,7 +87,8 @@ pub fn certificate(kubeconfig: &str) -> Option<UserCertificate> {
 pub fn renewed(old: &str, new: &str) -> Option<String> {
     let mut old: Value = serde_yaml_ng::from_str(old).ok()?;
     let new: Value = serde_yaml_ng::from_str(new).ok()?;
-    if [&old, &new].iter().any(|config| config["clusters"].get(1).or(config["users"].get(1)).is_some()) {
+    let has_several_entries = |config: &Value| config["clusters"].get(1).is_some() || config["users"].get(1).is_some();
+    if has_several_entries(&old) || has_several_entries(&new) {
         return None;
     }
     for part in ["/users/0/user", "/clusters/0/cluster/certificate-authority-data"] {

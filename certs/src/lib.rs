@@ -32,7 +32,7 @@
 //! - Every TLS configuration names its `ring` provider, uses only TLS 1.3 and never resumes a session, which would skip
 //!   the check of the client's certificate.
 //!
-//! Deliberately absent: CRLs and OCSP (the hub replicates the deny list, which takes effect at once), services, and
+//! Deliberately absent: CRLs and OCSP (the hub replicates the deny list, which takes effect immediately), services, and
 //! storage of tokens and deny lists, which belongs to the hub.
 
 pub mod authority;

@@ -34,7 +34,8 @@ pub struct Current {
 pub struct Reloadable {
     current: ArcSwap<Current>,
     client_alpn: &'static [&'static [u8]],
-    /// Set on hubs: the trust domain whose expired agents and nodes may connect to renew.
+    /// The trust domain whose agents and nodes may connect with an expired certificate, in order to renew it. Only hubs
+    /// set it.
     renews: Option<TrustDomain>,
 }
 
@@ -45,7 +46,8 @@ impl Reloadable {
         Ok(Self { current: ArcSwap::from_pointee(current), client_alpn, renews: None })
     }
 
-    /// A hub's credentials: its listener also accepts expired agents and nodes, as [`crate::listen::Peer::expired`].
+    /// Creates a hub's credentials. Its listener also admits agents and nodes whose certificates have expired, so that
+    /// they can renew them (see [`crate::listen::Peer::expired`]).
     pub fn for_hub(bundle: Bundle, trust_domain: TrustDomain) -> Result<Self, Error> {
         let client_alpn = &[tls::ALPN_H2];
         let current = build(bundle, client_alpn, Some(&trust_domain))?;
@@ -92,8 +94,9 @@ impl Reloadable {
     }
 }
 
-/// Builds the server and client configurations for `bundle`, as generation 1. The server also admits expired agents and
-/// nodes of the trust domain `renews`.
+/// Builds the server and client configurations for `bundle`, as generation 1.
+///
+/// If `renews` is set, the server also admits expired certificates of agents and nodes in that trust domain.
 fn build(bundle: Bundle, client_alpn: &[&[u8]], renews: Option<&TrustDomain>) -> Result<Current, Error> {
     let server = Arc::new(tls::server_config_with(&bundle, renews)?);
     let client = Arc::new(tls::client_config(Some(&bundle), bundle.roots(), client_alpn)?);

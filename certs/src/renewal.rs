@@ -28,16 +28,16 @@ pub enum Due {
 /// `jitter` is a random number from 0 to 1, drawn once per certificate; 0.5 gives exactly half the lifetime. Other
 /// values are clamped to that range, and NaN counts as 0.5. A leaf whose lifetime is zero or negative is due now.
 pub fn due(issued_at: Timestamp, not_after: Timestamp, now: Timestamp, jitter: f64) -> Due {
-    let Ok(life) = Duration::try_from(not_after.duration_since(issued_at)) else { return Due::Now };
+    let Ok(lifetime) = Duration::try_from(not_after.duration_since(issued_at)) else { return Due::Now };
     let jitter = if jitter.is_nan() { 0.5 } else { jitter.clamp(0.0, 1.0) };
     // Renew after 45% to 55% of the lifetime.
-    let after_start = life.mul_f64(0.5 * (1.0 + SPREAD * (2.0 * jitter - 1.0)));
-    let passed = now.duration_since(issued_at);
-    match Duration::try_from(passed) {
-        Ok(passed) if passed >= after_start => Due::Now,
-        Ok(passed) => Due::In(after_start - passed),
+    let renewal_age = lifetime.mul_f64(0.5 * (1.0 + SPREAD * (2.0 * jitter - 1.0)));
+    let age = now.duration_since(issued_at);
+    match Duration::try_from(age) {
+        Ok(age) if age >= renewal_age => Due::Now,
+        Ok(age) => Due::In(renewal_age - age),
         // Our clock is behind the certificate's start: wait the difference as well.
-        Err(_) => Due::In(after_start.saturating_add(passed.unsigned_abs())),
+        Err(_) => Due::In(renewal_age.saturating_add(age.unsigned_abs())),
     }
 }
 

@@ -38,20 +38,23 @@ pub struct Denied {
     pub serials: BTreeSet<String>,
     /// For each [`Identity::path`], the time up to which the certificates issued to that identity are denied.
     pub identities: BTreeMap<String, Timestamp>,
-    /// Denies hubs with a lower id regardless of issue time, since hubs can issue their own certificates.
+    /// All hubs with an id below this number are denied. The time of issue is ignored, because hubs issue their own
+    /// certificates and could choose it.
     pub hubs_below: u64,
-    /// Replaced CAs. All their certificates are denied, which matters while connections made with them are open.
+    /// The CAs that a rotation has replaced. All their certificates are denied, which ends the connections that were
+    /// opened before the rotation.
     pub authorities: BTreeSet<SpkiPin>,
 }
 
 impl Denied {
-    /// Denies the certificates issued to `identity` at or before `until`. An earlier time never undoes a later one.
+    /// Denies the certificates issued to `identity` at or before `until`. If the identity is already denied up to a
+    /// later time, that time stays.
     pub fn deny_identity(&mut self, identity: &Identity, until: Timestamp) {
         let entry = self.identities.entry(identity.path()).or_insert(until);
         *entry = until.max(*entry);
     }
 
-    /// Checks one certificate.
+    /// Checks that `leaf` is not revoked, whether by its serial number, its CA or its identity.
     ///
     /// # Errors
     /// The reason why the certificate is revoked.
@@ -108,7 +111,7 @@ impl DenyList {
         });
     }
 
-    /// Adds an identity; see [`Denied::deny_identity`].
+    /// Denies the certificates issued to `identity` at or before `until`; see [`Denied::deny_identity`].
     pub fn deny_identity(&self, identity: &Identity, until: Timestamp) {
         self.0.rcu(|old| {
             let mut new = Denied::clone(old);
@@ -122,7 +125,7 @@ impl DenyList {
         self.0.load_full()
     }
 
-    /// Checks one certificate.
+    /// Checks that `leaf` is not revoked, whether by its serial number, its CA or its identity.
     ///
     /// # Errors
     /// The reason why the certificate is revoked.

@@ -22,6 +22,8 @@ const FIELDS_AFTER_SUBJECT: usize = 2;
 /// Returns the certificate with the identity's common name and groups as its subject, signed by `signer`.
 /// `None` if the input is not a version 3 certificate with extensions, or if signing fails.
 pub(crate) fn with_subject(certificate: &[u8], identity: &Identity, signer: &impl SigningKey) -> Option<Vec<u8>> {
+    // Take the certificate apart. Of its signed part (the TBSCertificate), keep the fields before and after the
+    // subject.
     let (before, after, algorithm) = parse_der(certificate, |reader| {
         reader.read_sequence(|reader| {
             let (before, after) = reader.next().read_sequence(|tbs| {
@@ -40,6 +42,7 @@ pub(crate) fn with_subject(certificate: &[u8], identity: &Identity, signer: &imp
     })
     .ok()?;
 
+    // Rebuild the signed part with the new subject, sign it, and assemble the certificate.
     let tbs = construct_der(|writer| {
         writer.write_sequence(|writer| {
             before.iter().for_each(|field| writer.next().write_der(field));

@@ -35,11 +35,13 @@ pub(crate) fn trust_domain() -> TrustDomain {
     TrustDomain::new("fluvial.test").unwrap()
 }
 
+/// Decodes the first certificate in `pem` to DER.
 pub(crate) fn der(pem: &str) -> Vec<u8> {
     CertificateDer::from_pem_slice(pem.as_bytes()).unwrap().to_vec()
 }
 
-/// One trust domain. TLS reads the real clock, so its leaves start from the real time.
+/// A test CA and the time at which it issues leaves. That time is the real one, because TLS checks validity against the
+/// system clock.
 pub(crate) struct Site {
     pub(crate) authority: Authority,
     pub(crate) now: Timestamp,
@@ -57,6 +59,7 @@ impl Site {
         self.leaf_at(key, identity, self.now)
     }
 
+    /// Issues a leaf that is valid for a day from `now`. A hub's leaf also has the names `HUB_NAME` and 127.0.0.1.
     pub(crate) fn leaf_at(&self, key: &KeyPair, identity: &Identity, now: Timestamp) -> Leaf {
         let names = [SubjectAltName::from_host(HUB_NAME), SubjectAltName::from_host("127.0.0.1")];
         let names = if matches!(identity, Identity::Hub { .. }) { &names[..] } else { &[] };
@@ -67,6 +70,7 @@ impl Site {
         self.bundle_at(identity, self.now)
     }
 
+    /// Creates TLS credentials for `identity` with a new key, valid for a day from `now`.
     pub(crate) fn bundle_at(&self, identity: &Identity, now: Timestamp) -> Bundle {
         let key = KeyPair::generate().unwrap();
         let leaf = self.leaf_at(&key, identity, now);
@@ -74,7 +78,7 @@ impl Site {
     }
 }
 
-/// A verified leaf of a new authority.
+/// Issues a leaf for `identity` from a new CA at `now`, and returns its parsed contents.
 pub(crate) fn verified(identity: &Identity, now: Timestamp) -> Verified {
     let authority = Authority::generate(trust_domain(), now).unwrap();
     let leaf = authority.issue_for_key(&KeyPair::generate().unwrap(), identity, &[], now, DAY).unwrap();

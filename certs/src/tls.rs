@@ -70,8 +70,10 @@ pub fn server_config(bundle: &Bundle) -> Result<ServerConfig, Error> {
     server_config_with(bundle, None)
 }
 
-/// As [`server_config`]; expired agents and nodes of the trust domain `renews` also complete the handshake. The
-/// listener never treats those as authenticated ([`crate::listen::Peer::expired`]).
+/// Builds a server configuration like [`server_config`]. If `renews` is set, agents and nodes of that trust domain also
+/// complete the handshake with an expired certificate.
+///
+/// The listener never treats such a peer as authenticated ([`crate::listen::Peer::expired`]).
 pub(crate) fn server_config_with(bundle: &Bundle, renews: Option<&TrustDomain>) -> Result<ServerConfig, Error> {
     let provider = provider();
     let roots = Arc::new(root_store(bundle.roots())?);
@@ -95,7 +97,8 @@ pub(crate) fn server_config_with(bundle: &Bundle, renews: Option<&TrustDomain>) 
     Ok(config)
 }
 
-/// For a client: trusts `roots`, presents the bundle if there is one, and offers the protocols `alpn` in this order.
+/// Builds a client configuration that trusts `roots`, presents the bundle if there is one, and offers the protocols
+/// `alpn` in this order.
 ///
 /// # Errors
 /// Credentials or roots that rustls cannot use.
@@ -118,10 +121,10 @@ pub fn client_config(
         }
         None => builder.with_no_client_auth(),
     };
-    Ok(finished(config, alpn))
+    Ok(with_client_settings(config, alpn))
 }
 
-/// For a peer with a join token: trusts only the CA with this pin.
+/// Builds the client configuration for a peer that has only a join token. It trusts only the CA whose key has this pin.
 ///
 /// After the handshake, get the CA's certificate from the server's chain with [`SpkiPin::find_in`].
 ///
@@ -135,11 +138,12 @@ pub fn pinned_client_config(pin: SpkiPin, alpn: &[&[u8]]) -> Result<ClientConfig
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(PinnedAuthority { pin, provider }))
         .with_no_client_auth();
-    Ok(finished(config, alpn))
+    Ok(with_client_settings(config, alpn))
 }
 
-/// For a joining peer that already has the roots: presents no certificate, trusts `roots`, and accepts only the
-/// identity `expected`, ignoring the host name.
+/// Builds the client configuration for a joining peer that already has the roots, but no certificate of its own.
+///
+/// It trusts `roots`, and accepts only a server with the identity `expected`. The host name is ignored.
 ///
 /// # Errors
 /// Roots that rustls cannot use.
@@ -159,11 +163,13 @@ pub fn newcomer_client_config(
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
-    Ok(finished(config, &[alpn]))
+    Ok(with_client_settings(config, &[alpn]))
 }
 
-/// For agent-to-agent calls over `alpn`: presents the bundle, trusts its roots, and accepts only the identity
-/// `expected`. The host name is ignored, since agent certificates have none.
+/// Builds the client configuration for calls from one agent to another over `alpn`.
+///
+/// It presents the bundle, trusts its roots, and accepts only a server that has the identity `expected` and is not in
+/// `denied`. The host name is ignored, since agent certificates have none.
 ///
 /// # Errors
 /// Credentials or roots that rustls cannot use.
@@ -184,11 +190,11 @@ pub fn peer_client_config(
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_auth_cert(bundle.chain().to_vec(), bundle.key())
         .map_err(Error::Credentials)?;
-    Ok(finished(config, &[alpn]))
+    Ok(with_client_settings(config, &[alpn]))
 }
 
 /// Applies the settings that all clients share: the protocols to offer, and no session resumption.
-fn finished(mut config: ClientConfig, alpn: &[&[u8]]) -> ClientConfig {
+fn with_client_settings(mut config: ClientConfig, alpn: &[&[u8]]) -> ClientConfig {
     config.alpn_protocols = protocols(alpn);
     config.resumption = Resumption::disabled();
     config
@@ -239,9 +245,12 @@ macro_rules! signatures_of_provider {
     };
 }
 
-/// Verifies a certificate of an agent or a node that has expired, or is not valid yet because a clock was ahead, as if
-/// it were the last second of its validity. Issuer, purpose and possession of the key are checked as usual. The grace
-/// period is checked later for each request, where a refusal can state its reason.
+/// A client verifier that also admits agents and nodes whose certificates are outside their validity, so that they can
+/// renew them.
+///
+/// Such a certificate has expired, or is not valid yet because a clock was ahead. It is verified as of the last second
+/// of its validity; issuer, purpose and possession of the key are checked as usual. The grace period for renewals is
+/// checked later for each request, where a refusal can state its reason.
 #[derive(Debug)]
 struct AllowExpired {
     strict: Arc<dyn ClientCertVerifier>,
@@ -266,14 +275,19 @@ impl ClientCertVerifier for AllowExpired {
     ) -> Result<ClientCertVerified, rustls::Error> {
         self.strict.verify_client_cert(end_entity, intermediates, now).or_else(|error| {
             let leaf = Identity::from_leaf(end_entity, &self.trust_domain).ok();
+            // The validity in Unix seconds. It is `None` unless the leaf belongs to an agent or a node.
             let validity = leaf.filter(|leaf| leaf.identity.has_grace_period()).and_then(|leaf| {
                 let first_second = u64::try_from(leaf.not_before.as_second()).ok()?;
                 let last_second = u64::try_from(leaf.not_after.as_second()).ok()?;
                 Some(first_second..=last_second)
             });
-            // Verify again only an agent or a node that is outside its validity. Otherwise the first error stands.
-            let last_valid = *validity.filter(|validity| !validity.contains(&now.as_secs())).ok_or(error)?.end();
-            let last_valid = UnixTime::since_unix_epoch(Duration::from_secs(last_valid));
+            let Some(validity) = validity else { return Err(error) };
+            if validity.contains(&now.as_secs()) {
+                // The certificate is within its validity, so it was rejected for another reason.
+                return Err(error);
+            }
+            // Verify the certificate again, as of the last second of its validity.
+            let last_valid = UnixTime::since_unix_epoch(Duration::from_secs(*validity.end()));
             self.strict.verify_client_cert(end_entity, intermediates, last_valid)
         })
     }

@@ -20,14 +20,15 @@ use zeroize::Zeroizing;
 
 use crate::pin::SpkiPin;
 
-/// How long after first use the same key may retry, in case the reply was lost.
+/// How long after a join token's first use the same key may use it again, in case the reply was lost.
 pub const REISSUE_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 /// Default lifetime of a token.
 pub const TOKEN_LIFETIME: SignedDuration = SignedDuration::from_mins(15);
 /// Maximum lifetime of a token.
 pub const TOKEN_LIFETIME_MAX: SignedDuration = SignedDuration::from_hours(24);
-/// Default and maximum lifetime of a token with which many clusters register.
+/// The default lifetime of a reusable token, with which many clusters register.
 pub const REUSABLE_LIFETIME: SignedDuration = SignedDuration::from_hours(24);
+/// The maximum lifetime of a reusable token.
 pub const REUSABLE_LIFETIME_MAX: SignedDuration = SignedDuration::from_hours(365 * 24);
 /// Random bytes that [`JoinToken::mint`] takes: 8 for the id, 32 for the secret.
 pub const MINT_BYTES: usize = ID_BYTES + SECRET_BYTES;
@@ -107,6 +108,7 @@ impl JoinToken {
 impl FromStr for JoinToken {
     type Err = Error;
 
+    /// Parses `fluvial.<id>.<secret>.<pin>`, ignoring white space around it.
     fn from_str(text: &str) -> Result<Self, Error> {
         let text = text.trim();
         let parts: Vec<&str> = text.split('.').collect();
@@ -140,7 +142,7 @@ impl fmt::Debug for JoinToken {
 /// The identity that a token grants.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Purpose {
-    /// The member of the named cluster.
+    /// The identity of the member cluster with this name.
     Cluster(String),
     /// A hub replica.
     Hub,
@@ -167,7 +169,7 @@ pub struct Use {
 /// The hub's record of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRecord {
-    /// [`JoinToken::secret_hash`] at creation.
+    /// The hash of the token's secret ([`JoinToken::secret_hash`]), recorded when the token was created.
     pub secret_hash: String,
     /// What the token may be used for.
     pub purpose: Purpose,
@@ -219,10 +221,10 @@ pub fn verdict(
     if *requested != record.purpose {
         return Err(Refusal::OtherPurpose { allowed: record.purpose.clone(), requested: requested.clone() });
     }
-    if let Some(first) = &record.used {
+    if let Some(first_use) = &record.used {
         // A retry after a lost reply is allowed even if the token has since expired.
-        let again = first.key_hash == csr_key_hash && now.duration_since(first.at) <= REISSUE_WINDOW;
-        return if again { Ok(Verdict::Reissue) } else { Err(Refusal::Used { at: first.at }) };
+        let is_retry = first_use.key_hash == csr_key_hash && now.duration_since(first_use.at) <= REISSUE_WINDOW;
+        return if is_retry { Ok(Verdict::Reissue) } else { Err(Refusal::Used { at: first_use.at }) };
     }
     if now >= record.expires_at {
         return Err(Refusal::Expired { at: record.expires_at });

@@ -74,6 +74,8 @@ impl UserSecret {
 impl FromStr for UserSecret {
     type Err = Malformed;
 
+    /// Parses `fluvialu.<id>.<secret>`: the id is `u` and 16 hexadecimal digits, and the secret is 32 bytes in
+    /// base64url.
     fn from_str(text: &str) -> Result<Self, Malformed> {
         if text.len() != TEXT_BYTES {
             return Err(Malformed);

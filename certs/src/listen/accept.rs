@@ -20,8 +20,10 @@ use super::handler::{Authenticator, Peer, RequestHandler};
 use super::unauthenticated::{UnauthenticatedConnections, UnauthenticatedSlot};
 use crate::identity::Identity;
 
-/// The maximum number of concurrent handshakes. Each costs about 1 ms of CPU, so they all finish well before a
-/// heartbeat is missed. One address has a lower limit, so an attacker needs sixteen addresses to block other clients.
+/// The maximum number of concurrent TLS handshakes.
+///
+/// Each costs about 1 ms of CPU, so they all finish well before a heartbeat is missed. One address may run only 16
+/// handshakes at a time, so an attacker needs sixteen addresses to block other clients.
 const MAX_HANDSHAKES: usize = 256;
 /// How long a client may hold a handshake permit: one round trip on a slow link and a busy machine.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -104,16 +106,18 @@ struct Acceptor {
 }
 
 impl Acceptor {
+    /// Accepts connections until a graceful shutdown begins.
     async fn run(self, listener: Listener) {
         let graceful = self.ending.graceful.clone();
-        // The listener is closed when this ends, so that new clients go to another server while running requests
-        // finish.
+        // Cancellation drops the listener, so that new clients go to another server while running requests finish.
         let _ = graceful.run_until_cancelled(self.accept_all(listener)).await;
     }
 
+    /// Accepts connections in a loop, up to the connection limit, and starts a task for each.
     async fn accept_all(&self, mut listener: Listener) {
         loop {
-            // Without a permit, connections wait in the kernel's backlog.
+            // At the connection limit, this waits for a free permit. New connections queue in the kernel's backlog
+            // meanwhile.
             let Ok(permit) = self.connections.clone().acquire_owned().await else { return };
             match listener.accept().await {
                 Ok((socket, address)) => self.spawn(socket, address, permit),
@@ -138,6 +142,7 @@ impl Acceptor {
         let tasks = self.tasks.clone();
         self.tasks.spawn(async move {
             let _permit = permit;
+            // Perform the handshake. Give up on a shutdown, on a timeout, or if a newer connection evicts this one.
             let stream = tokio::select! {
                 () = ending.graceful.cancelled() => return,
                 () = unauthenticated_slot.displaced() => return debug!(%address, "handshake dropped to admit another connection"),
@@ -148,8 +153,10 @@ impl Acceptor {
                 },
             };
             let Some(peer) = identify(&stream, address, &authenticator) else { return };
+            // A peer with a valid certificate no longer counts as unauthenticated, so its slot is released.
             let unauthenticated_slot = peer.verified.is_none().then_some(unauthenticated_slot);
             let connection = Connection { stream, peer, authenticator, handler, ending, tasks, unauthenticated_slot };
+            // The protocol that the peer negotiated (ALPN) decides how the connection is served.
             if connection.is_reverse() {
                 Box::pin(connection.hand_over()).await;
             } else if connection.is_spliced() {
@@ -161,8 +168,9 @@ impl Acceptor {
     }
 }
 
-/// Performs the TLS handshake. The stream is boxed because a future reserves its full size for every variable that it
-/// is moved through.
+/// Performs the server's side of the TLS handshake, within the per-address and global limits on concurrent handshakes.
+///
+/// The stream is boxed to keep futures small: a future reserves the stream's full size for each variable that holds it.
 async fn handshake(
     socket: Stream,
     authenticator: &Authenticator,
@@ -178,25 +186,30 @@ async fn handshake(
     let stream =
         tokio::time::timeout(PERMIT_TIMEOUT, started.into_stream(authenticator.credentials.server_config())).await;
     let stream = stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-    // The server sends nothing after the client's last handshake message, so TCP would delay its acknowledgement by 40
-    // ms. A client without `TCP_NODELAY` would hold back its first request for that long.
+    // Acknowledge the client's last handshake message immediately. The server has no reply to it, so TCP would delay
+    // the acknowledgement by 40 ms, and a client without `TCP_NODELAY` would delay its first request as long.
     stream.get_ref().0.set_quickack(true)?;
     Ok(Box::new(TlsStream::Server(stream)))
 }
 
-/// Identifies the peer; `None` if it presented a certificate with an invalid identity or an unknown root.
+/// Identifies the peer from the certificate that it presented in the handshake. A peer without a certificate is
+/// anonymous.
+///
+/// Returns `None` if the connection must be closed, because the certificate has an invalid identity or an unknown root.
 pub(super) fn identify(stream: &TlsStream<Stream>, address: SocketAddr, authenticator: &Authenticator) -> Option<Peer> {
     let Some(leaf) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) else {
         return Some(Peer { address, verified: None, expired: None, known: Arc::default() });
     };
     match Identity::from_leaf(leaf, &authenticator.trust_domain) {
-        // A revoked peer is admitted so that its requests can be rejected with the reason.
+        // The deny list is not checked here: a revoked peer may connect, so that its requests can be rejected with the
+        // reason.
         Ok(mut verified) => {
             verified.authority = authenticator.credentials.current().bundle.root_of(leaf);
             if verified.authority.is_none() {
                 debug!(%address, "the certificate's authority was removed during the handshake");
                 return None;
             }
+            // A hub admits an expired certificate so that it can be renewed, but does not count it as verified.
             let is_expired = authenticator.credentials.accepts_expired() && !verified.is_valid_at(Timestamp::now());
             let leaf = Some(Arc::new(verified));
             let (verified, expired) = if is_expired { (None, leaf) } else { (leaf, None) };

@@ -20,16 +20,18 @@ use super::handler::{Authenticator, Limits, Peer, RequestHandler};
 use super::unauthenticated::UnauthenticatedSlot;
 use crate::identity::Verified;
 
-/// The HTTP/2 keep-alive interval. With the timeout, a dead connection is closed after 50 s.
+/// The interval between HTTP/2 keep-alive pings. Together with `PING_TIMEOUT`, it closes a dead connection after at
+/// most 50 s.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// The lifetime of a connection without a certificate: enough for a join or a probe. The limit no longer applies once
-/// the peer authenticates with a token.
+/// How long a connection without a certificate may stay open: enough for a join or a health check. The limit no longer
+/// applies once the peer authenticates with a token.
 const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
-/// The lifetime of a connection whose certificate was already revoked: enough to return the error.
+/// How long a connection stays open if its certificate was revoked before it connected: enough for the peer to receive
+/// an error that says so.
 const REVOKED_LIFETIME: Duration = Duration::from_secs(5);
-/// A connection stops accepting requests shortly before its certificate expires: a tenth of the remaining validity
-/// earlier, but at most this long.
+/// The upper limit on how long before its certificate's expiry a connection stops accepting requests. Below this limit,
+/// that margin is a tenth of the remaining validity.
 const MAX_DRAIN_BEFORE_EXPIRY: Duration = Duration::from_secs(30);
 /// The grace period for running requests after the certificate is revoked or expires.
 const CLOSE_GRACE: Duration = Duration::from_millis(500);
@@ -70,7 +72,7 @@ impl Connection {
         // The connection's streams end with it, whichever side closes it.
         let life = ending.now.child_token();
         let _end_streams = life.clone().drop_guard();
-        let builder = builder(handler.limits(&peer), TrackedExecutor { tasks, life: life.clone() });
+        let builder = http_server(handler.limits(&peer), TrackedExecutor { tasks, life: life.clone() });
         let service = {
             let peer = peer.clone();
             hyper::service::service_fn(move |request| {
@@ -79,6 +81,10 @@ impl Connection {
             })
         };
         let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
+
+        // Three events end the connection. `rejected`: the peer's certificate expires or is revoked, or an anonymous
+        // peer's time is up. `displaced`: a newer unauthenticated connection takes its slot. `leaving`: the server
+        // shuts down, or the certificate is about to expire.
         let mut rejected = std::pin::pin!(until_rejected(&peer, &authenticator));
         let mut displaced = std::pin::pin!(async {
             match &unauthenticated_slot {
@@ -86,16 +92,17 @@ impl Connection {
                 None => std::future::pending().await,
             }
             if peer.known.load(Ordering::Relaxed) {
-                // The peer has since authenticated with a token.
+                // The peer has authenticated with a token in the meantime, so the eviction is ignored.
                 std::future::pending::<()>().await;
             }
         });
         let mut leaving = std::pin::pin!(async {
             tokio::select! {
                 () = ending.graceful.cancelled() => {}
-                () = renewal_due(&peer) => {}
+                () = until_renewal_due(&peer) => {}
             }
         });
+
         // Both `leaving` (a shutdown or a due renewal) and `rejected` stop new requests. Only `rejected` also sets a
         // `deadline` for the requests that are still running.
         let mut finishing = false;
@@ -126,13 +133,16 @@ impl Connection {
     }
 }
 
-/// Resolves, with the reason, when the connection must be closed.
+/// Waits until the peer may no longer use the connection, and returns the reason for the log.
+///
+/// That happens when its certificate expires or is revoked. A peer without a certificate is rejected after
+/// `ANONYMOUS_LIFETIME`, unless it has authenticated with a token by then.
 pub(super) async fn until_rejected(peer: &Peer, authenticator: &Authenticator) -> &'static str {
     let Some(verified) = &peer.verified else {
         tokio::time::sleep(ANONYMOUS_LIFETIME).await;
         if peer.known.load(Ordering::Relaxed) {
-            // This connection needs no time limit: each request is authenticated again, and keep-alive pings detect a
-            // dead peer.
+            // The peer has authenticated with a token, so its connection needs no time limit: each request is
+            // authenticated again, and keep-alive pings detect a dead peer.
             std::future::pending::<()>().await;
         }
         return "connections without a certificate are short-lived";
@@ -164,23 +174,27 @@ pub(super) async fn until_rejected(peer: &Peer, authenticator: &Authenticator) -
     }
 }
 
-/// Resolves when the peer should reconnect with a newer certificate. Running requests continue.
-async fn renewal_due(peer: &Peer) {
+/// Waits until shortly before the peer's certificate expires, when the peer should reconnect with a newer one. Never
+/// returns for a peer without a certificate.
+async fn until_renewal_due(peer: &Peer) {
     match &peer.verified {
         Some(verified) => {
             let left = time_left(verified);
+            // Wake up a tenth of the remaining validity before the expiry, but at most `MAX_DRAIN_BEFORE_EXPIRY` before
+            // it.
             tokio::time::sleep(left - (left / 10).min(MAX_DRAIN_BEFORE_EXPIRY)).await;
         }
         None => std::future::pending().await,
     }
 }
 
+/// The time until the certificate expires, or zero if it has expired.
 fn time_left(verified: &Verified) -> Duration {
     Duration::try_from(verified.not_after.duration_since(Timestamp::now())).unwrap_or(Duration::ZERO)
 }
 
 /// The HTTP/1 and HTTP/2 server for one connection, with its timeouts and `limits`.
-fn builder(limits: Limits, executor: TrackedExecutor) -> Builder<TrackedExecutor> {
+fn http_server(limits: Limits, executor: TrackedExecutor) -> Builder<TrackedExecutor> {
     let mut builder = Builder::new(executor);
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEADERS as usize);
     builder

@@ -15,11 +15,13 @@ use super::handler::{Answer, Authenticator, Limits, Peer, RequestHandler};
 /// A dialled connection. It has the same access rules, limits and expiry as an accepted one.
 pub(super) struct Dialled {
     connection: Connection,
-    /// Set by each request.
+    /// Becomes true whenever a request arrives, which shows that the connection is in use.
     asked: Arc<AtomicBool>,
 }
 
 impl Dialled {
+    /// Prepares to serve `peer` on `stream`, whose handshake is complete. `handler` is wrapped so that each request
+    /// sets the flag `asked`.
     pub(super) fn new(
         stream: Box<TlsStream<Stream>>,
         peer: Peer,
@@ -39,7 +41,8 @@ impl Dialled {
         Self { connection, asked }
     }
 
-    /// Serves until the connection is closed, if a first request arrives within `timeout`. Returns whether one did.
+    /// Serves requests until the connection is closed, but gives up if no request has arrived after `timeout`. Returns
+    /// whether any request arrived.
     pub(super) async fn serve_if_asked(self, timeout: Duration) -> bool {
         let never_asked = async {
             tokio::time::sleep(timeout).await;
@@ -57,7 +60,7 @@ impl Dialled {
     /// Serves until the connection is closed. After a whole `period` without a new request, it closes gracefully.
     pub(super) async fn serve_until_idle(self, period: Duration) {
         let graceful = self.connection.ending.graceful.clone();
-        let closing = async {
+        let close_when_idle = async {
             loop {
                 tokio::time::sleep(period).await;
                 if !self.asked.swap(false, Ordering::Relaxed) {
@@ -67,7 +70,7 @@ impl Dialled {
         };
         tokio::select! {
             () = self.connection.run() => {}
-            () = closing => {}
+            () = close_when_idle => {}
         }
     }
 }

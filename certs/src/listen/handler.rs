@@ -24,8 +24,10 @@ pub struct Peer {
     pub address: SocketAddr,
     /// The peer's verified certificate, if it presented one.
     pub verified: Option<Arc<Verified>>,
-    /// Set in place of `verified` if the certificate is genuine but was not valid at the handshake. Such a connection
-    /// has the limits of an unauthenticated one, and is good for a renewal only.
+    /// The peer's certificate, if it is genuine but was outside its validity at the handshake. `verified` is then
+    /// `None`.
+    ///
+    /// Such a connection has the limits of an unauthenticated one, and may only renew the certificate.
     pub expired: Option<Arc<Verified>>,
     /// Set by the request handler once a request has authenticated by token. The connection may then stay open without
     /// a certificate.
@@ -63,9 +65,11 @@ pub type Answer = Boxed<Response<Body>>;
 
 /// What a handler does with a [spliced](crate::listen::splice) connection that it accepts.
 pub struct Splice {
-    /// Whether the peer has asked for the splice, and so waits for a reply.
+    /// Whether the listener must reply before it splices. True for the peer that requested the splice, and false for
+    /// the peer that joins it.
     pub sends_reply: bool,
-    /// Takes the bare connection. Dropping its future must close the connection.
+    /// Takes over the TCP connection after its TLS session has been abandoned. Dropping the returned future must close
+    /// the connection.
     pub run: Box<dyn FnOnce(Stream) -> Boxed<()> + Send>,
 }
 
@@ -77,13 +81,16 @@ pub trait RequestHandler: Send + Sync + 'static {
     /// Answers one request.
     fn answer(&self, peer: &Peer, request: Request<Incoming>) -> Answer;
 
-    /// Accepts a [`reverse`](crate::listen::reverse) connection for the given purpose, and returns the stream to
-    /// connect it to. `None` if no such connection is expected.
+    /// Accepts a [`reverse`](crate::listen::reverse) connection, on which the dialling peer serves requests.
+    ///
+    /// Returns the stream of the local client that waits for a connection with this purpose, or `None` if none does.
     fn reversed(&self, _peer: &Peer, _purpose: &str) -> Option<DuplexStream> {
         None
     }
 
-    /// Handles the message with which `caller` begins a spliced connection. The error is the reason for a refusal.
+    /// Handles the first message of a connection that `caller` wants to have spliced (joined) with another peer's.
+    ///
+    /// The error is the reason for a refusal. By default every splice is refused.
     fn splice(&self, _caller: Identity, _message: Vec<u8>) -> Boxed<Result<Splice, String>> {
         Box::pin(std::future::ready(Err("only hubs splice connections".to_owned())))
     }

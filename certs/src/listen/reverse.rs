@@ -23,11 +23,12 @@ use super::dialled::Dialled;
 use super::handler::{Authenticator, RequestHandler};
 use crate::tls::ALPN_REVERSE;
 
-/// The timeout for the dialler to send the purpose.
+/// How long the dialling side may take to send the message that names the purpose of a reverse connection.
 const PURPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the first request. The accepting side sends it immediately, or closes the connection.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The buffer size per side and direction.
+/// The size in bytes of each buffer through which a reverse connection is forwarded. Each side has one for each
+/// direction.
 pub const BUFFER: usize = 64 << 10;
 
 impl Connection {
@@ -36,18 +37,20 @@ impl Connection {
         self.stream.get_ref().1.alpn_protocol() == Some(ALPN_REVERSE)
     }
 
-    /// Proxies bytes between the connection and the waiting client, until either closes or the certificate expires or
-    /// is revoked.
+    /// Serves an accepted reverse connection: reads its purpose, and forwards bytes between it and the local client
+    /// that waits for it.
+    ///
+    /// Ends when either side closes, the peer's certificate expires or is revoked, or the server shuts down.
     pub(super) async fn hand_over(mut self) {
         let address = self.peer.address;
         let forwarding = async {
-            let purpose = tokio::time::timeout(PURPOSE_TIMEOUT, purpose(&mut self.stream)).await;
+            let purpose = tokio::time::timeout(PURPOSE_TIMEOUT, read_purpose(&mut self.stream)).await;
             let Ok(Ok(purpose)) = purpose else { return "timed out waiting for the connection's purpose" };
             if self.peer.verified.as_ref().is_none_or(|verified| self.authenticator.denied.check(verified).is_err()) {
                 return "peer certificate was revoked, or none was presented";
             }
             match self.handler.reversed(&self.peer, &purpose) {
-                Some(inside) => forward(self.stream, inside).await,
+                Some(local) => forward(self.stream, local).await,
                 None => "no client is waiting for it",
             }
         };
@@ -61,26 +64,29 @@ impl Connection {
 }
 
 /// Reads the connection's purpose: a length byte, and that many bytes of UTF-8.
-async fn purpose(stream: &mut TlsStream<Stream>) -> io::Result<String> {
+async fn read_purpose(stream: &mut TlsStream<Stream>) -> io::Result<String> {
     let mut purpose = vec![0; usize::from(stream.read_u8().await?)];
     stream.read_exact(&mut purpose).await?;
     String::from_utf8(purpose).map_err(io::Error::other)
 }
 
-/// Copies bytes both ways between the peer and the local client `inside`. Returns, for the log, why the copying ended.
-async fn forward(stream: Box<TlsStream<Stream>>, inside: DuplexStream) -> &'static str {
+/// Copies bytes both ways between the peer and the local client `local`. Returns, for the log, why the copying ended.
+async fn forward(stream: Box<TlsStream<Stream>>, local: DuplexStream) -> &'static str {
     let (from_peer, mut to_peer) = tokio::io::split(stream);
-    let (from_inside, mut to_inside) = tokio::io::split(inside);
+    let (from_local, mut to_local) = tokio::io::split(local);
     let mut from_peer = BufReader::with_capacity(BUFFER, from_peer);
-    let mut from_inside = BufReader::with_capacity(BUFFER, from_inside);
+    let mut from_local = BufReader::with_capacity(BUFFER, from_local);
     tokio::select! {
-        _ = tokio::io::copy_buf(&mut from_peer, &mut to_inside) => "closed by the peer",
-        _ = tokio::io::copy_buf(&mut from_inside, &mut to_peer) => "it is no longer needed",
+        _ = tokio::io::copy_buf(&mut from_peer, &mut to_local) => "closed by the peer",
+        _ = tokio::io::copy_buf(&mut from_local, &mut to_peer) => "it is no longer needed",
     }
 }
 
-/// Serves requests with `handler` on a connection that this side dialled for `purpose`, until either side closes it or
-/// the future is dropped. Returns whether any request arrived; if not, the peer did not expect the connection.
+/// Serves requests with `handler` on a reverse connection that this side has dialled, after it has sent `purpose` to
+/// the peer.
+///
+/// Runs until either side closes the connection or the future is dropped. Returns `false` if no request arrived, which
+/// means that the peer did not expect the connection or has an invalid certificate.
 pub async fn answer(
     stream: tokio_rustls::client::TlsStream<Stream>,
     purpose: &str,

@@ -51,7 +51,10 @@ async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     tokio::time::timeout(TIMEOUT, receiving).await?
 }
 
-/// Asks for a splice, and returns the bare connection to the other peer.
+/// Sends `message` to ask the server for a splice, and waits for its reply: empty for success, or the reason for a
+/// refusal.
+///
+/// Returns the TCP connection without its TLS session. The server then relays its bytes to the other peer.
 ///
 /// # Errors
 /// The reason for a refusal, or what the network reports.
@@ -65,7 +68,8 @@ pub async fn request(mut stream: client::TlsStream<Stream>, message: &[u8]) -> i
     }
 }
 
-/// Joins a splice that another peer has asked for, and returns the bare connection to that peer.
+/// Sends `message` to join a splice that another peer has requested. Returns the TCP connection without its TLS
+/// session; the server relays its bytes to that peer.
 pub async fn join(mut stream: client::TlsStream<Stream>, message: &[u8]) -> io::Result<Stream> {
     send(&mut stream, message).await?;
     Ok(stream.into_inner().0)
@@ -98,13 +102,18 @@ impl Connection {
         self.stream.get_ref().1.alpn_protocol() == Some(ALPN_SPLICE)
     }
 
-    /// Lets the handler splice the connection, until the certificate expires or is revoked.
+    /// Reads the peer's splice request, and lets the handler join this connection with another peer's.
+    ///
+    /// Ends when either peer closes, the certificate expires or is revoked, or the server shuts down.
     pub(super) async fn splice(mut self) {
+        // Each way out of this block yields the reason for the log.
         let splicing = async {
             let verified = self.peer.verified.as_ref().filter(|peer| self.authenticator.denied.check(peer).is_ok());
             let Some(verified) = verified else { return "peer certificate was revoked, or none was presented" };
             let Ok(message) = receive(&mut self.stream).await else { return "the peer sent no request" };
             let outcome = self.handler.splice(verified.identity.clone(), message).await;
+            // A refusal is always answered with its reason. Success is answered with an empty message, but only to the
+            // peer that waits for a reply.
             let reply = match &outcome {
                 Ok(splice) => splice.sends_reply.then_some(""),
                 Err(refusal) => Some(refusal.as_str()),
@@ -114,6 +123,7 @@ impl Connection {
             {
                 return "the peer did not wait for the reply";
             }
+            // Abandon the TLS session, and pass the bare TCP connection to the handler.
             let (Ok(splice), TlsStream::Server(stream)) = (outcome, *self.stream) else { return "it was refused" };
             (splice.run)(stream.into_inner().0).await;
             "one of the peers closed it"

@@ -13,13 +13,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
-/// The maximum number of unauthenticated connections per address. It lets 2,000 agents behind one address connect
-/// within [`HANDSHAKE_TIMEOUT`](super::accept), at 1 ms of CPU each. At about 10 KB per connection, they take 20 MB.
+/// The maximum number of unauthenticated connections from one IP address.
+///
+/// It is high enough for 2,000 agents behind one address. At 1 ms of CPU each, they all connect within
+/// [`HANDSHAKE_TIMEOUT`](super::accept), and at about 10 KB each they take 20 MB.
 const PER_ADDRESS: usize = 2048;
-/// Maximum unauthenticated connections in total: 40 MB.
+/// The maximum number of unauthenticated connections from all addresses together. They take about 40 MB of memory.
 const MAX: usize = 4096;
-/// Maximum concurrent handshakes per address. A stalled handshake holds its permit for a while, but 16 of them block
-/// only their own address.
+/// The maximum number of concurrent handshakes from one IP address. An address whose handshakes stall thus blocks only
+/// itself, and leaves the other global permits free.
 const HANDSHAKES_PER_ADDRESS: usize = 16;
 
 /// All unauthenticated connections of a server.
@@ -30,7 +32,7 @@ pub struct UnauthenticatedConnections {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The number of the most recent connection.
+    /// The sequence number of the most recent connection.
     last: u64,
     /// The cancellation token of each connection, oldest first.
     present: BTreeMap<u64, CancellationToken>,
@@ -58,9 +60,12 @@ impl UnauthenticatedConnections {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a connection; `None` if `address` is at its limit.
+    /// Counts a new unauthenticated connection from `address`, and returns its slot. Returns `None` if the address is
+    /// at its limit.
+    ///
+    /// If the server is at its total limit, the oldest unauthenticated connection is evicted.
     pub fn enter(self: &Arc<Self>, address: IpAddr) -> Option<UnauthenticatedSlot> {
-        let address = network(address);
+        let address = limit_key(address);
         let mut inner = self.inner();
         let new = || Address { present: 0, permits: Arc::new(Semaphore::new(HANDSHAKES_PER_ADDRESS)) };
         let of_address = inner.addresses.entry(address).or_insert_with(new);
@@ -89,7 +94,8 @@ impl UnauthenticatedSlot {
         self.displaced.cancelled().await;
     }
 
-    /// Waits for a per-address handshake permit.
+    /// Waits until this connection's address may start another handshake. Returns `None` only if the semaphore is
+    /// closed, which never happens.
     pub async fn permit(&self) -> Option<SemaphorePermit<'_>> {
         self.permits.acquire().await.ok()
     }
@@ -109,7 +115,7 @@ impl Drop for UnauthenticatedSlot {
 }
 
 /// The key for per-address limits. For IPv6 it is the /64 prefix, since a client controls its whole network.
-fn network(address: IpAddr) -> IpAddr {
+fn limit_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => IpAddr::V4(address),
         IpAddr::V6(address) => {
@@ -155,9 +161,9 @@ mod tests {
     #[test]
     fn ipv6_addresses_are_grouped_by_prefix() {
         let [one, two, other] =
-            ["2001:db8::1", "2001:db8::2:0:0:5", "2001:db8:0:1::1"].map(|text| network(text.parse().unwrap()));
+            ["2001:db8::1", "2001:db8::2:0:0:5", "2001:db8:0:1::1"].map(|text| limit_key(text.parse().unwrap()));
         assert_eq!(one, two);
         assert_ne!(one, other);
-        assert_eq!(network("::ffff:10.0.0.1".parse().unwrap()), address(1));
+        assert_eq!(limit_key("::ffff:10.0.0.1".parse().unwrap()), address(1));
     }
 }
