@@ -8,13 +8,16 @@ use std::time::Duration;
 use clap::{Arg, ArgAction, Args, Command};
 use kube::Client;
 
-/// The program's arguments. A statement for `query` that begins with a `--` comment gets a leading space, because the
-/// parser would take it for an option. Allowing hyphens in the statement instead would break `-ocsv`.
+/// Returns the program's arguments, adjusted so that `fluvial query` accepts SQL that begins with a `--` comment.
+///
+/// The parser would take such a statement for an option, so it gets a leading space. Letting the parser accept hyphens
+/// in the statement instead would break `-ocsv`.
 pub fn command_line() -> Vec<OsString> {
     let mut words: Vec<OsString> = std::env::args_os().collect();
     for word in words.iter_mut().take_while(|word| **word != "--").skip_while(|word| **word != "query") {
         let text = word.to_str().unwrap_or_default();
         let option = text.strip_prefix("--").and_then(|rest| rest.split('=').next());
+        // No option has an empty name or white space in its name, so such a word is an SQL comment.
         if option.is_some_and(|name| name.is_empty() || name.contains(char::is_whitespace)) {
             *word = format!(" {text}").into();
         }
@@ -48,22 +51,20 @@ pub fn accept_namespaces(command: Command) -> Command {
     if command.has_subcommands() {
         return command.mut_subcommands(accept_namespaces);
     }
-    let has = |short, long| {
+    let has_option = |short, long| {
         command.get_arguments().any(|argument| argument.get_short() == Some(short) || argument.get_long() == Some(long))
     };
-    // Skip a command that has its own -n, where -A would be misleading; hidden commands; and `kubectl`, which passes
-    // its arguments on.
-    if (has('n', "namespace") && command.get_name() != "search")
-        || command.is_hide_set()
-        || command.get_name() == "kubectl"
-    {
+    // A command with its own -n works in one namespace, so -A would be misleading. `search` is the exception.
+    let is_for_one_namespace = has_option('n', "namespace") && command.get_name() != "search";
+    let forwards_arguments = command.get_name() == "kubectl";
+    if is_for_one_namespace || command.is_hide_set() || forwards_arguments {
         return command;
     }
     let mut missing = Vec::new();
-    if !has('n', "namespace") {
+    if !has_option('n', "namespace") {
         missing.push(Arg::new("any_namespace").short('n').long("namespace"));
     }
-    if !has('A', "all-namespaces") {
+    if !has_option('A', "all-namespaces") {
         missing.push(Arg::new("any_namespaces").short('A').long("all-namespaces").action(ArgAction::SetTrue));
     }
     command.args(missing.into_iter().map(|option| option.hide(true)))
@@ -74,14 +75,14 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
     let unit = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));
     let (number, factor) = unit.unwrap_or((text, 1));
-    let wrong =
+    let invalid =
         || format!("invalid duration \"{text}\": write a number of at least 1 followed by s, m, h or d, such as 15m");
-    number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(wrong)
+    number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(invalid)
 }
 
 /// Parses a duration like [`seconds`], and refuses one of more than a hundred years.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    // A hundred years, so that computing a deadline cannot overflow.
+    // The limit of a hundred years ensures that adding the duration to the current time cannot overflow.
     const MAX_SECONDS: u64 = 100 * 365 * 86_400;
     let seconds = seconds(text)?;
     if seconds > MAX_SECONDS {
@@ -107,13 +108,16 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     ];
     let unit = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));
     let (number, factor) = unit.unwrap_or((text, 1_u64));
-    let wrong =
+    let invalid =
         || format!("invalid size \"{text}\": write a whole number of bytes with Ki, Mi, Gi, k, M or G, such as 20Gi");
-    number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(wrong)
+    number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(invalid)
 }
 
-/// Extracts a join token, given alone or inside the command that `fluvial token create` prints. Invalid input is passed
-/// through, because an argument error would echo a possible secret.
+/// Extracts the join token from `text`, which is the token alone or the whole command that `fluvial token create`
+/// prints.
+///
+/// Any other text is returned unchanged, to be rejected later. An error from the argument parser would print the text,
+/// which may be a secret.
 pub fn join_token(text: &str) -> Result<String, Infallible> {
     let words = text.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
     let mut tokens = words.filter(|word| word.starts_with("fluvial."));
@@ -142,8 +146,8 @@ pub fn listen_address(text: &str) -> Result<SocketAddr, String> {
 
 /// Parses `HOST:PORT`, and adds the brackets around a bare IPv6 address, since a pod's `$(POD_IP):PORT` has none.
 pub fn advertised_address(text: &str) -> Result<String, Infallible> {
-    let bare = text.rsplit_once(':').filter(|(host, _)| host.parse::<Ipv6Addr>().is_ok());
-    Ok(bare.map_or_else(|| text.to_owned(), |(host, port)| format!("[{host}]:{port}")))
+    let bare_ipv6 = text.rsplit_once(':').filter(|(host, _)| host.parse::<Ipv6Addr>().is_ok());
+    Ok(bare_ipv6.map_or_else(|| text.to_owned(), |(host, port)| format!("[{host}]:{port}")))
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ use crate::output;
 
 /// The response timeout: the hub's longest allowed query plus network time.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to retry while the hub is busy or has no leader: a few elections.
+/// How long a call is retried while the hub is busy or has no leader. It is long enough for a few leader elections.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pauses between attempts, unless the hub asks for a longer one.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), MAX_PAUSE);
@@ -80,7 +80,7 @@ impl Failure {
         matches!(self, Self::Refused(status) if status.reason == "AlreadyExists")
     }
 
-    /// Whether the failure may be transient.
+    /// Whether the same call may succeed later: the hub is busy, has no leader, timed out or cannot be reached.
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Refused(status) => matches!(status.code, 429 | 503 | 504),
@@ -100,8 +100,9 @@ pub(crate) fn advise_if_exists(error: anyhow::Error, advice: &str) -> anyhow::Er
     if error.downcast_ref().is_some_and(Failure::is_already_exists) { anyhow!("{error:#}: {advice}") } else { error }
 }
 
-/// The path of the kubeconfig to use: `named` if given, otherwise the default one in the `home` directory.
-fn settings(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<PathBuf> {
+/// The path of the kubeconfig to use: `named` if given, otherwise the default one in the `home` directory. Fails with
+/// advice if that file does not exist.
+fn existing_kubeconfig(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<PathBuf> {
     match named.or_else(|| home.map(|home| home.join(DEFAULT_KUBECONFIG))) {
         Some(path) if path.exists() => Ok(path),
         Some(path) => bail!(
@@ -112,10 +113,11 @@ fn settings(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<PathBuf> {
     }
 }
 
-/// Why the fleet cannot answer, if the program knows that before the command runs.
+/// The error message for all attempts to connect. It is set when the program knows before the command runs that the
+/// fleet cannot answer.
 static ABSENCE: OnceLock<&str> = OnceLock::new();
 
-/// Makes every later attempt to connect fail with this reason.
+/// Records why the fleet is unavailable. Every later attempt to connect fails with this message.
 pub fn explain_absence(why: &'static str) {
     ABSENCE.get_or_init(|| why);
 }
@@ -125,10 +127,11 @@ pub fn kubeconfig(named: Option<PathBuf>) -> Result<PathBuf> {
     if let Some(why) = ABSENCE.get() {
         bail!(*why);
     }
-    settings(named, std::env::var_os("HOME").map(PathBuf::from))
+    existing_kubeconfig(named, std::env::var_os("HOME").map(PathBuf::from))
 }
 
-/// Connects to the hub that the kubeconfig names or, if that hub does not answer, to another hub of its fleet.
+/// Connects to the hub in the kubeconfig or, if that hub does not answer, to another hub of its fleet. `named` is the
+/// path from `--kubeconfig`, if any.
 pub async fn connect(named: Option<PathBuf>) -> Result<Client> {
     connect_to(named, None).await
 }
@@ -136,7 +139,8 @@ pub async fn connect(named: Option<PathBuf>) -> Result<Client> {
 /// Like [`connect`]. If `server` is given, connects only to that hub and does not fail over.
 ///
 /// # Errors
-/// Also if the server is not a hub: a Kubernetes API server would accept most of our calls, deletions included.
+/// If no hub can be reached, or the server is not a Fluvial hub. A Kubernetes API server is refused because it would
+/// accept most of Fluvial's calls, deletions included.
 pub async fn connect_to(named: Option<PathBuf>, server: Option<&str>) -> Result<Client> {
     Ok(connect_with_hubs(named, server).await?.client)
 }
@@ -147,7 +151,10 @@ pub(crate) struct Connection {
     pub hubs: Failover,
 }
 
-/// Like [`connect_to`], but also returns the failover state, which lists the known hubs.
+/// Reads the kubeconfig, connects, and checks that the server is a Fluvial hub. Returns the client together with the
+/// failover state, which lists the known hubs.
+///
+/// If `server` is given, only that hub is used. Warns if the user's certificate expires soon.
 pub(crate) async fn connect_with_hubs(named: Option<PathBuf>, server: Option<&str>) -> Result<Connection> {
     let path = kubeconfig(named)?;
     let reading_context = || format!("reading {}", path.display());
@@ -159,7 +166,9 @@ pub(crate) async fn connect_with_hubs(named: Option<PathBuf>, server: Option<&st
     server.parse::<http::Uri>().with_context(|| format!("\"{server}\" is not a URL"))?;
     let hubs = Failover::new(config, hubs).map_err(|error| anyhow!(error)).context("setting up the connection")?;
     let client = hubs.client();
-    // Try the certificate even if it has expired by this machine's clock, because only the hub's clock counts.
+
+    // Send the request even if the certificate has expired by this machine's clock, because only the hub's clock
+    // counts. If the request then fails, report the expiry as the cause.
     let version = match (get(&client, "/version", JSON).await, expiry) {
         (Err(_), Some(Expiry { is_past: true, problem, advice })) => bail!("{problem}: {advice}"),
         (Ok(version), Some(Expiry { problem, advice, .. })) => {
@@ -189,7 +198,7 @@ fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
 }
 
 /// Classifies an error of the `kube` client: a transport error means that the hub is unreachable.
-fn failed(path: &str, error: kube::Error) -> Failure {
+fn classify_error(path: &str, error: kube::Error) -> Failure {
     match error {
         kube::Error::Service(error) => {
             Failure::Unreachable { what: error.to_string(), why: root_cause(error.as_ref()) }
@@ -202,7 +211,7 @@ fn failed(path: &str, error: kube::Error) -> Failure {
 async fn send(client: &Client, request: Request<Vec<u8>>) -> Result<Response<Body>, Failure> {
     let path = request.uri().path().to_owned();
     let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.send(request.map(Body::from))).await;
-    let answer = answer.map_err(|_| Failure::Silent)?.map_err(|error| failed(&path, error))?;
+    let answer = answer.map_err(|_| Failure::Silent)?.map_err(|error| classify_error(&path, error))?;
     if answer.status().is_success() {
         return Ok(answer);
     }
@@ -259,8 +268,11 @@ impl Call<'_> {
         request.body(body).map_err(|error| Failure::Answer { path: self.path.to_owned(), source: error.into() })
     }
 
-    /// The delay before a retry, if a retry is safe: always for reads, and for writes that changed nothing.
-    fn pause(&self, failure: &Failure, attempt: u32) -> Option<Duration> {
+    /// How long to wait before the call is repeated after `failure`, or `None` if it must not be repeated.
+    ///
+    /// Status 429 and 503 mean that nothing was changed, so any call is repeated. After a timeout (504), only a read
+    /// is.
+    fn retry_delay(&self, failure: &Failure, attempt: u32) -> Option<Duration> {
         let Failure::Refused(status) = failure else { return None };
         let is_retryable = matches!(status.code, 429 | 503) || (self.method == Method::GET && status.code == 504);
         let retry_after = status.details.retry_after_seconds;
@@ -278,7 +290,7 @@ pub async fn open(client: &Client, call: Call<'_>) -> Result<Response<Body>, Fai
             Ok(answer) => return Ok(answer),
             Err(failure) => failure,
         };
-        match call.pause(&failure, attempt) {
+        match call.retry_delay(&failure, attempt) {
             Some(pause) if Instant::now() + pause < deadline => tokio::time::sleep(pause).await,
             _ => return Err(failure),
         }
@@ -286,14 +298,15 @@ pub async fn open(client: &Client, call: Call<'_>) -> Result<Response<Body>, Fai
     }
 }
 
-/// Makes a call and reads its answer.
+/// Makes a call with retries, and returns the whole response body.
 pub(crate) async fn bytes(client: &Client, call: Call<'_>) -> Result<Vec<u8>, Failure> {
     let path = call.path;
     let answer = open(client, call).await?;
     collect(path, answer).await
 }
 
-/// Reads JSON; `accept` is [`JSON`] or [`TABLE`].
+/// Sends a GET request with retries, and parses the JSON response. `accept` is the media type to ask for: [`JSON`] or
+/// [`TABLE`].
 pub async fn get(client: &Client, path: &str, accept: &'static str) -> Result<Value, Failure> {
     let text = bytes(client, Call { method: Method::GET, path, content: None, accept }).await?;
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
@@ -324,8 +337,8 @@ pub(crate) fn print_warnings(headers: &HeaderMap) {
     }
 }
 
-/// Prints each warning once, even if a command connects or sends an object several times, as in a dry run before the
-/// write.
+/// Prints a warning to stderr, unless this process has already printed the same text. Repeats arise when a command
+/// connects twice, or makes a dry run before a write.
 fn warn_once(text: &str) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if PRINTED.locked().insert(text.to_owned()) {
@@ -343,11 +356,11 @@ pub async fn post(client: &Client, path: &str, body: &Value) -> Result<String> {
 /// The query parameter that makes the hub refuse an operation whose dataset, Storage or repository does not exist.
 pub(crate) const REQUIRE_REFERENCES: (&str, &str) = ("requireReferences", "true");
 
-/// The query parameter that limits a read to what the user may see: the places that are granted to the user's team, and
-/// the objects in its namespaces.
+/// The query parameter that limits a read to what the user may see: the clusters, Storages and repositories granted to
+/// the user's team, and the objects in that team's namespaces.
 pub(crate) const VISIBLE: (&str, &str) = ("visible", "true");
 
-/// A path with a query string.
+/// Appends `pairs` to `path` as a URL-encoded query string. Without pairs, the path is unchanged.
 pub(crate) fn with_query<'a>(path: &str, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut query = url::form_urlencoded::Serializer::new(String::new());
     query.extend_pairs(pairs);
@@ -380,10 +393,10 @@ mod tests {
         let named = folder.join("named");
         std::fs::write(&own, "").unwrap();
         std::fs::write(&named, "").unwrap();
-        assert_eq!(settings(Some(named.clone()), Some(folder.clone())).unwrap(), named);
-        assert_eq!(settings(None, Some(folder.clone())).unwrap(), own);
-        assert!(settings(Some(folder.join("absent")), Some(folder.clone())).is_err());
-        assert!(settings(None, None).is_err());
+        assert_eq!(existing_kubeconfig(Some(named.clone()), Some(folder.clone())).unwrap(), named);
+        assert_eq!(existing_kubeconfig(None, Some(folder.clone())).unwrap(), own);
+        assert!(existing_kubeconfig(Some(folder.join("absent")), Some(folder.clone())).is_err());
+        assert!(existing_kubeconfig(None, None).is_err());
         std::fs::remove_dir_all(folder).unwrap();
     }
 
@@ -409,11 +422,11 @@ mod tests {
     fn a_write_of_unknown_outcome_is_not_sent_again() {
         let call = |method| Call { method, path: "/", content: None, accept: JSON };
         let failure = |code: u16| refused(json!({ "code": code, "message": "m" }));
-        assert_eq!(call(Method::POST).pause(&failure(504), 0), None);
-        assert_eq!(call(Method::POST).pause(&failure(503), 0), Some(Duration::from_millis(100)));
-        assert_eq!(call(Method::GET).pause(&failure(504), 0), Some(Duration::from_millis(100)));
-        assert_eq!(call(Method::GET).pause(&failure(404), 0), None);
-        assert_eq!(call(Method::GET).pause(&failure(429), 30), Some(MAX_PAUSE));
+        assert_eq!(call(Method::POST).retry_delay(&failure(504), 0), None);
+        assert_eq!(call(Method::POST).retry_delay(&failure(503), 0), Some(Duration::from_millis(100)));
+        assert_eq!(call(Method::GET).retry_delay(&failure(504), 0), Some(Duration::from_millis(100)));
+        assert_eq!(call(Method::GET).retry_delay(&failure(404), 0), None);
+        assert_eq!(call(Method::GET).retry_delay(&failure(429), 30), Some(MAX_PAUSE));
     }
 
     #[test]

@@ -120,7 +120,10 @@ pub enum Command {
 }
 
 impl Command {
-    /// The generic command, if the user called one of the verbs that [`nouns::add_verbs`] added.
+    /// Translates a call such as `fluvial storage delete NAME` to the generic command that implements it, here
+    /// `delete`.
+    ///
+    /// Returns `None` unless the verb is one of those that [`nouns::add_verbs`] added.
     pub fn from_noun_and_verb(matches: &ArgMatches) -> Result<Option<Self>, clap::Error> {
         Ok(Some(match nouns::generic(matches) {
             Some(("get", verb)) => Self::Get(FromArgMatches::from_arg_matches(verb)?),
@@ -132,7 +135,7 @@ impl Command {
         }))
     }
 
-    /// Whether the command starts a local fleet if none is configured.
+    /// Whether the command starts a local fleet if none is configured. Only commands that name folders or URIs do.
     pub fn starts_fleet(&self) -> bool {
         match self {
             Self::Sync(arguments) => arguments.has_locations(),
@@ -144,7 +147,8 @@ impl Command {
         }
     }
 
-    /// Whether a command that may start a local fleet is a dry run, which must not leave that fleet running.
+    /// Whether the command changes nothing: a dry run, a comparison or a listing. If it had to start a local fleet,
+    /// that fleet must not keep running afterwards.
     pub const fn is_dry_run(&self) -> bool {
         match self {
             Self::Sync(arguments) => arguments.is_dry_run(),
@@ -156,7 +160,8 @@ impl Command {
         }
     }
 
-    /// Whether the command leaves work behind that goes on for as long as its fleet runs.
+    /// Whether the command sets up continuing work, such as a repeating sync, which needs the fleet to keep running
+    /// after the command returns.
     pub const fn leaves_work(&self) -> bool {
         match self {
             Self::Sync(arguments) => arguments.goes_on() && !arguments.is_dry_run(),

@@ -20,10 +20,13 @@ pub(crate) struct Expiry {
 }
 
 impl Expiry {
-    /// Checks the certificate of the current user in `file`, which was read from `path`. `None` unless it expires soon
-    /// or has expired.
+    /// Describes the expiry of the current user's certificate in `file`, which was read from `path`.
+    ///
+    /// Returns `None` if there is nothing to warn about: the user has no readable certificate, or it does not expire
+    /// soon.
     pub(crate) fn of(file: &Kubeconfig, path: &Path, now: Timestamp) -> Option<Self> {
         let user = current_user(file)?;
+        // The certificate is either embedded in the kubeconfig, or in a file that the kubeconfig names.
         let certificate = match &user.client_certificate_data {
             Some(data) => UserCertificate::from_data(data),
             None => UserCertificate::from_pem(&std::fs::read(user.client_certificate.as_ref()?).ok()?),
@@ -44,6 +47,7 @@ impl Expiry {
     }
 }
 
+/// The credentials of the user in the kubeconfig's current context.
 fn current_user(file: &Kubeconfig) -> Option<&AuthInfo> {
     let context = file.contexts.iter().find(|context| Some(&context.name) == file.current_context.as_ref())?;
     let name = context.context.as_ref()?.user.as_ref()?;

@@ -19,15 +19,17 @@ use super::known_hubs::KnownHubs;
 
 /// The header with which a request asks for the addresses of the fleet's hubs, and in which the response lists them.
 const HUBS_HEADER: &str = "fluvial-hubs";
-/// How long to wait for a connection at first. One address can be a load balancer for many hubs, some of them dead.
+/// The initial timeout for connecting to a hub. It is short because the address may be a load balancer that has picked
+/// a dead hub, and another attempt may reach a live one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// If no hub has answered for this long, the network may just be slow, so further attempts to connect get
 /// [`SLOW_CONNECT_TIMEOUT`].
 const SLOW_AFTER: Duration = Duration::from_secs(20);
 const SLOW_CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// No attempt begins after this time, so that the last one ends before the caller's timeout.
+/// How long after the start of a request a new attempt may still begin. The last attempt then ends before the caller's
+/// timeout.
 const LAST_ATTEMPT: Duration = Duration::from_secs(40);
-/// The least time between two attempts at a silent address.
+/// The minimum time between two attempts to connect to an address that does not answer.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// No hub answered.
@@ -52,7 +54,8 @@ struct State {
     current: String,
     /// The unreachable hubs that the user has been warned about, so that each is reported only once.
     reported: HashSet<String>,
-    /// Whether the last answer needed [`SLOW_CONNECT_TIMEOUT`].
+    /// Whether the last response came only after the switch to [`SLOW_CONNECT_TIMEOUT`]. The next request then starts
+    /// with that timeout.
     is_slow: bool,
     clients: HashMap<ClientKey, Client>,
 }
@@ -62,7 +65,7 @@ struct State {
 struct ClientKey {
     url: String,
     /// Whether the client has [`SLOW_CONNECT_TIMEOUT`] instead of [`CONNECT_TIMEOUT`].
-    is_patient: bool,
+    uses_long_timeout: bool,
 }
 
 impl Failover {
@@ -71,7 +74,9 @@ impl Failover {
         let state =
             State { hubs, current: current.clone(), reported: HashSet::new(), is_slow: false, clients: HashMap::new() };
         let failover = Self { config: Arc::new(config), state: Arc::new(Mutex::new(state)) };
-        failover.client_for(&current, false)?;
+        // Build the first client now, so that an unusable configuration fails here and not at the first request.
+        let uses_long_timeout = false;
+        failover.client_for(&current, uses_long_timeout)?;
         Ok(failover)
     }
 
@@ -95,17 +100,18 @@ impl Failover {
         self.state.locked()
     }
 
-    /// The cached client for the hub at `url`, built on first use. `is_patient` selects the longer connect timeout.
-    fn client_for(&self, url: &str, is_patient: bool) -> Result<Client, BoxError> {
-        let key = ClientKey { url: url.to_owned(), is_patient };
+    /// The cached client for the hub at `url`, built on first use. `uses_long_timeout` selects the longer connect
+    /// timeout.
+    fn client_for(&self, url: &str, uses_long_timeout: bool) -> Result<Client, BoxError> {
+        let key = ClientKey { url: url.to_owned(), uses_long_timeout };
         if let Some(client) = self.state().clients.get(&key) {
             return Ok(client.clone());
         }
         let mut config = (*self.config).clone();
         config.cluster_url = url.parse()?;
-        // The built-in retry would repeat calls with unknown outcomes.
+        // Turn off the library's own retries, which could repeat a write that the hub has already applied.
         config.default_retry = false;
-        config.connect_timeout = Some(if is_patient { SLOW_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT });
+        config.connect_timeout = Some(if uses_long_timeout { SLOW_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT });
         fluvial_kube::choose_proxy(&mut config)?;
         let client = ClientBuilder::try_from(config)?.build();
         self.state().clients.insert(key, client.clone());
@@ -120,41 +126,49 @@ impl Failover {
         let (mut head, body) = request.into_parts();
         head.headers.insert(HUBS_HEADER, HeaderValue::from_static("?"));
         let body = body.collect_bytes().await?;
+        // An SQL query is sent with POST, but changes nothing.
         let is_read = head.method == Method::GET || head.uri.path() == "/apis/fluvial.io/v1alpha1/query";
+
+        // Order the hubs so that the current one comes first. `index` is the hub to try now.
         let mut urls = self.known().all();
         let first = self.current();
         let start = urls.iter().position(|url| *url == first).unwrap_or(0);
         urls.rotate_left(start);
         let began = Instant::now();
         let mut index = 0;
-        // The first address is tried at least twice, since it may be a load balancer.
+        // `remaining` queues the hubs to try next. The first address is queued again, since it may be a load balancer
+        // that picks another hub next time.
         let mut remaining: VecDeque<usize> = (1..urls.len()).chain([0]).collect();
-        let mut is_patient = self.state().is_slow;
+        let mut uses_long_timeout = self.state().is_slow;
         loop {
             let url = &urls[index];
-            let client = self.client_for(url, is_patient)?;
+            let client = self.client_for(url, uses_long_timeout)?;
             let pause = tokio::time::sleep(PAUSE);
             let source: BoxError = match client.send(Request::from_parts(head.clone(), body.clone().into())).await {
                 Ok(response) => {
                     if *url != urls[0] && self.state().reported.insert(urls[0].clone()) {
                         eprintln!("warning: the hub at {} does not answer; using {url}", urls[0]);
                     }
-                    self.state().is_slow = is_patient;
-                    self.answered(url, &urls[(index + 1) % urls.len()], &response);
+                    self.state().is_slow = uses_long_timeout;
+                    self.record_response(url, &urls[(index + 1) % urls.len()], &response);
                     return Ok(response);
                 }
                 Err(kube::Error::Service(error)) => error,
                 Err(error) => error.into(),
             };
+
+            // The attempt failed. A write that failed after connecting may have been applied, so it is not repeated.
             let http_error = source.downcast_ref::<hyper_util::client::legacy::Error>();
             if !is_read && http_error.is_some_and(|error| !error.is_connect()) {
                 return Err(Unreachable::Broken { url: url.clone(), source }.into());
             }
-            // Other errors, such as a credential plugin's, would be the same at every hub.
+            // An error from outside HTTP, such as a credential plugin's, would be the same at every hub, so give up.
             let Some(is_silent) = http_error.map(|error| error.is_connect() && is_silence(error)) else {
                 urls.truncate(index + 1);
                 return Err(Unreachable::All { urls, source }.into());
             };
+
+            // Queue an address that did not answer at all for another attempt. Then move on, if there is time left.
             if is_silent && !remaining.contains(&index) {
                 remaining.push_back(index);
                 pause.await;
@@ -163,8 +177,8 @@ impl Failover {
                 Some(next) if began.elapsed() < LAST_ATTEMPT => index = next,
                 _ => return Err(Unreachable::All { urls, source }.into()),
             }
-            is_patient = began.elapsed() > SLOW_AFTER;
-            if is_patient && self.state().reported.insert(urls[index].clone()) {
+            uses_long_timeout = began.elapsed() > SLOW_AFTER;
+            if uses_long_timeout && self.state().reported.insert(urls[index].clone()) {
                 eprintln!("warning: the hub at {} does not answer; still trying", urls[index]);
             }
         }
@@ -172,12 +186,12 @@ impl Failover {
 
     /// Records a hub's response, and learns the addresses in it. Later requests stay with this hub, unless it answered
     /// 503 or 504: it may then be cut off from the other hubs, so the caller's retry goes to `next`.
-    fn answered(&self, url: &str, next: &str, response: &Response<Body>) {
+    fn record_response(&self, url: &str, next: &str, response: &Response<Body>) {
         let mut state = self.state();
-        let is_unwell = matches!(response.status(), StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT);
-        state.current = String::from(if is_unwell { next } else { url });
-        if is_unwell {
-            // A new connection may reach another hub behind the same address.
+        let may_be_cut_off = matches!(response.status(), StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT);
+        state.current = String::from(if may_be_cut_off { next } else { url });
+        if may_be_cut_off {
+            // Drop the connections to this address, because a new connection may reach another hub behind it.
             state.clients.retain(|key, _| key.url != url);
         }
         if let Some(addresses) = response.headers().get(HUBS_HEADER).and_then(|value| value.to_str().ok()) {

@@ -24,7 +24,7 @@ pub(crate) struct KnownHubs {
 }
 
 impl KnownHubs {
-    /// A list that has only `server`, and caches no further addresses.
+    /// Creates a list with `server` as its only hub. It never learns further addresses.
     pub(crate) fn only(server: &str) -> Self {
         Self { server: server.trim_end_matches('/').to_owned(), ..Self::default() }
     }
@@ -40,11 +40,13 @@ impl KnownHubs {
         if let Some(ours) = cluster.extensions.iter().flatten().find(|extension| extension.name == EXTENSION) {
             hubs.listed = serde_json::from_value(ours.extension["servers"].clone()).unwrap_or_default();
         }
+
         // Cache addresses only if the kubeconfig has the fleet's CA. Without it, nothing would prove that another
         // address belongs to the same fleet.
         let authority = cluster.certificate_authority_data.as_ref().or(cluster.certificate_authority.as_ref());
-        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let folder = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
+        let path_from_env = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let folder = path_from_env("XDG_CACHE_HOME").or_else(|| Some(path_from_env("HOME")?.join(".cache")));
+        // Each fleet has its own cache file, named after a hash of its server and its CA.
         hubs.cache = folder.zip(authority).map(|(folder, authority)| {
             folder.join("fluvial/hubs").join(hex::encode(Sha256::digest(format!("{}\n{authority}", hubs.server))))
         });
@@ -64,7 +66,8 @@ impl KnownHubs {
         all
     }
 
-    /// Remembers the comma-separated addresses from a hub's response, and saves them in the cache file.
+    /// Replaces the learned addresses with the comma-separated ones from a hub's response, and saves them in the cache
+    /// file. Does nothing if this list has no cache file.
     pub(crate) fn learn(&mut self, addresses: &str) {
         let urls =
             addresses.split(',').filter(|address| !address.is_empty()).map(|address| format!("https://{address}"));
@@ -76,16 +79,17 @@ impl KnownHubs {
         let save = || {
             let folder = file.parent()?;
             std::fs::create_dir_all(folder).ok()?;
-            let mut part = tempfile::NamedTempFile::new_in(folder).ok()?;
-            part.write_all(urls.join("\n").as_bytes()).ok()?;
-            part.persist(file).ok()
+            let mut temporary = tempfile::NamedTempFile::new_in(folder).ok()?;
+            temporary.write_all(urls.join("\n").as_bytes()).ok()?;
+            temporary.persist(file).ok()
         };
         // If the cache file cannot be written, only this process knows the addresses.
         let _ = save();
         self.learned = urls;
     }
 
-    /// Adds the list of known hubs to the text of a kubeconfig, so that it can fail over on another machine too.
+    /// Returns the YAML `kubeconfig` with an extension that lists all known hubs, so that it can fail over on another
+    /// machine too. With only one hub, the text is unchanged.
     pub(crate) fn listed_in(&self, kubeconfig: &str) -> Result<String> {
         let servers = self.all();
         if servers.len() == 1 {

@@ -82,14 +82,23 @@ struct Expected<'a> {
     kubeconfig: Option<PathBuf>,
 }
 
-/// Parses the words typed so far, and returns the kind of name that comes next. `None` if no name is expected.
-fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<Expected<'a>> {
+/// Whether `word` is the long or the short flag of `argument`, such as `--namespace` or `-n`.
+fn is_flag_of(argument: &clap::Arg, word: &str) -> bool {
+    argument.get_long().is_some_and(|long| word == format!("--{long}"))
+        || argument.get_short().is_some_and(|short| word == format!("-{short}"))
+}
+
+/// Parses the words typed so far, and returns what kind of object the next word should name, with the namespace and
+/// kubeconfig to look in. Returns `None` if the next word is no object's name.
+fn expected_next<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<Expected<'a>> {
     let mut expected = Expected::default();
     let mut subcommands = Vec::new();
     let mut positionals = Vec::new();
     // The option that is still waiting for its value.
     let mut option: Option<&clap::Arg> = None;
+    // Follow the words through the subcommands, options and positional arguments.
     for word in words {
+        // `value` is set if this word supplies an option's value, either after `=` or as the word after the option.
         let (word, value) = match word.split_once('=') {
             // Bash makes `=` a word of its own.
             Some(("", "")) => continue,
@@ -97,11 +106,9 @@ fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<E
             _ => (word.as_str(), option.map(|_| word.as_str())),
         };
         if option.is_none() && word.starts_with('-') {
-            let named = |argument: &&clap::Arg| {
-                argument.get_long().is_some_and(|long| word == format!("--{long}"))
-                    || argument.get_short().is_some_and(|short| word == format!("-{short}"))
-            };
-            option = Some(command.get_arguments().find(named)?).filter(|option| option.get_action().takes_values());
+            // After an unknown option, nothing can be completed.
+            let named = command.get_arguments().find(|argument| is_flag_of(argument, word))?;
+            option = named.get_action().takes_values().then_some(named);
         } else if option.is_none() {
             match command.find_subcommand(word) {
                 Some(subcommand) => {
@@ -121,6 +128,9 @@ fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<E
             }
         }
     }
+
+    // The next word is the value of a waiting option, or else the next positional argument. That argument's id and the
+    // subcommand determine the kind.
     let argument = option.or_else(|| command.get_positionals().nth(positionals.len()))?;
     expected.noun = match (argument.get_id().as_str(), subcommands.as_slice()) {
         (id @ ("cluster" | "clusters" | "dataset" | "datasets" | "kind" | "namespace" | "repository" | "users"), _) => {
@@ -131,6 +141,7 @@ fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<E
         ("what", ["unmount"]) => "mounts",
         ("place", ["dataset", _]) => "dataset",
         _ if option.is_some() || subcommands.contains(&"create") => return None,
+        // In `get KIND NAME` the kind is the first positional argument, and in `NOUN VERB NAME` it is the noun.
         ("name", [_]) => positionals.first().copied()?,
         ("name", [noun, _]) if *noun == "op" || nouns::resource(noun).is_some() => noun,
         _ => return None,
@@ -138,14 +149,15 @@ fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<E
     Some(expected)
 }
 
-/// Prints the names that may come next, one on each line.
+/// Runs the hidden command `complete-names`: asks the hub for the names that may follow `words`, and prints one on each
+/// line.
 pub(crate) async fn names(
     kubeconfig: Option<PathBuf>,
     Names { words }: Names,
     mut command: clap::Command,
 ) -> Result<()> {
     command.build();
-    let Some(expected) = expected(&command, &words) else { return Ok(()) };
+    let Some(expected) = expected_next(&command, &words) else { return Ok(()) };
     let fetch = async {
         let client = client::connect(expected.kubeconfig.or(kubeconfig)).await?;
         let kinds = Kinds::discover(&client).await?;
@@ -200,7 +212,7 @@ mod tests {
             ("dataset", None),
         ] {
             let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            let found = expected(&command, &words).map(|found| (found.noun, found.namespace));
+            let found = expected_next(&command, &words).map(|found| (found.noun, found.namespace));
             assert_eq!(found, noun.map(|noun| (noun, line.contains("team").then_some("team"))), "{line}");
         }
     }

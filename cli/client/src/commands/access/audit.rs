@@ -18,7 +18,7 @@ use crate::commands::objects::query::{self, ask, table};
 use crate::output::Listing;
 use crate::{args, client, output};
 
-/// Records per page: about 8 MB, against a response limit of 64 MiB.
+/// How many audit records one request reads. They take about 8 MB, well within the response limit of 64 MiB.
 const PAGE: u64 = 10_000;
 
 #[derive(Debug, Args)]
@@ -51,12 +51,14 @@ enum AuditCommand {
     },
 }
 
+/// Runs `fluvial audit`: lists records, prints the number and hash of the last one (`head`), or verifies the log.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     match arguments.what {
         None => list(&client, &arguments).await,
         Some(AuditCommand::Head) => {
-            let last = records(&client, "SELECT * FROM audit ORDER BY sequence DESC LIMIT 1", "linearizable").await?;
+            let last =
+                query_records(&client, "SELECT * FROM audit ORDER BY sequence DESC LIMIT 1", "linearizable").await?;
             output::print(&last.first().map_or(Head::START, Record::head).to_string())
         }
         Some(AuditCommand::Verify { head }) => verify(&client, head).await,
@@ -66,7 +68,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 /// Prints the audit records that the arguments select.
 async fn list(client: &Client, arguments: &Arguments) -> Result<()> {
     let after = arguments.since.map(|since| Timestamp::now().checked_sub(since)).transpose().context("--since")?;
-    let sql = selection(after, arguments.user.as_deref(), arguments.limit);
+    let sql = selection_sql(after, arguments.user.as_deref(), arguments.limit);
     match arguments.output {
         Listing::Json => {
             let answer = ask(client, &sql, query::Form::Json, "linearizable").await?;
@@ -82,7 +84,7 @@ async fn list(client: &Client, arguments: &Arguments) -> Result<()> {
 }
 
 /// The SQL query for the newest `limit` audit records, optionally of one user and since a time, oldest first.
-fn selection(after: Option<Timestamp>, user: Option<&str>, limit: u32) -> String {
+fn selection_sql(after: Option<Timestamp>, user: Option<&str>, limit: u32) -> String {
     let mut conditions = vec!["TRUE".to_owned()];
     conditions.extend(after.map(|after| format!("time >= {}", sql_literal(&after.to_string()))));
     conditions
@@ -97,14 +99,15 @@ fn selection(after: Option<Timestamp>, user: Option<&str>, limit: u32) -> String
 async fn verify(client: &Client, head: Option<Head>) -> Result<()> {
     let mut verifier = Verifier::new(head);
     let mut count = 0;
-    let mut last = 0;
+    let mut last_sequence = 0;
     loop {
-        // The first page is linearizable, so it sees all acknowledged writes. Later pages come from the same hub.
-        let sql = format!("SELECT * FROM audit WHERE sequence > {last} ORDER BY sequence LIMIT {PAGE}");
-        let page = records(client, &sql, if count == 0 { "linearizable" } else { "stale" }).await?;
+        // The first page is read with linearizable consistency, so the hub has applied all acknowledged writes. Later
+        // pages come from the same hub, so cheaper stale reads are enough.
+        let sql = format!("SELECT * FROM audit WHERE sequence > {last_sequence} ORDER BY sequence LIMIT {PAGE}");
+        let page = query_records(client, &sql, if count == 0 { "linearizable" } else { "stale" }).await?;
         for record in &page {
             verifier.next(record)?;
-            last = record.sequence;
+            last_sequence = record.sequence;
             count += 1;
         }
         if (page.len() as u64) < PAGE {
@@ -142,7 +145,7 @@ impl TryFrom<Row> for Record {
 
     fn try_from(row: Row) -> Result<Self> {
         let sequence = row.sequence;
-        let hash = |text: &str| -> Result<Hash> {
+        let parse_hash = |text: &str| -> Result<Hash> {
             let digest: Digest =
                 text.parse().with_context(|| format!("record {sequence} was changed: invalid hash"))?;
             Ok(*digest.as_bytes())
@@ -163,14 +166,14 @@ impl TryFrom<Row> for Record {
             count: row.count,
             message: row.message,
         };
-        let previous = hash(&row.previous)?;
-        let hash = hash(&row.hash)?;
+        let previous = parse_hash(&row.previous)?;
+        let hash = parse_hash(&row.hash)?;
         Ok(Self { sequence, revision: row.revision, entry, previous, hash })
     }
 }
 
 /// Runs a query on the view `audit`, and parses the rows as records.
-async fn records(client: &Client, sql: &str, consistency: &str) -> Result<Vec<Record>> {
+async fn query_records(client: &Client, sql: &str, consistency: &str) -> Result<Vec<Record>> {
     let answer = ask(client, sql, query::Form::Json, consistency).await?;
     let rows: Vec<Row> = serde_json::from_slice(&answer).context("reading the records")?;
     rows.into_iter().map(Record::try_from).collect()
@@ -183,7 +186,7 @@ mod tests {
     #[test]
     fn a_selection_is_quoted() {
         let at = Timestamp::from_second(1_800_000_000).unwrap();
-        let sql = selection(Some(at), Some("o'neil"), 5);
+        let sql = selection_sql(Some(at), Some("o'neil"), 5);
         assert!(sql.contains("time >= '2027-01-15T08:00:00Z' AND user IN ('o''neil', 'user/o''neil')"), "{sql}");
         assert!(sql.contains("LIMIT 5"), "{sql}");
     }

@@ -1,4 +1,4 @@
-//! `fluvial grant`: lends the cloud identity of agents.
+//! `fluvial grant`: lets namespaces reach buckets with the cloud identity of a cluster's agents, instead of with keys.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

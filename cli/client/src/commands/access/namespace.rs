@@ -24,6 +24,7 @@ pub enum Command {
     Allow(allow::Arguments),
 }
 
+/// Runs `fluvial namespace allow` or `fluvial namespace create`.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let (name, print) = match command {
         Command::Create { name, print } => (name, print),

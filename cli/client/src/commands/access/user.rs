@@ -60,59 +60,67 @@ pub struct Credential {
     namespace: Option<String>,
 }
 
+/// Runs a subcommand of `fluvial user`: create, kubeconfig, list or revoke.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
-    let settings = client::kubeconfig(kubeconfig.clone())?;
+    let caller_kubeconfig = client::kubeconfig(kubeconfig.clone())?;
     let client = client::connect(kubeconfig).await?;
     match command {
         Command::Create { name, groups, credential } => {
+            // Check the name before creating the user, because it later becomes part of a URL path.
             in_path("user", &name)?;
             let user = User::new("", &name, UserSpec { groups }).to_value().context("writing the user")?;
             client::write(&client, Method::POST, &objects::path(&User::INFO, "", None), Some((client::JSON, &user)))
                 .await?;
-            issue_kubeconfig(&client, &settings, &name, credential).await
+            issue_kubeconfig(&client, &caller_kubeconfig, &name, credential).await
         }
-        Command::Kubeconfig { name, credential } => issue_kubeconfig(&client, &settings, &name, credential).await,
+        Command::Kubeconfig { name, credential } => {
+            issue_kubeconfig(&client, &caller_kubeconfig, &name, credential).await
+        }
         Command::List { output } => get::one_kind(&client, "users.fluvial.io", ObjectFilter::default(), output).await,
         Command::Revoke { name } => {
-            client::write(&client, Method::DELETE, &credentials(&name)?, None).await?;
+            client::write(&client, Method::DELETE, &credentials_path(&name)?, None).await?;
             output::print(&format!("all credentials issued to user \"{name}\" so far are revoked"))
         }
     }
 }
 
 /// The API path of a user's credentials.
-fn credentials(name: &str) -> Result<String> {
+fn credentials_path(name: &str) -> Result<String> {
     Ok(format!("{}/credentials", objects::path(&User::INFO, "", Some(in_path("user", name)?))))
 }
 
-/// Asks for a credential and writes the kubeconfig that holds it. A certificate's key never leaves this machine.
+/// Asks the hub for a token or a certificate for the user `name`, and prints or writes a kubeconfig with it.
+///
+/// The hubs' addresses are copied from `caller_kubeconfig`. A certificate's key is generated here and never sent to the
+/// hub.
 async fn issue_kubeconfig(
     client: &Client,
-    settings: &std::path::Path,
+    caller_kubeconfig: &std::path::Path,
     name: &str,
     credential: Credential,
 ) -> Result<()> {
     let Credential { token, ttl, file, namespace } = credential;
     let namespace = in_path("namespace", namespace.as_deref().unwrap_or_else(|| client.default_namespace()))?;
-    let path = credentials(name)?;
+    let path = credentials_path(name)?;
     let ask = async |request: Value| -> Result<Value> {
         let answer = client::post(client, &path, &request).await?;
         serde_json::from_str(&answer).context("reading the hub's response")
     };
     let (user, answer) = if token {
         let answer = ask(json!({ "token": true, "ttlSeconds": ttl })).await?;
-        (json!({ "token": text(&answer, "token")? }), answer)
+        (json!({ "token": required_text(&answer, "token")? }), answer)
     } else {
         let key = KeyPair::generate().context("making a key")?;
         let csr = key.csr().context("requesting a certificate")?;
         let answer = ask(json!({ "csr": csr, "ttlSeconds": ttl })).await?;
-        (kubeconfig::by_certificate(text(&answer, "certificate")?, &key), answer)
+        (kubeconfig::by_certificate(required_text(&answer, "certificate")?, &key), answer)
     };
     // Use the current CAs from the response; the caller's kubeconfig may have an old one.
-    let server = hub(settings)?.server;
-    let ca = text(&answer, "ca")?.as_bytes();
+    let server = hub(caller_kubeconfig)?.server;
+    let ca = required_text(&answer, "ca")?.as_bytes();
     let yaml = kubeconfig::render(&server, ca, name, &user, namespace).context("writing the kubeconfig")?;
-    let own = fluvial_kube::read_kubeconfig(settings).with_context(|| format!("reading {}", settings.display()))?;
+    let own = fluvial_kube::read_kubeconfig(caller_kubeconfig)
+        .with_context(|| format!("reading {}", caller_kubeconfig.display()))?;
     let yaml = client::KnownHubs::of(&own).listed_in(&yaml)?;
     match file {
         Some(file) => {
@@ -125,6 +133,6 @@ async fn issue_kubeconfig(
 }
 
 /// A required string field of the hub's response.
-fn text<'a>(answer: &'a Value, field: &str) -> Result<&'a str> {
+fn required_text<'a>(answer: &'a Value, field: &str) -> Result<&'a str> {
     answer.get(field).and_then(Value::as_str).with_context(|| format!("the hub's response has no {field}"))
 }

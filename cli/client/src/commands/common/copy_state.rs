@@ -5,8 +5,10 @@ use jiff::Timestamp;
 
 pub(crate) const BEHIND: &str = "behind the source";
 
-/// Describes a copy's state for the user. `state` is its state in the catalog, and `is_exact` is false if its last pass
-/// ended with differences.
+/// Describes a copy's state for the user.
+///
+/// `state` is its state in the catalog. `is_current` says that it has the source's latest version, and `is_exact` that
+/// its last sync left no differences.
 pub(crate) fn in_words(state: &str, is_current: bool, is_exact: bool) -> String {
     match (state, is_current, is_exact) {
         ("Ready", true, true) => "up to date".to_owned(),

@@ -1,4 +1,5 @@
-//! The flags that say which files of a folder or URI a command takes. Their order matters, so they are read by hand.
+//! The flags that select which files of a folder or URI a command copies. The order of `--include` and `--exclude`
+//! matters, so this module reads their positions instead of deriving the parser.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -66,14 +67,16 @@ impl FromArgMatches for FilterArgs {
         let mut flags: Vec<(usize, Flag)> = Vec::new();
         flags.extend(positions("exclude").zip(given.exclude.into_iter().map(Flag::Exclude)));
         flags.extend(positions("include").zip(given.include.into_iter().map(Flag::Include)));
+        // The patterns in a file count as if they stood at the position of the flag that names the file.
         for (id, files, is_include) in
             [("exclude_from", given.exclude_from, false), ("include_from", given.include_from, true)]
         {
             for (position, file) in positions(id).zip(files) {
-                let text = read(&file).map_err(|error| invalid(format!("cannot read {}: {error}", file.display())))?;
+                let text = read_file_or_stdin(&file)
+                    .map_err(|error| invalid(format!("cannot read {}: {error}", file.display())))?;
                 let listed: Vec<Flag> = text.lines().filter_map(|line| flag_of(line, is_include)).collect();
                 if is_include && listed.is_empty() {
-                    // Without any pattern, every file would be taken.
+                    // Refuse an empty include file: a filter without patterns would select every file, and not none.
                     return Err(invalid(format!("{} has no pattern, so it selects nothing", file.display())));
                 }
                 flags.extend(listed.into_iter().map(|flag| (position, flag)));
@@ -93,7 +96,7 @@ impl FromArgMatches for FilterArgs {
 }
 
 /// Reads a file, or standard input if its name is `-`.
-fn read(file: &Path) -> std::io::Result<String> {
+fn read_file_or_stdin(file: &Path) -> std::io::Result<String> {
     if file != Path::new("-") {
         return std::fs::read_to_string(file);
     }
@@ -101,7 +104,9 @@ fn read(file: &Path) -> std::io::Result<String> {
     std::io::stdin().read_to_string(&mut text).map(|_| text)
 }
 
-/// The flag that a line of a file stands for. As in rsync, a line may be a comment, or begin with `+ ` or `- `.
+/// Parses one line of a pattern file. Returns `None` for a blank line or a comment.
+///
+/// As in rsync, the prefix `+ ` includes and `- ` excludes. A line without a prefix includes if `is_include` is true.
 fn flag_of(line: &str, is_include: bool) -> Option<Flag> {
     match line.split_at_checked(2) {
         _ if line.trim().is_empty() || line.starts_with(['#', ';']) => None,

@@ -40,7 +40,10 @@ pub struct MoveKeys {
 }
 
 /// The namespace in which to store new keys: the system namespace if the user can write there, otherwise
-/// [`OLD_NAMESPACE`]. An older hub has no system namespace, and the user's role may not cover it.
+/// [`OLD_NAMESPACE`].
+///
+/// A dry run of creating a Secret decides. It fails if an older hub has no system namespace, or if the user's role does
+/// not cover it.
 pub(crate) async fn namespace(client: &Client) -> Result<&'static str> {
     let path = client::with_query(&objects::path(&Secret::INFO, SYSTEM_NAMESPACE, None), [("dryRun", "All")]);
     let trial = json!({ "metadata": { "generateName": "trial-" } });
@@ -55,7 +58,7 @@ pub(crate) async fn namespace(client: &Client) -> Result<&'static str> {
     }
 }
 
-/// A Storage or repository with keys in [`OLD_NAMESPACE`].
+/// A Storage or repository whose keys are in [`OLD_NAMESPACE`], where that namespace's editors can read them.
 struct Exposed {
     info: &'static KindInfo,
     object: Value,
@@ -68,16 +71,20 @@ impl Exposed {
     fn of(info: &'static KindInfo, object: Value) -> Option<Self> {
         let option_indices = 0..object["spec"]["encryptOptions"].as_array().map_or(0, Vec::len);
         let pointers = option_indices.map(|index| format!("/spec/encryptOptions/{index}/valueFrom/secretKeyRef"));
-        let exposed = |pointer: String| {
+        let exposed_reference = |pointer: String| {
             let reference = object.pointer(&pointer)?;
             let text = |field: &str| reference[field].as_str().unwrap_or_default();
+            // A reference without a cluster means a Secret on the hub, and one without a namespace means the old
+            // namespace.
             let is_exposed = text("cluster").is_empty() && matches!(text("namespace"), "" | OLD_NAMESPACE);
             is_exposed.then(|| (pointer, text("name").to_owned()))
         };
-        let references: Vec<_> = pointers.chain(["/spec/passwordSecretRef".to_owned()]).filter_map(exposed).collect();
+        let references: Vec<_> =
+            pointers.chain(["/spec/passwordSecretRef".to_owned()]).filter_map(exposed_reference).collect();
         (!references.is_empty()).then_some(Self { info, object, references })
     }
 
+    /// The object's kind and name for messages, such as `storage archive`.
     fn subject(&self) -> String {
         format!("{} {}", self.info.singular, name_of(&self.object))
     }
@@ -90,16 +97,20 @@ impl Exposed {
     /// Copies the object's Secrets to the system namespace, and makes the object refer to the copies.
     async fn relocate(&self, client: &Client) -> Result<()> {
         let name = name_of(&self.object);
-        // A restored hub pauses a repository's retention until its spec changes, which counts as the administrator's
-        // consent. Moving the keys must not give that consent by accident.
+        // Refuse a repository whose retention is paused after a restore of the hub. Any change of its spec counts as
+        // the administrator's consent to resume deleting old backups, and moving the keys changes the spec.
         ensure!(
             self.info.kind == Storage::INFO.kind
                 || !objects::decode::<BackupRepository>(&self.object)?.is_retention_paused(),
             "its retention is from before the hub was restored: check it, and run `fluvial repository prune {name}` first"
         );
         for secret in self.secrets() {
-            copy(client, in_path("secret", secret)?).await.with_context(|| format!("copying secret {secret}"))?;
+            copy_secret(client, in_path("secret", secret)?)
+                .await
+                .with_context(|| format!("copying secret {secret}"))?;
         }
+
+        // Point each reference at the system namespace. The patch fails if the object has changed since it was read.
         let unchanged = |path: &str| json!({ "op": "test", "path": path, "value": self.object.pointer(path) });
         let moved = |(pointer, _): &(String, String)| json!({ "op": "add", "path": format!("{pointer}/namespace"), "value": SYSTEM_NAMESPACE });
         let tests = ["/metadata/uid", "/metadata/generation"].map(unchanged);
@@ -115,22 +126,22 @@ fn name_of(object: &Value) -> &str {
 }
 
 /// Lists the objects of the collection at `path`.
-async fn items(client: &Client, path: &str) -> Result<Vec<Value>> {
+async fn list_items(client: &Client, path: &str) -> Result<Vec<Value>> {
     Ok(serde_json::from_value(client::get(client, path, JSON).await?["items"].take())?)
 }
 
 /// The Storages and repositories with keys in the old namespace. `query` is appended to each list request.
-async fn exposed(client: &Client, query: &str) -> Result<Vec<Exposed>> {
+async fn list_exposed(client: &Client, query: &str) -> Result<Vec<Exposed>> {
     let mut found = Vec::new();
     for info in [&Storage::INFO, &BackupRepository::INFO] {
-        let all = items(client, &(objects::path(info, "", None) + query)).await?;
+        let all = list_items(client, &(objects::path(info, "", None) + query)).await?;
         found.extend(all.into_iter().filter_map(|object| Exposed::of(info, object)));
     }
     Ok(found)
 }
 
-/// The findings of `fluvial doctor` about keys in [`OLD_NAMESPACE`]. Reads the hub's own replica, which needs no
-/// majority.
+/// The warnings of `fluvial doctor` about keys in [`OLD_NAMESPACE`]. They come from the hub's local replica, so the
+/// check works even without a majority of the hubs.
 pub(crate) async fn findings(client: &Client) -> Result<Vec<Finding>> {
     let finding = |exposed: &Exposed| Finding {
         severity: Severity::Warning,
@@ -142,7 +153,7 @@ pub(crate) async fn findings(client: &Client) -> Result<Vec<Finding>> {
         ),
         advice: "run `fluvial storage move-keys`".to_owned(),
     };
-    Ok(exposed(client, "?resourceVersion=0").await?.iter().map(finding).collect())
+    Ok(list_exposed(client, "?resourceVersion=0").await?.iter().map(finding).collect())
 }
 
 /// Sets the `MOVED` label of the Secret at `path`, or removes it if `value` is `None`.
@@ -152,7 +163,7 @@ async fn set_moved(client: &Client, path: &str, value: Option<&str>) -> Result<(
 }
 
 /// Copies a Secret from the old namespace to the system namespace, and labels the original as moved.
-async fn copy(client: &Client, name: &str) -> Result<()> {
+async fn copy_secret(client: &Client, name: &str) -> Result<()> {
     let [from, to] =
         [OLD_NAMESPACE, SYSTEM_NAMESPACE].map(|namespace| objects::path(&Secret::INFO, namespace, Some(name)));
     let old = match client::get(client, &from, JSON).await {
@@ -162,14 +173,16 @@ async fn copy(client: &Client, name: &str) -> Result<()> {
     };
     // Keep only cluster-scoped owners. An owner in the old namespace would not be found from the new one, so the copy
     // would be garbage-collected.
-    let is_of_fleet =
+    let is_cluster_scoped =
         |owner: &&Value| owner["kind"] == Storage::INFO.kind || owner["kind"] == BackupRepository::INFO.kind;
     let owners: Vec<_> =
-        old["metadata"]["ownerReferences"].as_array().into_iter().flatten().filter(is_of_fleet).collect();
+        old["metadata"]["ownerReferences"].as_array().into_iter().flatten().filter(is_cluster_scoped).collect();
     let mut new = json!({ "metadata": { "name": name, "ownerReferences": owners }, "data": old["data"] });
     if let Some(owner) = old["metadata"]["labels"].get(OPTIONS_OF) {
         new["metadata"]["labels"] = json!({ OPTIONS_OF: owner });
     }
+
+    // Create the copy. An existing one, as from an interrupted move, is accepted only if it has the same data.
     let all = objects::path(&Secret::INFO, SYSTEM_NAMESPACE, None);
     match client::write(client, Method::POST, &all, Some((JSON, &new))).await {
         Err(failure) if failure.code() == Some(409) => ensure!(
@@ -181,8 +194,10 @@ async fn copy(client: &Client, name: &str) -> Result<()> {
     set_moved(client, &from, Some("true")).await
 }
 
-/// Deletes the original of a copied Secret, once no work uses it. Returns the outcome as a text for the user.
-async fn retire(client: &Client, name: &str, deadline: Instant) -> Result<&'static str> {
+/// Deletes the original of a copied Secret, waiting until `deadline` for running work to stop using it.
+///
+/// Returns the outcome as a text for the user. A Secret that another object refers to is kept.
+async fn delete_original(client: &Client, name: &str, deadline: Instant) -> Result<&'static str> {
     let path = objects::path(&Secret::INFO, OLD_NAMESPACE, Some(name));
     let if_unused = client::with_query(&path, [("requireUnused", "true")]);
     let retired = wait::until(deadline.saturating_duration_since(Instant::now()), async |_| {
@@ -191,7 +206,9 @@ async fn retire(client: &Client, name: &str, deadline: Instant) -> Result<&'stat
         };
         match failure.code() {
             Some(404) => Ok(Check::Done("deleted")),
+            // Running work still uses the Secret, so keep waiting.
             Some(409) => Ok(Check::QUIET),
+            // An object refers to the Secret, so keep it and remove the label that marks it for deletion.
             Some(422) => {
                 set_moved(client, &path, None).await?;
                 Ok(Check::Done("stays, because a dataset or another object uses it: editors can still read these keys"))
@@ -216,7 +233,9 @@ pub(crate) async fn run(client: &Client, MoveKeys { dry_run, timeout }: MoveKeys
             Ok(())
         }
     };
-    let owners = exposed(client, "").await?;
+
+    // Copy the Secrets of each Storage and repository, and point the object at the copies.
+    let owners = list_exposed(client, "").await?;
     for owner in &owners {
         let (outcome, verb) = if dry_run { (Ok(()), "would move") } else { (owner.relocate(client).await, "moved") };
         report(
@@ -224,11 +243,13 @@ pub(crate) async fn run(client: &Client, MoveKeys { dry_run, timeout }: MoveKeys
             outcome.map(|()| format!("{verb} secret {} to {SYSTEM_NAMESPACE}", owner.secrets().join(", "))),
         )?;
     }
+
+    // Delete the originals that are labelled as moved, including those from an earlier, interrupted run.
     let moved = client::with_query(&objects::path(&Secret::INFO, OLD_NAMESPACE, None), [("labelSelector", MOVED)]);
-    let moved = items(client, &moved).await?;
+    let moved = list_items(client, &moved).await?;
     let deadline = Instant::now() + timeout;
     for name in moved.iter().map(name_of) {
-        let outcome = if dry_run { Ok("would be deleted") } else { retire(client, name, deadline).await };
+        let outcome = if dry_run { Ok("would be deleted") } else { delete_original(client, name, deadline).await };
         report(format!("secret {OLD_NAMESPACE}/{name}"), outcome.map(str::to_owned))?;
     }
     ensure!(failures == 0, "not all keys have left namespace {OLD_NAMESPACE}");

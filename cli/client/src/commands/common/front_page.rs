@@ -14,24 +14,29 @@ use crate::client::{self, JSON};
 use crate::objects;
 use crate::output::{self, Line, Tone};
 
-/// How much of each list a summary shows.
+/// The maximum number of tables in a summary.
 const TABLES: usize = 10;
+/// The maximum number of columns that a summary shows for one table.
 const COLUMNS: usize = 24;
+/// The maximum number of unreadable files that a summary names.
 const SKIPPED: usize = 5;
+/// The maximum number of README lines in a summary.
 const README_LINES: usize = 12;
+/// The maximum number of changed columns that a diff lists.
 const CHANGES: usize = 50;
 
-/// The query parameter with which the hub waits a little for the tables of a version that has just been scanned.
+/// The query parameter that makes the hub wait up to 3 seconds for the description of a version's tables, which is
+/// ready shortly after the scan.
 pub(crate) const WAIT: (&str, &str) = ("wait", "3");
 
-/// Fetches a dataset's `about` subresource.
+/// Fetches a dataset's `about` subresource: its owner, readers, tables and README.
 pub(crate) async fn get(client: &Client, namespace: &str, name: &str, query: &[(&str, &str)]) -> Result<Box<About>> {
     let url = format!("{}/about", objects::path(&Dataset::INFO, namespace, Some(name)));
     let answer = client::get(client, &client::with_query(&url, query.iter().copied()), JSON).await?;
     serde_json::from_value(answer).context("reading the hub's response")
 }
 
-/// Lists the readers in one line. Administrators can always read, so they end the list.
+/// Lists who may read a dataset, in one line. Administrators can always read, so they end the list.
 pub(crate) fn readers(readers: &[Reader]) -> String {
     let named = readers.iter().map(|reader| format!("{} {}", reader.kind.to_lowercase(), reader.name));
     Vec::from_iter(named.chain(["the fleet's administrators".to_owned()])).join(", ")
@@ -43,13 +48,14 @@ pub(crate) fn summary(about: &About, name: &str, flag: &str) -> Vec<Line> {
     lines.extend(about.changed_time.map(|time| Line::fact("Changed", &when(time))));
     lines.extend(about.owner.as_ref().map(|owner| Line::fact("Owner", owner)));
     lines.extend(about.readers.as_ref().map(|all| Line::fact("Readers", &readers(all))));
+    // If the current version's tables are not described, say why, and which earlier version the tables below are from.
     if !matches!(about.contents_state, Availability::Described | Availability::Off) && about.version.is_some() {
         let earlier = about.contents_version.map(|number| format!("; these are of version {number}"));
         lines.push(Line::fact("Tables", &(about.contents_message.clone() + &earlier.unwrap_or_default())));
     }
     if let Some(contents) = &about.contents {
-        lines.extend(tables(contents, name));
-        lines.extend(readme(contents, name, flag));
+        lines.extend(table_lines(contents, name));
+        lines.extend(readme_lines(contents, name, flag));
     }
     lines
 }
@@ -65,11 +71,11 @@ fn faint(text: &str) -> Line {
 
 /// The lines that describe the tables of the dataset `name`, and the files that could not be read. Long lists are cut
 /// short.
-fn tables(contents: &Contents, name: &str) -> Vec<Line> {
+fn table_lines(contents: &Contents, name: &str) -> Vec<Line> {
     let mut lines = Vec::new();
     for table in contents.tables.iter().take(TABLES) {
         lines.push(Line::fact("Table", &table_summary(table)));
-        let mut columns: Vec<String> = table.columns.iter().take(COLUMNS).map(column).collect();
+        let mut columns: Vec<String> = table.columns.iter().take(COLUMNS).map(column_summary).collect();
         columns.extend((table.columns.len() > COLUMNS).then(|| format!("and {} more", table.columns.len() - COLUMNS)));
         lines.push(continued(&columns.join(", ")));
     }
@@ -98,6 +104,7 @@ fn tables(contents: &Contents, name: &str) -> Vec<Line> {
     lines
 }
 
+/// A path within the dataset for display. The dataset's root has an empty path, and is shown as `/`.
 fn shown_path(path: &str) -> &str {
     if path.is_empty() { "/" } else { path }
 }
@@ -117,7 +124,7 @@ fn table_summary(table: &Table) -> String {
 }
 
 /// A column's name and type, and its range of values if it partitions the table.
-fn column(column: &Column) -> String {
+fn column_summary(column: &Column) -> String {
     let partition = match column.partition.as_ref().map(|range| (&range.first, &range.last)) {
         Some((Some(first), Some(last))) => format!(" (partitions {first} to {last})"),
         Some(_) => " (partitions)".to_owned(),
@@ -126,24 +133,28 @@ fn column(column: &Column) -> String {
     format!("{} {}{partition}", column.name, column.data_type)
 }
 
-/// The first lines of the README, without the metadata that a model card has above its text.
-fn readme(contents: &Contents, name: &str, flag: &str) -> Vec<Line> {
+/// The first lines of the dataset's README as plain text, followed by the command that prints the rest. `flag` is the
+/// namespace option for that command.
+fn readme_lines(contents: &Contents, name: &str, flag: &str) -> Vec<Line> {
     let Some(readme) = &contents.readme else { return Vec::new() };
     let mut text = readme.text.lines().map(str::trim_end).filter(|line| !line.is_empty()).peekable();
+    // Skip YAML front matter, which model cards have.
     if text.next_if_eq(&"---").is_some() {
         text.find(|line| *line == "---");
     }
-    let shown = |(at, line): (usize, &str)| {
+    // Strip Markdown's heading and bold marks, and cut each line at 400 bytes.
+    let format_line = |(index, line): (usize, &str)| {
         let line = line.trim_start_matches('#').trim_start().replace("**", "");
         let line = &line[..line.floor_char_boundary(400)];
-        if at == 0 { Line::fact("README", line) } else { continued(line) }
+        if index == 0 { Line::fact("README", line) } else { continued(line) }
     };
-    let mut lines: Vec<Line> = text.by_ref().take(README_LINES).enumerate().map(shown).collect();
+    let mut lines: Vec<Line> = text.by_ref().take(README_LINES).enumerate().map(format_line).collect();
     lines.extend(text.next().map(|_| faint(&format!("To read on: fluvial dataset cat {name} {}{flag}", readme.path))));
     lines
 }
 
-/// The changed columns, in the style of a diff of files.
+/// Lists the columns that differ between two versions, one on each line: `+` for added, `-` for removed, and `~` for a
+/// changed type.
 pub(crate) fn column_changes(changes: &[ColumnChange]) -> String {
     let line = |ColumnChange { table, column, data_type, old_type }: &ColumnChange| {
         let (mark, types) = match (old_type, data_type) {

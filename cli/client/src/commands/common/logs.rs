@@ -15,8 +15,10 @@ use crate::output;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const INTERRUPTED: &str = "the log was interrupted";
 
-/// Escapes the control characters in a piece of a log, except carriage returns, which progress bars need. An incomplete
-/// UTF-8 character at the end stays in `unprinted` for the next call.
+/// Converts the next chunk of a log to text that is safe for a terminal. Control characters are escaped, except line
+/// ends and the carriage returns that progress bars need.
+///
+/// A UTF-8 character that is cut off at the end of `data` stays in `unprinted` for the next call.
 fn for_terminal(unprinted: &mut Vec<u8>, data: &[u8]) -> String {
     unprinted.extend_from_slice(data);
     let end = unprinted.len() - unprinted.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
@@ -31,13 +33,14 @@ pub(crate) async fn print(client: &Client, process: &str, follow: bool) -> Resul
     let call = Call { method: Method::GET, path: &path, content: None, accept: "*/*" };
     let mut body = loop {
         match client::open(client, call.clone()).await {
-            // The hub responds only once there is output, which may take hours.
+            // The hub responds only once there is output, which may take hours, so ask again after a timeout.
             Err(Failure::Silent) if follow => {}
             answer => break answer?.into_body(),
         }
     };
     // A quiet process looks like a dead connection. So after each silence, ask the hub whether the process still runs.
     let mut is_running = follow;
+    // Only output to a terminal is escaped and needs this buffer. Other output is written unchanged.
     let mut unprinted = stdout().is_terminal().then(Vec::new);
     loop {
         match tokio::time::timeout(RESPONSE_TIMEOUT, body.frame()).await {
@@ -52,9 +55,10 @@ pub(crate) async fn print(client: &Client, process: &str, follow: bool) -> Resul
             }
             Err(_) if is_running => match client::get(client, process, JSON).await {
                 Ok(object) => is_running = !object["status"]["finishedTime"].is_string(),
-                // The hub is there, but busy or without a leader.
+                // The hub answered, but is busy or has no leader. Keep waiting for output.
                 Err(failure) if failure.code().is_some() && failure.is_transient() => {}
-                // Not a `Failure`, because a retry would print the log twice.
+                // Return a plain message and not the `Failure`: the caller would retry a transient one, and print the
+                // log twice.
                 Err(failure) => bail!("{INTERRUPTED}: {failure}"),
             },
             Err(_) => bail!("{INTERRUPTED}: the hub sent nothing for {RESPONSE_TIMEOUT:?}"),
@@ -69,13 +73,15 @@ pub(crate) async fn follow_from_start(client: &Client, process: &str) -> Result<
             Err(failure) if failure.is_transient() => Value::Null,
             object => object?["status"].take(),
         };
-        let ended = status["finishedTime"].is_string();
+        let has_ended = status["finishedTime"].is_string();
+        // The process has a log only once a cluster has been chosen to run it. Transient errors are retried while it
+        // has not ended.
         if status["executor"].is_string() {
             match print(client, process, true).await {
-                Err(error) if !ended && error.downcast_ref().is_some_and(Failure::is_transient) => {}
+                Err(error) if !has_ended && error.downcast_ref().is_some_and(Failure::is_transient) => {}
                 printed => return printed,
             }
-        } else if ended {
+        } else if has_ended {
             return Ok(());
         }
         tokio::time::sleep(POLL_INTERVAL).await;

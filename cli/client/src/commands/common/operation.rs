@@ -70,6 +70,8 @@ impl ScheduleArgs {
         self.schedule.is_some()
     }
 
+    /// Translates `--schedule` and `--time-zone` to the fields of an operation's spec. Without a schedule, all fields
+    /// are empty.
     pub(crate) fn fields(&self) -> ScheduleFields {
         let Some(schedule) = self.schedule.clone() else { return ScheduleFields::default() };
         let trigger = self.time_zone.clone().map(|time_zone| Trigger { time_zone, ..Trigger::default() });
@@ -93,7 +95,7 @@ pub(crate) struct Made {
     pub stored: Value,
 }
 
-/// An operation: its kind, namespace and name.
+/// Identifies an operation by its kind, namespace and name, in this order.
 pub(crate) type Named<'a> = (&'a KindInfo, &'a str, &'a str);
 
 /// Creates an operation, and returns its name and the stored object.
@@ -107,7 +109,8 @@ pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<Ma
     Ok(Made { name, stored: created })
 }
 
-/// An operation as it is sent to the hub.
+/// Serializes a new operation for the hub. If tracing is on, adds an annotation with the time at which its trace
+/// begins.
 pub(crate) fn to_create<R: Resource>(request: &R) -> Result<Value> {
     let mut object = request.to_value().context("writing the operation as JSON")?;
     if traces::is_enabled() {
@@ -123,16 +126,17 @@ pub(crate) fn trace_creation(created: &Value) {
     }
 }
 
-/// Waits for a dry run, deletes it, and returns its status.
+/// Waits for a dry-run operation to finish, deletes it, and returns its status, which holds the plan.
 pub(crate) async fn plan(client: &Client, named: Named<'_>, timeout: Option<Duration>) -> Result<Value> {
     let (info, namespace, name) = named;
     let planned = follow(client, named, timeout.unwrap_or(DRY_RUN_TIMEOUT), &mut Progress::silent()).await;
-    // A failure is ignored, because a finished dry run also expires by its TTL.
+    // A failed deletion is ignored, because the hub also deletes a finished dry run when its TTL has passed.
     let _ = client::write(client, Method::DELETE, &path(info, namespace, name)?, None).await;
     planned
 }
 
-/// Reports that an operation was created, and waits for it if requested.
+/// Reports that an operation was created. With `--wait`, waits for its result; otherwise prints the command with which
+/// to follow it, or the object as JSON or YAML.
 pub(crate) async fn report_created(
     client: &Client,
     named: Named<'_>,
@@ -140,14 +144,14 @@ pub(crate) async fn report_created(
     start: &StartArgs,
 ) -> Result<()> {
     let (info, namespace, name) = named;
-    let table = start.output == output::Form::Table;
-    if table && (!start.wait || output::is_verbose()) {
+    let is_table = start.output == output::Form::Table;
+    if is_table && (!start.wait || output::is_verbose()) {
         output::say(&[Line::plain(format!("{}.{}/{name} created", info.singular, info.group))])?;
     }
     if start.wait {
         return wait_since(client, named, start.timeout, start.output, Some(Instant::now())).await;
     }
-    if !table {
+    if !is_table {
         return output::value(created, start.output);
     }
     if created["spec"]["schedule"].as_str().is_some_and(|schedule| !schedule.is_empty()) {
@@ -194,7 +198,10 @@ pub(crate) async fn wait(
     wait_since(client, named, timeout, form, None).await
 }
 
-/// Like [`wait()`]. If this command created the operation, `created` is the time at which it did.
+/// Waits for an operation while showing its progress, prints its result in `form`, and fails unless it completed.
+///
+/// Ctrl-C stops the wait, but not the operation. `created` is when this command created the operation, if it did; the
+/// result then states the time since.
 async fn wait_since(
     client: &Client,
     named: Named<'_>,
@@ -203,13 +210,13 @@ async fn wait_since(
     created: Option<Instant>,
 ) -> Result<()> {
     let (info, namespace, name) = named;
-    let within = timeout.unwrap_or(DAY);
+    let limit = timeout.unwrap_or(DAY);
     let is_process = info.kind == DataProcess::INFO.kind;
     let ended = Box::pin(async {
         if is_process && form == output::Form::Table {
-            follow_with_output(client, named, within).await
+            follow_with_output(client, named, limit).await
         } else {
-            follow_object(client, named, within, &mut Progress::stderr()).await
+            follow_object(client, named, limit, &mut Progress::stderr()).await
         }
     });
     let operation = tokio::select! {
@@ -229,11 +236,14 @@ async fn wait_since(
     }
 }
 
-/// Prints the result of an operation. For a sync to several targets, that is the result of each.
+/// Prints the result of an operation. For a sync to several targets, prints one result for each target.
+///
+/// `waited` is the time since this command created the operation, if it did.
 async fn show_result(client: &Client, info: &KindInfo, operation: &Value, waited: Option<Duration>) -> Result<()> {
     let namespace = output::cell(&operation["metadata"]["namespace"]);
     let mut parts = Vec::new();
-    // A sync with `--follow` deletes the operations of its targets, so its own message, which names each, is shown.
+    // A sync to several targets has one operation (a part) for each, so fetch those. With `--follow` the parts are
+    // deleted, so the sync's own message is shown, which names each target.
     if operation["spec"]["mode"] == "sync" && operation["spec"]["follow"].is_null() {
         let targets = operation["status"]["targets"].as_array().into_iter().flatten();
         for part in targets.filter_map(|target| target["operation"].as_str()) {
@@ -243,7 +253,9 @@ async fn show_result(client: &Client, info: &KindInfo, operation: &Value, waited
     // If any part cannot be read, show the result of the whole operation instead.
     let parts = parts.into_iter().collect::<Option<Vec<Value>>>().unwrap_or_default();
     let results = if parts.is_empty() { std::slice::from_ref(operation) } else { &parts };
-    let waited = waited.filter(|_| parts.is_empty());
+    // The time waited applies to the whole operation. Each part shows its own run time instead.
+    let waited = if parts.is_empty() { waited } else { None };
+
     let whole = Outcome::of(operation, client.default_namespace(), None)?;
     let outcomes =
         results.iter().map(|result| Ok(Outcome::of(result, client.default_namespace(), waited)?.within(&whole)));
@@ -258,9 +270,12 @@ async fn show_result(client: &Client, info: &KindInfo, operation: &Value, waited
     output::say(&dry_run_plan(&operation["status"]))
 }
 
-/// Names the files that a pass has changed, and its route. `path` is the API path of its operation.
+/// Prints what `-v` adds to the result of a copy: the files that it changed, and the route that the bytes took. `path`
+/// is the operation's API path.
 async fn show_details(client: &Client, path: &str, operation: &Value) -> Result<()> {
     let status: DataMigrateStatus = objects::decode_answer(&operation["status"])?;
+    // A verification changes nothing. Without an `account` (the final count of the files at both ends), the listed
+    // changes were only planned.
     if operation["spec"]["mode"] != "verify" && status.account.is_some() {
         report::print_changes(client, path, u64::MAX).await?;
     }
@@ -271,31 +286,37 @@ fn warnings(status: &Value) -> impl Iterator<Item = &str> {
     status["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// Follows a process and prints its output meanwhile. Errors in reading the output do not change the outcome.
+/// Waits for a DataProcess to end while printing its output, and returns the operation. A failure to read the output
+/// only causes a warning.
 async fn follow_with_output(client: &Client, named: Named<'_>, within: Duration) -> Result<Value> {
     let (info, namespace, name) = named;
     let path = path(info, namespace, name)?;
     let mut progress = Progress::reasons();
     let mut printing = Box::pin(logs::follow_from_start(client, &path));
     let mut following = Box::pin(follow_object(client, named, within, &mut progress));
-    let (status, printed) = tokio::select! {
+    // Either may finish first. If the process ends first, its remaining output gets a limited time to arrive.
+    let (operation, printed) = tokio::select! {
         printed = &mut printing => (following.await?, printed),
-        status = &mut following => {
-            let status = status?;
+        operation = &mut following => {
+            let operation = operation?;
             let rest = tokio::time::timeout(client::RESPONSE_TIMEOUT, printing).await;
-            (status, rest.unwrap_or_else(|elapsed| Err(elapsed.into())))
+            (operation, rest.unwrap_or_else(|elapsed| Err(elapsed.into())))
         }
     };
     if let Err(error) = printed {
         eprintln!("warning: the output may be incomplete: {error:#}");
     }
-    Ok(status)
+    Ok(operation)
 }
 
-/// For the dry run of a backup or restore: lines that say which cluster would write where, and why.
+/// The plan in the `status` of a backup's or restore's dry run: which cluster would write where, and why. Empty for any
+/// other operation.
 fn dry_run_plan(status: &Value) -> Vec<Line> {
     let target = status.get("uri").or_else(|| status.pointer("/infos/BackupLocationPath"));
-    let Some(target) = target.filter(|_| status["reason"] == "DryRun") else { return Vec::new() };
+    let Some(target) = target else { return Vec::new() };
+    if status["reason"] != "DryRun" {
+        return Vec::new();
+    }
     let reasons = status["reasons"].as_array().into_iter().flatten();
     let mut lines = vec![
         Line::fact("Cluster", &output::cell(&status["executor"])),
@@ -306,13 +327,14 @@ fn dry_run_plan(status: &Value) -> Vec<Line> {
     lines
 }
 
-/// The dataset of an operation of any kind; flows have none.
+/// The name of the dataset that an operation works on. Each kind keeps it in a different field, and a flow has none.
 pub(crate) fn dataset_of(operation: &Value) -> Option<&str> {
     let fields = ["/spec/dataset", "/spec/dataset/name", "/spec/from/dataset/name", "/spec/to/dataset/name"];
     fields.iter().find_map(|field| operation.pointer(field)?.as_str())
 }
 
-/// Checks that an operation completed.
+/// Fails unless the operation `name` has completed. A sync with `--follow` that has finished a pass counts as
+/// completed.
 ///
 /// # Errors
 /// The phase and reason, if it did not.
@@ -346,14 +368,20 @@ pub(crate) async fn follow(
     Ok(follow_object(client, named, within, progress).await?["status"].take())
 }
 
-/// Like [`follow`], but returns the whole operation.
+/// Polls an operation until it has ended, and returns the whole object. Meanwhile shows its progress and warnings, and
+/// tolerates hub outages.
+///
+/// A sync with `--follow` never ends, so the wait stops after one pass over its files. Fails if the operation is
+/// deleted, or still runs after `within`.
 async fn follow_object(client: &Client, named: Named<'_>, within: Duration, progress: &mut Progress) -> Result<Value> {
     let (info, namespace, name) = named;
     let path = path(info, namespace, name)?;
-    let mut reason = String::new();
+    // The latest status message in parentheses, for the error after a timeout.
+    let mut last_message = String::new();
     let mut passes_at_start = None;
-    let mut warned = Vec::new();
-    // The progress line shows why the operation waits, so the checks give no reason.
+    let mut shown_warnings = Vec::new();
+    // Each poll that must go on waiting returns `Check::QUIET`, which prints nothing: the progress display already
+    // shows why the operation waits.
     let ended = wait::until(within, async |wait| {
         let mut object = match client::get(client, &path, JSON).await {
             Ok(object) => object,
@@ -376,11 +404,13 @@ async fn follow_object(client: &Client, named: Named<'_>, within: Duration, prog
         {
             common.message = format!("{}: {problem}", common.message);
         }
-        reason = if common.message.is_empty() { String::new() } else { format!(" ({})", common.message) };
+        last_message = if common.message.is_empty() { String::new() } else { format!(" ({})", common.message) };
+
+        // Show each warning once, and update the progress display.
         for warning in warnings(&status) {
-            if !warned.iter().any(|known| known == warning) {
+            if !shown_warnings.iter().any(|known| known == warning) {
                 progress.warn(warning);
-                warned.push(warning.to_owned());
+                shown_warnings.push(warning.to_owned());
             }
         }
         progress.show(&common);
@@ -391,7 +421,8 @@ async fn follow_object(client: &Client, named: Named<'_>, within: Duration, prog
         // If the source changes all the time, no poll may find the sync idle. So also stop when another pass has
         // succeeded.
         let passes = status["follow"]["passes"].as_u64().unwrap_or_default();
-        if passes > *passes_at_start.get_or_insert(passes) && status["follow"]["failures"] == 0 {
+        let has_finished_a_pass = passes > *passes_at_start.get_or_insert(passes);
+        if has_finished_a_pass && status["follow"]["failures"] == 0 {
             object["status"]["reason"] = Reason::Following.as_str().into();
             object["status"]["message"] = "a pass is complete, and the next is due".into();
             return Ok(Check::Done(object));
@@ -400,11 +431,12 @@ async fn follow_object(client: &Client, named: Named<'_>, within: Duration, prog
     })
     .await;
     progress.end();
-    let why = format!("it has not ended within {}{reason}", human_duration(within));
+    let why = format!("it has not ended within {}{last_message}", human_duration(within));
     ended?.map_err(|_| anyhow!(still_running_message(namespace, name, &why)))
 }
 
-/// An operation's status, or null while it still describes a flow's previous attempt.
+/// An operation's status, or null if it is stale: a flow was restarted, and its status still describes the previous
+/// attempt.
 fn current_status(object: &Value) -> Value {
     let attempt = |part: &str| object[part]["attempt"].as_u64().unwrap_or(0);
     if attempt("status") < attempt("spec") { Value::Null } else { object["status"].clone() }

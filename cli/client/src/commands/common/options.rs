@@ -24,7 +24,7 @@ use crate::args::pair;
 use crate::client::{self, Failure, JSON, MERGE_PATCH};
 use crate::objects;
 
-/// The maximum size of a secret value.
+/// The maximum size in bytes of a secret that is read from a file.
 const MAX_VALUE: u64 = 64 * 1024;
 
 #[derive(Debug, Default, Args)]
@@ -49,21 +49,23 @@ impl Options {
         self.options.is_empty() && self.secret_options.is_empty()
     }
 
-    /// Splits the command line's options into plain and secret ones. A malformed option exits with a usage error that,
-    /// unlike the parser's own, does not echo it.
+    /// Splits the command line's options into plain and secret ones.
+    ///
+    /// If an option is malformed, the process exits with a usage error. That error does not quote the option, which may
+    /// be a secret.
     pub(crate) fn sorted(&self) -> Result<SplitOptions> {
-        let usage = |option: &str| {
+        let exit_with_usage = |option: &str| {
             let message = format!("{option}: expected KEY=VALUE, each key once\n");
             clap::Error::raw(ErrorKind::ValueValidation, message).exit()
         };
-        let Some(plain) = pairs(&self.options) else { usage("--option") };
-        let Some(hidden) = pairs(&self.secret_options) else { usage("--secret-option") };
-        sort(plain, hidden)
+        let Some(plain) = parse_pairs(&self.options) else { exit_with_usage("--option") };
+        let Some(secret) = parse_pairs(&self.secret_options) else { exit_with_usage("--secret-option") };
+        sort(plain, secret)
     }
 }
 
 /// Parses `KEY=VALUE` arguments; `None` if one is malformed or a key is repeated.
-fn pairs(texts: &[String]) -> Option<BTreeMap<String, String>> {
+fn parse_pairs(texts: &[String]) -> Option<BTreeMap<String, String>> {
     let mut found = BTreeMap::new();
     for text in texts {
         let (key, value) = pair(text).ok()?;
@@ -74,8 +76,10 @@ fn pairs(texts: &[String]) -> Option<BTreeMap<String, String>> {
     Some(found)
 }
 
-/// Splits parsed options into plain and secret ones. `plain` comes from `--option`, where known credentials still count
-/// as secret, and `hidden` from `--secret-option`.
+/// Splits parsed options into plain and secret ones.
+///
+/// `plain` comes from `--option`; those of its keys that are known to be credentials become secret. `hidden` comes from
+/// `--secret-option`, whose values may name a file or an environment variable.
 pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, String>) -> Result<SplitOptions> {
     let mut sorted = SplitOptions::default();
     for (key, value) in plain {
@@ -108,33 +112,38 @@ pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, Str
 #[derive(Debug)]
 pub struct SecretValue {
     pub value: SecretString,
-    /// The file's text before trimming, if it has a byte order mark or surrounding white space. Existing data may have
-    /// been encrypted with this form of the password.
+    /// The file's text with its byte order mark and surrounding white space, except final line ends. It is set only if
+    /// that differs from `value`.
+    ///
+    /// Callers may need it because existing data may have been encrypted with this form of the password.
     pub untrimmed: Option<SecretString>,
 }
 
 /// Reads a secret argument: the text itself, or the contents of `env:NAME`, `file:PATH` or `@PATH`. A file is trimmed
 /// and decoded as restic does with a password file.
 pub fn secret_value(text: &str) -> Result<SecretValue> {
-    let exactly = |value: &str| Ok(SecretValue { value: value.into(), untrimmed: None });
+    let verbatim = |value: &str| Ok(SecretValue { value: value.into(), untrimmed: None });
     if let Some(variable) = text.strip_prefix("env:") {
-        return exactly(&std::env::var(variable).ok().with_context(|| format!("the variable {variable} is not set"))?);
+        return verbatim(&std::env::var(variable).ok().with_context(|| format!("the variable {variable} is not set"))?);
     }
-    let Some(path) = text.strip_prefix("file:").or_else(|| text.strip_prefix('@')) else { return exactly(text) };
+    let Some(path) = text.strip_prefix("file:").or_else(|| text.strip_prefix('@')) else { return verbatim(text) };
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).with_context(|| format!("reading {path}"))?;
     let size = file.take(MAX_VALUE + 1).read_to_end(&mut bytes).with_context(|| format!("reading {path}"))?;
     if size as u64 > MAX_VALUE {
         bail!("{path} has more than {MAX_VALUE} bytes: use a shorter secret");
     }
-    let text = decode(&bytes).with_context(|| format!("{path} is neither UTF-8 nor UTF-16 with a byte order mark"))?;
+    let text =
+        decode_text(&bytes).with_context(|| format!("{path} is neither UTF-8 nor UTF-16 with a byte order mark"))?;
     let value = text.trim();
+    // Also keep the text with only its final line ends removed, if that differs from the trimmed value.
     let untrimmed = str::from_utf8(&bytes).ok().map(|text| text.trim_end_matches(['\n', '\r']));
     Ok(SecretValue { value: value.into(), untrimmed: untrimmed.filter(|text| *text != value).map(Into::into) })
 }
 
-/// The text of a file, without its byte order mark.
-fn decode(bytes: &[u8]) -> Option<String> {
+/// Decodes a file as UTF-16 if it starts with a UTF-16 byte order mark, and otherwise as UTF-8. The mark is dropped.
+/// Returns `None` for invalid UTF-8.
+fn decode_text(bytes: &[u8]) -> Option<String> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         const REPLACEMENT: u16 = 0xfffd;
         let units: Vec<u16> = rest.chunks(2).map(|pair| pair.try_into().map_or(REPLACEMENT, unit)).collect();
@@ -157,12 +166,14 @@ pub(crate) struct OptionsSecret {
 }
 
 impl OptionsSecret {
-    /// `owner` is the value of the owner label, such as `dataset.NAME`.
+    /// Describes a Secret with these `values`, without storing it yet. `owner` is the label value that names the object
+    /// whose options they are, such as `dataset.NAME`.
     pub(crate) fn new(namespace: &str, name: String, owner: String, values: BTreeMap<String, SecretString>) -> Self {
         Self { namespace: namespace.to_owned(), name, owner, values }
     }
 
-    /// The `encryptOptions` that refer to this Secret's values.
+    /// The `encryptOptions` entries with which a spec refers to this Secret's values. With `with_namespace`, each also
+    /// names the Secret's namespace, as a cluster-scoped object must.
     pub(crate) fn references(&self, with_namespace: bool) -> Vec<EncryptOption> {
         let reference = |key: &String| EncryptOption {
             name: key.clone(),
@@ -182,7 +193,8 @@ impl OptionsSecret {
         objects::path(&Secret::INFO, &self.namespace, Some(&self.name))
     }
 
-    /// The values that are stored for this owner; none if there is no such Secret, or if it has another owner.
+    /// Reads the Secret's current values from the hub. The map is empty if the Secret does not exist or belongs to
+    /// another object.
     pub(crate) async fn stored(&self, client: &Client) -> Result<BTreeMap<String, SecretString>> {
         let secret = match client::get(client, &self.path(), JSON).await {
             Err(failure) if failure.is_not_found() => Value::Null,
@@ -227,7 +239,8 @@ impl OptionsSecret {
             Err(failure) if failure.is_already_exists() => {}
             created => return Ok(created.map(|_| ())?),
         }
-        // If the owner was just deleted, the garbage collector may delete its Secret at any moment.
+        // A Secret of this name exists, so replace it. If its owner was just deleted, the garbage collector may remove
+        // it first, so "not found" is no error.
         match self.remove_leftover(client).await {
             Err(error) if error.downcast_ref().is_some_and(Failure::is_not_found) => {}
             removed => removed?,
@@ -275,7 +288,8 @@ pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, sec
     let created = match client::write(client, Method::POST, path, Some((JSON, object))).await {
         Ok(created) => created,
         Err(failure) => {
-            // Keep the Secret if the outcome is unknown, since the object may have been created.
+            // Delete the Secret only if the hub has refused the object. After a timeout (504) or without a response,
+            // the object may have been created and would need the Secret.
             if failure.code().is_some_and(|code| code != 504) && !secret.values.is_empty() {
                 let _ = client::write(client, Method::DELETE, &secret.path(), None).await;
             }
@@ -329,8 +343,8 @@ mod tests {
     fn an_option_given_twice_is_refused_without_its_value() {
         let error = sort(map(&[("a", "hunter2")]), map(&[("a", "hunter3")])).unwrap_err();
         assert_eq!(error.to_string(), "--secret-option a: also set with --option");
-        assert_eq!(pairs(&["a=1".to_owned(), "a=2".to_owned()]), None);
-        assert_eq!(pairs(&["hunter2".to_owned()]), None);
+        assert_eq!(parse_pairs(&["a=1".to_owned(), "a=2".to_owned()]), None);
+        assert_eq!(parse_pairs(&["hunter2".to_owned()]), None);
     }
 
     #[test]

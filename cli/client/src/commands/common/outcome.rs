@@ -20,26 +20,27 @@ use crate::output::{self, Line, Tone};
 
 /// How many lines the result of a first sync may take. Fewer causes are listed to stay within the limit.
 const FIRST_LINES: usize = 10;
-/// The same limit for a later sync to the same target.
+/// How many lines the result of a repeated sync to the same target may take.
 const REPEAT_LINES: usize = 5;
-/// A longer message gets a line for each of its clauses.
+/// The longest message, in bytes, that is printed on one line. A longer one gets a line for each of its clauses.
 const MAX_MESSAGE: usize = 100;
 
 /// The result of an operation that has ended, or of the last pass of a sync with `--follow`.
 pub(crate) struct Outcome {
-    /// What the operation is to a user, such as `sync` or `backup`.
+    /// The user's word for this kind of operation, such as `sync` or `backup`.
     work: String,
-    /// The operation's name as commands take it, with its namespace unless that is the usual one.
+    /// The operation's name for suggested commands, followed by `-n NAMESPACE` unless that is the user's default.
     name: String,
-    /// For other kinds than DataMigrate, only `operation` is set.
+    /// The operation's status. For kinds other than DataMigrate, only the common part, `status.operation`, is filled
+    /// in.
     status: DataMigrateStatus,
     took: Option<Duration>,
-    /// Whether this is the result for one of several targets. The command's error then does not say which target the
-    /// listed causes belong to.
+    /// Whether this is the result for one of several targets. A failed part prints its own message, because the
+    /// command's error does not say which target failed for which causes.
     is_part: bool,
 }
 
-/// What an operation of any kind is to a user, such as `sync` or `backup`.
+/// The user's word for an operation, such as `sync` or `backup`: its mode, or else its kind without the prefix `Data`.
 pub(crate) fn work_of(operation: &Value) -> String {
     match operation["spec"]["mode"].as_str() {
         Some(mode @ ("sync" | "verify" | "cutover")) => mode.to_owned(),
@@ -57,10 +58,10 @@ impl Outcome {
             status => DataMigrateStatus { operation: objects::decode_answer(status)?, ..DataMigrateStatus::default() },
         };
         let times = status.operation.started_time.zip(status.operation.finished_time);
-        let ran = times.and_then(|(start, end)| end.duration_since(start).try_into().ok());
+        let run_time = times.and_then(|(start, end)| end.duration_since(start).try_into().ok());
         let [name, namespace] = ["name", "namespace"].map(|field| output::cell(&operation["metadata"][field]));
         let name = name + &namespace_flag(&namespace, usual_namespace);
-        Ok(Self { work: work_of(operation), name, status, took: waited.or(ran), is_part: false })
+        Ok(Self { work: work_of(operation), name, status, took: waited.or(run_time), is_part: false })
     }
 
     /// Marks this result as a part of the operation `whole`, so that suggested commands name that operation.
@@ -76,8 +77,11 @@ impl Outcome {
         self.status.operation.phase == OperationPhase::Complete || self.status.operation.reason == Reason::Following
     }
 
-    /// The lines of the result. If the operation has failed, its message is left to the command's error.
-    /// `others` is the number of lines that the command prints beside these.
+    /// Lays out the result: a summary, the causes of failed or skipped files, and notes. A failed operation's message
+    /// is left to the command's error.
+    ///
+    /// `others` is the number of lines that the command prints besides these. Fewer causes are listed so that all fit
+    /// the limit.
     pub(crate) fn lines(&self, others: usize) -> Vec<Line> {
         let mut lines = self.summary();
         let notes = self.notes();
@@ -86,21 +90,25 @@ impl Outcome {
         // Reserve one line for the command that lists all entries and, after a failure, one for the error.
         let room = limit.saturating_sub(others + lines.len() + notes.len() + 1 + usize::from(!self.is_success()));
         let reports = self.reports();
-        let (causes, is_whole) = causes(&reports, if output::is_verbose() { usize::MAX } else { room.max(1) });
+        let (causes, names_every_file) = causes(&reports, if output::is_verbose() { usize::MAX } else { room.max(1) });
+        // If the summary ends with the hub's verdict and causes follow, end that line with a colon.
+        let has_verdict = self.is_success() || self.is_part;
         if !causes.is_empty()
-            && let Some(verdict) = lines.last_mut().filter(|_| self.is_success() || self.is_part)
+            && has_verdict
+            && let Some(verdict) = lines.last_mut()
         {
             verdict.text = format!("{}:", verdict.text.trim_end_matches('.'));
         }
         lines.extend(causes);
         lines.extend(notes);
-        if !is_whole || self.has_touched_foreign() {
+        if !names_every_file || self.has_touched_foreign() {
             lines.push(Line::new(Tone::Faint, format!("To list them: fluvial op report {}", self.name)));
         }
         lines
     }
 
-    /// The lines of the result for a further target, whose causes have been given for an earlier one.
+    /// Lays out the result for a target whose causes were already listed for an earlier target. It refers to them
+    /// instead of repeating them.
     fn lines_without_causes(&self) -> Vec<Line> {
         let mut lines = self.summary();
         if let Some(verdict) = lines.last_mut() {
@@ -118,11 +126,12 @@ impl Outcome {
 
     /// Whether the pass replaced or removed files at the target that Fluvial had not written.
     fn has_touched_foreign(&self) -> bool {
-        let done = self.status.changes.filter(|_| self.status.account.is_some());
-        done.is_some_and(|done| done.replaced_foreign + done.removed_foreign > 0)
+        // Without an `account` (the final count of the files at both ends), the changes were only planned.
+        self.status.account.is_some()
+            && self.status.changes.is_some_and(|done| done.replaced_foreign + done.removed_foreign > 0)
     }
 
-    /// What was done, and the verdict.
+    /// The opening lines of the result: what the operation did, and the hub's verdict on it.
     fn summary(&self) -> Vec<Line> {
         if self.is_sync() { self.sync_lines() } else { self.other_lines() }
     }
@@ -136,13 +145,19 @@ impl Outcome {
         lines
     }
 
-    /// The reports whose causes explain the result. A verification lists its files instead.
+    /// The file reports of the operation and of its source's scan, as far as they explain the result.
+    ///
+    /// After a failure, a report counts only if files failed, or if left-out files caused the failure. A verification
+    /// has no such reports, because it lists its files itself.
     fn reports(&self) -> Vec<&Summary> {
         let operation = &self.status.operation;
+        if self.work == "verify" {
+            return Vec::new();
+        }
         let all = operation.report.iter().chain(self.status.source_report.as_deref());
         let explains =
             |report: &&Summary| self.is_success() || report.failed > 0 || operation.reason == Reason::LeftOut;
-        all.filter(explains).filter(|_| self.work != "verify").collect()
+        all.filter(explains).collect()
     }
 
     /// A suffix such as ` in 0.8 s`, or nothing if the duration is unknown.
@@ -153,13 +168,16 @@ impl Outcome {
     /// The summary of a sync: what it changed, if anything, and the hub's verdict.
     fn sync_lines(&self) -> Vec<Line> {
         let DataMigrateStatus { operation, changes, account, .. } = &self.status;
-        // A pass that was stopped before it wrote anything has no account. Its changes were only planned, so they are
-        // not reported as done.
-        let done = changes.filter(|_| self.is_success() || account.is_some()).map(|changes| Changes {
+        // `account` is the final count of the files at both ends. A sync that was stopped before it wrote anything has
+        // none; its changes were only planned, so they are not reported as done.
+        let applied = if self.is_success() || account.is_some() { *changes } else { None };
+        let done = applied.map(|changes| Changes {
             removed: account.map_or(changes.all_removed(), |account| account.removed),
             removed_foreign: 0,
             ..changes
         });
+
+        // The first line says what was done. If nothing was, the number of unchanged files opens the verdict instead.
         let is_idle = |done: &Changes| done.is_empty() && done.compared + done.locked == 0;
         let mut lines =
             Vec::from_iter(done.filter(|done| !is_idle(done)).map(|done| Line::plain(self.work_done(&done))));
@@ -168,6 +186,7 @@ impl Outcome {
                 Some(files @ 1..) => format!("Found {}: ", output::count(files, "unchanged file", "unchanged files")),
                 _ => String::new(),
             };
+            // The verdict is a warning if the ends differ, or if the files came from a copy and not from the source.
             let is_exact =
                 account.is_none_or(|account| account.is_equal()) && operation.reason != Reason::SyncedFromCopy;
             lines.extend(sentences(if is_exact { Tone::Good } else { Tone::Warning }, &found, &operation.message));
@@ -177,7 +196,8 @@ impl Outcome {
         lines
     }
 
-    /// One sentence on the files that a sync has copied or otherwise changed.
+    /// One sentence on what a sync has changed, such as `Copied and verified 3 files (1 MiB) in 0.8 s`. The counts by
+    /// kind of change are left out if all files were new.
     fn work_done(&self, done: &Changes) -> String {
         let written = done.added + done.changed;
         if written == 0 {
@@ -186,7 +206,7 @@ impl Outcome {
         let files = output::count(written, "file", "files");
         let is_all_new = done.added == done.at_source() && done.removed + done.locked == 0;
         let counts = if is_all_new { String::new() } else { format!(": {}", done.counts()) };
-        format!("Copied and verified {files} ({}){}{counts}.", sizes(done), self.in_time())
+        format!("Copied and verified {files} ({}){}{counts}.", sizes_text(done), self.in_time())
     }
 
     /// The summary of any operation but a sync: the amount of work, then the hub's message. Empty after a failure.
@@ -220,11 +240,11 @@ impl Outcome {
 /// Lays out the result for each target of one command, without repeating causes. `others` is the number of lines that
 /// the command prints besides these.
 pub(crate) fn of_targets(outcomes: &[Outcome], others: usize) -> Vec<Vec<Line>> {
-    let is_repeated = |at: usize| outcomes[..at].iter().any(|earlier| outcomes[at].has_causes_of(earlier));
+    let is_repeated = |index: usize| outcomes[..index].iter().any(|earlier| outcomes[index].has_causes_of(earlier));
     let min_lines = |outcome: &Outcome| outcome.summary().len() + outcome.notes().len();
     let min_lines_of_all: usize = outcomes.iter().map(min_lines).sum();
-    let lines = |(at, outcome): (usize, &Outcome)| {
-        if is_repeated(at) {
+    let lines = |(index, outcome): (usize, &Outcome)| {
+        if is_repeated(index) {
             outcome.lines_without_causes()
         } else {
             outcome.lines(others + min_lines_of_all - min_lines(outcome))
@@ -233,29 +253,32 @@ pub(crate) fn of_targets(outcomes: &[Outcome], others: usize) -> Vec<Vec<Line>> 
     outcomes.iter().enumerate().map(lines).collect()
 }
 
-/// Which agent moves the bytes, and between which places.
+/// The lines that describe a copy's route: its source, its target, and the agent that moves the bytes.
 pub(crate) fn route(plan: &MigratePlan) -> Vec<Line> {
     let through = if plan.through.is_empty() { String::new() } else { format!(" through {}", plan.through) };
     let agent = match plan.route.as_str() {
         "local" | "check" => format!("the agent of cluster {} reads and writes", plan.executor),
         route => format!("{route} by {}{through}", plan.executor),
     };
-    let place = |uri: &str, site: Option<&Site>, cluster| {
+    // Each end is shown with its site, unless a single agent reads and writes both locally.
+    let describe_end = |uri: &str, site: Option<&Site>, cluster| {
         let site = site.cloned().unwrap_or_else(|| Site::of_cluster(cluster));
         if plan.route == "local" { uri.to_owned() } else { format!("{uri} ({site})") }
     };
+    // The target is where the last leg ends, not counting the read-back that verifies the copy.
     let last_leg = plan.legs.iter().rfind(|leg| leg.kind != LegKind::ReadBack);
     let mut lines = vec![
-        Line::fact("From", &place(&plan.from_uri, plan.legs.first().map(|leg| &leg.from), &plan.from_cluster)),
-        Line::fact("To", &place(&plan.to_uri, last_leg.map(|leg| &leg.to), &plan.to_cluster)),
+        Line::fact("From", &describe_end(&plan.from_uri, plan.legs.first().map(|leg| &leg.from), &plan.from_cluster)),
+        Line::fact("To", &describe_end(&plan.to_uri, last_leg.map(|leg| &leg.to), &plan.to_cluster)),
         Line::fact("Route", &agent),
     ];
     lines.extend((!plan.connection.is_empty()).then(|| Line::fact("Connection", &plan.connection)));
     lines
 }
 
-/// The size of the written files, and how much of that did not have to travel.
-fn sizes(done: &Changes) -> String {
+/// The size of the written files, followed by each of these that is not zero: bytes copied inside the store, bytes sent
+/// over the network, and bytes saved.
+fn sizes_text(done: &Changes) -> String {
     let others =
         [(done.server_side, "copied inside the store"), (done.wire_bytes, "on the wire"), (done.saved_bytes, "saved")];
     let others = others.iter().filter(|(bytes, _)| *bytes > 0);
@@ -271,8 +294,9 @@ fn sentences(tone: Tone, start: &str, message: &str) -> Vec<Line> {
     lines
 }
 
-/// A cause without the later clauses of its message, if that is long. The report has the whole message.
-fn brief(cause: &ReportedCause) -> ReportedCause {
+/// Returns `cause`, but cuts a long message about dropped metadata to its first clause. `fluvial op report` still shows
+/// the whole message.
+fn shortened(cause: &ReportedCause) -> ReportedCause {
     let clauses = output::clauses(&cause.message);
     match clauses.first() {
         // Only a message about dropped metadata is shortened. In other messages, the later clauses give the remedy.
@@ -283,25 +307,28 @@ fn brief(cause: &ReportedCause) -> ReportedCause {
     }
 }
 
-/// At most `room` lines for the causes of some reports, and whether they name every entry.
+/// Lists why files in `reports` failed or were left out, one line for each cause and at most `room` lines.
+///
+/// The flag is true if the lines name every reported file, so that the user need not be referred to the full report.
 pub(crate) fn causes(reports: &[&Summary], room: usize) -> (Vec<Line>, bool) {
     let mut lines: Vec<Line> = Vec::new();
-    let mut others = 0;
-    let mut is_whole = true;
+    let mut unlisted_files = 0;
+    let mut names_every_file = true;
     for report in reports {
         let shown = &report.causes[..report.causes.len().min(room - lines.len())];
-        others += report.others(shown.len());
-        is_whole &= shown.iter().all(|cause| cause.count == 1);
+        unlisted_files += report.others(shown.len());
+        // A line names only one example file, so it is complete only for a cause with a single file.
+        names_every_file &= shown.iter().all(|cause| cause.count == 1);
         lines.extend(shown.iter().map(|cause| {
             let is_failure = FileReason::named(&cause.reason).is_some_and(FileReason::is_failure);
-            Line::new(if is_failure { Tone::Bad } else { Tone::Plain }, format!("  {}", brief(cause)))
+            Line::new(if is_failure { Tone::Bad } else { Tone::Plain }, format!("  {}", shortened(cause)))
         }));
     }
     match lines.last_mut() {
-        Some(last) if others > 0 => {
-            last.text += &format!(" (and {} more for other causes)", output::number(others));
+        Some(last) if unlisted_files > 0 => {
+            last.text += &format!(" (and {} more for other causes)", output::number(unlisted_files));
         }
-        // An agent of an earlier release does not group its report.
+        // An agent of an earlier release does not group its report by cause, so show only the totals.
         None => lines.extend(
             reports
                 .iter()
@@ -310,7 +337,7 @@ pub(crate) fn causes(reports: &[&Summary], room: usize) -> (Vec<Line>, bool) {
         ),
         Some(_) => {}
     }
-    (lines, is_whole && others == 0)
+    (lines, names_every_file && unlisted_files == 0)
 }
 
 #[cfg(test)]

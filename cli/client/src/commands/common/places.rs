@@ -63,15 +63,18 @@ impl AccessArgs {
     }
 }
 
-/// Refuses a bare name that probably means a local folder, and suggests writing `./NAME`. That is the case if the
-/// folder exists, and the name belongs to no dataset or Storage, or to one that was registered for another place.
+/// Catches a name such as `data` that probably means the local folder `./data`, although it would be taken for a
+/// dataset or Storage.
+///
+/// Only names of existing local folders are checked. Such a name is refused if no object has it. If an earlier command
+/// created an object of that name for another location, the name is refused or causes a warning.
 pub(crate) async fn refuse_bare_folders(
     client: &Client,
     namespace: &str,
     datasets: &[String],
     storages: &[String],
 ) -> Result<()> {
-    async fn check<R: Resource>(client: &Client, namespace: &str, names: &[String]) -> Result<()> {
+    async fn refuse_if_no_object<R: Resource>(client: &Client, namespace: &str, names: &[String]) -> Result<()> {
         for name in names.iter().filter(|name| !is_location(name) && Path::new(name).is_dir()) {
             let is_missing = R::INFO.name_rule.problem(name).is_some()
                 || matches!(objects::get::<R>(client, namespace, name).await, Ok(None));
@@ -83,7 +86,9 @@ pub(crate) async fn refuse_bare_folders(
         }
         Ok(())
     }
-    check::<Dataset>(client, namespace, datasets).await?;
+
+    // Check the sources, which would be taken for datasets.
+    refuse_if_no_object::<Dataset>(client, namespace, datasets).await?;
     for name in datasets.iter().filter(|name| !is_location(name) && Path::new(name).is_dir()) {
         let Ok(Some(dataset)) = objects::get::<Dataset>(client, namespace, name).await else { continue };
         let [source] = dataset.sources() else { continue };
@@ -94,13 +99,17 @@ pub(crate) async fn refuse_bare_folders(
             let meaning = format!(
                 "\"{name}\" means the dataset of {source}, not the folder here: write either that, or ./{name}"
             );
+            // If a target is another folder or a URI, the source probably means the folder here, so refuse. Otherwise a
+            // warning is enough.
             let is_elsewhere =
                 |target: &String| is_location(target) && location::parse(target).is_ok_and(|uri| uri != here);
             ensure!(!storages.iter().any(is_elsewhere), meaning);
             eprintln!("warning: {meaning}");
         }
     }
-    check::<Storage>(client, "", storages).await?;
+
+    // Check the targets, which would be taken for Storages.
+    refuse_if_no_object::<Storage>(client, "", storages).await?;
     for name in storages.iter().filter(|name| !is_location(name) && Path::new(name).is_dir()) {
         let Ok(Some(storage)) = objects::get::<Storage>(client, "", name).await else { continue };
         if is_registered(&storage.metadata) && storage.spec.uri != location::parse(name)?.to_string() {
@@ -115,6 +124,29 @@ pub(crate) async fn refuse_bare_folders(
     Ok(())
 }
 
+/// Which end of a copy an argument names.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    Source,
+    Target,
+}
+
+/// Converts a folder or URI argument to an absolute URI, and remembers how it was typed, for later messages. The name
+/// of a dataset or Storage is returned unchanged.
+fn resolve(text: &str, end: End) -> Result<String> {
+    if !is_location(text) {
+        return Ok(text.to_owned());
+    }
+    let uri = location::parse(text)?;
+    output::places::remember(&uri.to_string(), text);
+    if end == End::Source {
+        location::require_source(text, &uri)?;
+    }
+    // Keep a target's final slash. It says that the target is a directory, even if it is named like a file.
+    let needs_slash = end == End::Target && text.ends_with('/') && !uri.to_string().ends_with('/');
+    Ok(format!("{uri}{}", if needs_slash { "/" } else { "" }))
+}
+
 /// Builds a request that names these sources and targets. The caller adds what the hub is to do with them.
 pub(crate) async fn request(
     client: &Client,
@@ -122,20 +154,8 @@ pub(crate) async fn request(
     targets: &[String],
     access: &AccessArgs,
 ) -> Result<LocationRequest> {
-    let resolve = |text: &String, is_source: bool| -> Result<String> {
-        if !is_location(text) {
-            return Ok(text.clone());
-        }
-        let uri = location::parse(text)?;
-        output::places::remember(&uri.to_string(), text);
-        if is_source {
-            location::require_source(text, &uri)?;
-        }
-        // A final slash says that a target is a directory, even if it is named like a file.
-        let is_directory = !is_source && text.ends_with('/') && !uri.to_string().ends_with('/');
-        Ok(format!("{uri}{}", if is_directory { "/" } else { "" }))
-    };
     let SplitOptions { plain, secret } = access.options()?;
+    // Keys from the environment go only to the user's own fleet, which runs on this machine.
     let machine = fluvial_mount::machine::id();
     let clusters = objects::list_visible::<Cluster>(client).await?;
     let is_own_fleet =
@@ -148,8 +168,8 @@ pub(crate) async fn request(
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let directory = std::env::current_dir().unwrap_or_default();
     Ok(LocationRequest {
-        sources: sources.iter().map(|text| resolve(text, true)).collect::<Result<_>>()?,
-        targets: targets.iter().map(|text| resolve(text, false)).collect::<Result<_>>()?,
+        sources: sources.iter().map(|text| resolve(text, End::Source)).collect::<Result<_>>()?,
+        targets: targets.iter().map(|text| resolve(text, End::Target)).collect::<Result<_>>()?,
         machine,
         environment: SecretValues(cloud_variables::to_send(variables, &directory.to_string_lossy(), is_own_fleet)),
         options: plain,
@@ -160,8 +180,8 @@ pub(crate) async fn request(
     })
 }
 
-/// Rewords the hub's message about an invalid object for the command line: drops the object's name, and names the
-/// option instead of the field where there is one.
+/// Rewords the hub's `OBJECT is invalid: spec.FIELD: WHY` as `FIELD: WHY`, or as `--include: WHY` or `--exclude: WHY`
+/// for a filter. Other messages are unchanged.
 fn without_object(message: &str) -> String {
     let fault = message.split_once(" is invalid: spec.").and_then(|(_, fault)| fault.split_once(": "));
     let Some((field, why)) = fault else { return message.to_owned() };
@@ -171,7 +191,8 @@ fn without_object(message: &str) -> String {
     }
 }
 
-/// Sends a request, and prints the notes and warnings of the answer.
+/// Posts `request` to the hub's `locations` route, which resolves folders and URIs. Prints the notes and warnings of
+/// the answer, and returns it.
 pub(crate) async fn send(client: &Client, namespace: &str, request: &LocationRequest) -> Result<LocationAnswer> {
     let path = format!("/apis/fluvial.io/v1alpha1/namespaces/{namespace}/locations");
     let answer = match lines::post_and_wait(client, &path, &json!(request)).await {
@@ -179,7 +200,8 @@ pub(crate) async fn send(client: &Client, namespace: &str, request: &LocationReq
             "the hub is of an earlier release, which takes no folders or URIs from this one: upgrade it, or if it is your \
              local fleet, run `fluvial down` and repeat this command"
         ),
-        // The user has written options and patterns, and has never seen the object that they would have become.
+        // The user typed options and patterns, and never saw the object that the hub built from them, so leave the
+        // object out of the message.
         Err(Failure::Refused(status)) if status.reason == "Invalid" => bail!(without_object(&status.message)),
         answer => answer?,
     };
@@ -195,7 +217,8 @@ pub(crate) async fn send(client: &Client, namespace: &str, request: &LocationReq
     Ok(answer)
 }
 
-/// Like [`send`], for a request that stores nothing. The hub stops its work when the time is up.
+/// Calls [`send`] with a time limit. It is meant for requests that store nothing, such as comparisons: when the time is
+/// up, the request is dropped and the hub stops its work.
 pub(crate) async fn send_within(
     client: &Client,
     namespace: &str,

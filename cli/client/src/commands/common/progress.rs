@@ -19,7 +19,7 @@ const FIRST_REASON: Duration = Duration::from_secs(10);
 /// Reasons for waiting are shown only after this time, because every operation waits briefly before it starts.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// What the statuses of all kinds have in common.
+/// The status fields that all kinds of operation have in common.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CommonStatus {
     pub phase: OperationPhase,
@@ -59,13 +59,14 @@ impl Progress {
         Self { reason: Some(WaitReason::new()), ..Self::silent() }
     }
 
-    /// A bar if stderr is a terminal, else lines.
+    /// Creates a display on stderr: a progress bar on a terminal, and periodic lines otherwise or in quiet mode.
     pub(crate) fn stderr() -> Self {
         if output::is_quiet() || !stderr().is_terminal() {
             return Self { lines: true, ..Self::silent() };
         }
         let bar = ProgressBar::with_draw_target(Some(1), ProgressDrawTarget::stderr());
-        // The rate and ETA come from the agent and go in the message, since the client sees only samples.
+        // The template has no rate or ETA, because the client sees only samples of the progress. The agent's own
+        // figures are shown in the message instead.
         if let Ok(style) = ProgressStyle::with_template("{bar:20.cyan} {wide_msg}") {
             bar.set_style(style.progress_chars("━╸─"));
         }
@@ -77,20 +78,21 @@ impl Progress {
         if status.phase.is_final() || status.reason == Reason::Following {
             return;
         }
-        let hindrance = hindrance(status).filter(|_| output::is_verbose() || self.began.elapsed() >= PATIENCE);
-        let text = line(status, hindrance);
+        let shows_wait_reason = output::is_verbose() || self.began.elapsed() >= PATIENCE;
+        let waiting_for = if shows_wait_reason { wait_reason(status) } else { None };
+        let text = progress_text(status, waiting_for);
         if let Some(bar) = &self.bar {
             bar.set_length(status.progress.bytes_total.max(1));
             bar.set_position(status.progress.bytes_done.min(status.progress.bytes_total));
             bar.set_message(output::plain(&places::as_typed(&text)));
         } else if self.lines {
-            self.line(&text, activity(status), hindrance.is_some());
+            self.print_line_if_due(&text, activity(status), waiting_for.is_some());
         } else if let Some(reason) = &mut self.reason {
             reason.update(&status.message);
         }
     }
 
-    /// Shows a warning on a line of its own, unless nothing is displayed.
+    /// Prints a warning on a line of its own, without disturbing the bar. A display that shows no progress ignores it.
     pub(crate) fn warn(&self, warning: &str) {
         let print = || eprintln!("warning: {}", output::plain(warning));
         match &self.bar {
@@ -104,14 +106,17 @@ impl Progress {
     pub(crate) fn show_error(&mut self, why: &str) {
         match &self.bar {
             Some(bar) => bar.set_message(output::plain(why)),
-            None if self.lines || self.reason.is_some() => self.line(why, "", true),
+            None if self.lines || self.reason.is_some() => {
+                let is_held_up = true;
+                self.print_line_if_due(why, "", is_held_up);
+            }
             None => {}
         }
     }
 
     /// Prints a progress line if one is due: after `LINE_INTERVAL`, sooner for the first line of an operation that is
     /// held up, and with `-v` whenever the activity changes.
-    fn line(&mut self, line: &str, activity: &str, is_held_up: bool) {
+    fn print_line_if_due(&mut self, line: &str, activity: &str, is_held_up: bool) {
         let is_due = match &self.last {
             _ if output::is_verbose() && self.last.as_ref().is_none_or(|(_, last)| last != activity) => true,
             Some((at, _)) => at.elapsed() >= LINE_INTERVAL,
@@ -143,13 +148,14 @@ fn activity(status: &CommonStatus) -> &str {
 }
 
 /// What the operation waits for, if anything. A message about skipped files does not count: the result lists those.
-fn hindrance(status: &CommonStatus) -> Option<&str> {
+fn wait_reason(status: &CommonStatus) -> Option<&str> {
     let is_about_files = status.message.starts_with(&format!("{}: ", Reason::Skipping));
     Some(status.message.as_str()).filter(|message| !message.is_empty() && !is_about_files)
 }
 
-/// The activity, how far it has come, and how long it will take.
-fn line(status: &CommonStatus, hindrance: Option<&str>) -> String {
+/// One line of progress: the activity, what the operation is waiting for (if given), the bytes and files done, the
+/// rate, and the time left.
+fn progress_text(status: &CommonStatus, waiting_for: Option<&str>) -> String {
     let progress = &status.progress;
     let mut parts = Vec::new();
     if progress.files_total > 0 && status.phase != OperationPhase::Pending {
@@ -167,10 +173,10 @@ fn line(status: &CommonStatus, hindrance: Option<&str>) -> String {
     let left = progress.eta_seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     parts.extend(left.map(|left| format!("{} left", human_duration(left))));
     parts.extend(progress.nodes.map(|nodes| format!("on {nodes} nodes")));
-    let limit = progress.bottleneck.filter(|_| output::is_verbose());
+    let limit = if output::is_verbose() { progress.bottleneck } else { None };
     parts.extend(limit.map(|limit| format!("limited by the {}", limit.as_str())));
-    // A bar cuts the end of its line, so what needs attention comes first.
-    parts.splice(..0, hindrance.map(str::to_owned));
+    // Put the reason for waiting first, because a progress bar cuts off the end of a long message.
+    parts.splice(..0, waiting_for.map(str::to_owned));
     if parts.is_empty() { activity(status).to_owned() } else { format!("{}: {}", activity(status), parts.join(", ")) }
 }
 
@@ -194,13 +200,13 @@ mod tests {
         let phase = OperationPhase::Executing;
         let status = CommonStatus { phase, reason: Reason::Copying, message, progress, ..CommonStatus::default() };
         assert_eq!(
-            line(&status, hindrance(&status)),
+            progress_text(&status, wait_reason(&status)),
             "Copying: 1.0 MiB of 4.0 MiB, 1 of 4,000 files, 2.0 KiB/s, 26 min left, on 4 nodes"
         );
         let progress = Done { files_done: 1000, bytes_done: 1 << 20, ..Done::default() };
         let early = CommonStatus { progress, ..status };
-        assert_eq!(line(&early, None), "Copying: 1.0 MiB in 1,000 files while the source is listed");
-        assert_eq!(line(&CommonStatus::default(), Some("waits for gpus")), "Preparing: waits for gpus");
+        assert_eq!(progress_text(&early, None), "Copying: 1.0 MiB in 1,000 files while the source is listed");
+        assert_eq!(progress_text(&CommonStatus::default(), Some("waits for gpus")), "Preparing: waits for gpus");
     }
 
     #[tokio::test(start_paused = true)]

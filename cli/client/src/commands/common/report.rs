@@ -23,7 +23,7 @@ pub enum Form {
     Json,
 }
 
-/// An object that has a report.
+/// An operation or dataset that has a file report.
 pub(crate) struct Reporter {
     /// Its API path.
     pub path: String,
@@ -37,7 +37,8 @@ impl From<String> for Reporter {
     }
 }
 
-/// Prints the reports of some objects as a single list. The rows are streamed, not held in memory.
+/// Prints the file reports of `reporters` as a single table, CSV file or JSON array. The rows are streamed, not held in
+/// memory.
 pub(crate) async fn print(client: &Client, reporters: &[Reporter], form: Form) -> Result<()> {
     let mut rows = 0_u64;
     if form == Form::Csv {
@@ -51,9 +52,10 @@ pub(crate) async fn print(client: &Client, reporters: &[Reporter], form: Form) -
                 row["copy"] = copy.as_str().into();
             }
             match form {
-                Form::Table if copy.is_some() => Ok(places::as_paths(&line(row))),
-                Form::Table => Ok(line(row)),
-                Form::Csv => csv_line(COLUMNS.map(|column| text(row, column))),
+                Form::Table if copy.is_some() => Ok(places::as_paths(&row_line(row))),
+                Form::Table => Ok(row_line(row)),
+                Form::Csv => csv_line(COLUMNS.map(|column| cell_text(row, column))),
+                // The first row opens the JSON array, and each later one is preceded by a comma.
                 Form::Json => Ok(format!("{}\n  {row}", if rows == 1 { "[" } else { "," })),
             }
         })
@@ -70,22 +72,25 @@ pub(crate) async fn print(client: &Client, reporters: &[Reporter], form: Form) -
 
 /// Prints the rows of a report whose reason `is_shown` accepts. Prints nothing for a user who may not list files.
 pub(crate) async fn print_lines(client: &Client, path: &str, is_shown: impl Fn(&str) -> bool) -> Result<()> {
-    let is_shown = |row: &Value| is_shown(text(row, "reason")) && !output::is_quiet();
-    let show = |row: &Value| Ok(if is_shown(row) { places::as_paths(&line(row)) } else { String::new() });
+    let is_shown = |row: &Value| is_shown(cell_text(row, "reason")) && !output::is_quiet();
+    let show = |row: &Value| Ok(if is_shown(row) { places::as_paths(&row_line(row)) } else { String::new() });
     match print_rows(client, path, show).await {
         Err(error) if client::is_forbidden(&error) => Ok(()),
         printed => printed,
     }
 }
 
-/// Prints the changes in a report as `+ PATH`, `~ PATH`, `> PATH` and `- PATH`. A file that must be compared
-/// gets a `?`. Of those and of the added files, only the first `limit` are named. Prints nothing for a user who may not
-/// list files.
+/// Prints the changed files in the report of the object at `path`: `+` added, `~` changed, `>` renamed, `-` removed,
+/// and `?` still to be compared.
+///
+/// At most `limit` added files and `limit` files to compare are named, and the rest are counted. Prints nothing for a
+/// user who may not list files.
 pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Result<()> {
     let mut added = 0;
     let mut compared = 0;
+    // This prints each row itself, in colour, and so returns no text for `print_rows` to print.
     let show = |row: &Value| {
-        let (sign, tone) = match FileReason::named(text(row, "reason")) {
+        let (sign, tone) = match FileReason::named(cell_text(row, "reason")) {
             Some(FileReason::Added) => ('+', Tone::Good),
             Some(FileReason::Changed) => ('~', Tone::Warning),
             Some(FileReason::Renamed) => ('>', Tone::Plain),
@@ -97,9 +102,13 @@ pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Re
         compared += u64::from(sign == '?');
         let is_over_limit = (sign == '+' && added > limit) || (sign == '?' && compared > limit);
         if !is_over_limit {
-            let remark =
-                Some(text(row, "message")).filter(|message| !message.is_empty()).map(|message| format!(" ({message})"));
-            output::say(&[Line::new(tone, format!("  {sign} {}{}", text(row, "path"), remark.unwrap_or_default()))])?;
+            let remark = Some(cell_text(row, "message"))
+                .filter(|message| !message.is_empty())
+                .map(|message| format!(" ({message})"));
+            output::say(&[Line::new(
+                tone,
+                format!("  {sign} {}{}", cell_text(row, "path"), remark.unwrap_or_default()),
+            )])?;
         }
         Ok(String::new())
     };
@@ -107,6 +116,8 @@ pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Re
         Err(error) if client::is_forbidden(&error) => return Ok(()),
         printed => printed?,
     }
+
+    // Say how many files were not named.
     let truncated = [('+', Tone::Good, added), ('?', Tone::Faint, compared)]
         .into_iter()
         .filter(|(.., total)| *total > limit && limit > 0);
@@ -116,7 +127,7 @@ pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Re
     output::say(&Vec::from_iter(truncated.map(line)))
 }
 
-/// All rows of a report.
+/// Fetches all rows of the file report of the object at `path`, without printing them.
 pub(crate) async fn rows(client: &Client, path: &str) -> Result<Vec<Value>> {
     let mut rows = Vec::new();
     let keep = |row: &Value| {
@@ -134,13 +145,13 @@ async fn print_rows(client: &Client, path: &str, show: impl FnMut(&Value) -> Res
     crate::lines::print(response.into_body(), &url, "report", show).await
 }
 
-fn text<'a>(row: &'a Value, column: &str) -> &'a str {
+fn cell_text<'a>(row: &'a Value, column: &str) -> &'a str {
     row[column].as_str().unwrap_or_default()
 }
 
 /// Formats a row of a report as `REASON [COPY/]PATH[: MESSAGE]`.
-fn line(row: &Value) -> String {
-    let [path, reason, message, copy] = COLUMNS.map(|column| output::plain(text(row, column)));
+fn row_line(row: &Value) -> String {
+    let [path, reason, message, copy] = COLUMNS.map(|column| output::plain(cell_text(row, column)));
     let slash = if copy.is_empty() { "" } else { "/" };
     let colon = if message.is_empty() { "" } else { ": " };
     format!("{reason:<11} {copy}{slash}{path}{colon}{message}\n")

@@ -9,16 +9,20 @@ use crate::client::{self, JSON};
 use crate::kinds::in_path;
 use crate::{objects, output};
 
-/// The query parameter with which a time selects the version that was current then, even if no copy has its files.
+/// The query parameter for commands that only list files. With it, a time selects the version that was current then,
+/// even if no copy still has that version's files.
 pub(crate) const LISTING: (&str, &str) = ("listing", "true");
 
-/// If a reference is a time, tells the user which version it selects. If it selects none, the command's own request
-/// reports that.
+/// Tells the user which version a time selects, as in `DATASET@TIME`. `version` is the dataset's name and the text
+/// after the `@`.
+///
+/// Prints nothing if that text is no time or selects no version; the command's own request then reports any error.
 pub(crate) async fn explain_time(client: &Client, namespace: &str, version: (&str, Option<&str>)) {
     explain(client, namespace, version, None).await;
 }
 
-/// Like [`explain_time`], for a command that reads no file.
+/// Tells the user which version a time selects, for a command that only lists files. Unlike with [`explain_time`], the
+/// version's files need not exist any more.
 pub(crate) async fn explain_listed_time(client: &Client, namespace: &str, version: (&str, Option<&str>)) {
     explain(client, namespace, version, Some(LISTING)).await;
 }
@@ -32,8 +36,8 @@ async fn explain(
     purpose: Option<(&str, &str)>,
 ) {
     let is_time = |text: &&str| reference::time(text, jiff::Timestamp::now()).is_some();
-    let has_names = in_path("namespace", namespace).and_then(|_| in_path("dataset", name)).is_ok();
-    let Some(reference) = reference.filter(|text| has_names && is_time(text)) else { return };
+    let are_names_valid = in_path("namespace", namespace).and_then(|_| in_path("dataset", name)).is_ok();
+    let Some(reference) = reference.filter(|text| are_names_valid && is_time(text)) else { return };
     let dataset = objects::path(&Dataset::INFO, namespace, Some(name));
     let url = client::with_query(&format!("{dataset}/versions"), [("version", reference)].into_iter().chain(purpose));
     let answer = Box::pin(client::get(client, &url, JSON)).await.unwrap_or_default();

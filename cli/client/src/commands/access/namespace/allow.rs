@@ -1,7 +1,8 @@
 //! `fluvial namespace allow`: adds to the AccessGrant that is named after a namespace.
 //!
-//! A grant has only one label selector for each kind of place, so further selectors go into grants named `NAMESPACE.2`
-//! and so on. A grant that also applies to other namespaces is never changed.
+//! A grant allows a namespace to use *places*: clusters, Storages, repositories and folders. It has only one label
+//! selector for each kind, so further selectors go into grants named `NAMESPACE.2` and so on. A grant that also applies
+//! to other namespaces is never changed.
 
 use std::path::PathBuf;
 
@@ -21,7 +22,7 @@ use kube::Client;
 use crate::client::{self, Failure, JSON};
 use crate::{objects, output};
 
-/// How many conflicts with other writers of a grant are retried.
+/// How many times a write is retried when someone else has changed the grant at the same time.
 const MAX_CONFLICTS: usize = 16;
 
 #[derive(Debug, Args)]
@@ -45,7 +46,7 @@ pub struct Arguments {
     undo: bool,
 }
 
-/// The places that are still to be granted, or to be taken back.
+/// The clusters, Storages, repositories and paths that the command has yet to grant, or to take back.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Wanted {
     clusters: Choice,
@@ -73,8 +74,8 @@ impl Choice {
         Ok(())
     }
 
-    /// Adds the cluster or Storage that a granted path lies in. `*` means all that are granted anyway, so it adds
-    /// nothing.
+    /// Adds the cluster or Storage `name`, because a path in it is being granted. The wildcard `*` is skipped: it
+    /// refers to the clusters or Storages that are granted already.
     fn add_owner(&mut self, name: &str) {
         if name != ALL {
             move_new(&mut vec![name.to_owned()], &mut self.names);
@@ -92,11 +93,14 @@ impl Choice {
         rest
     }
 
-    /// Moves this choice into a grant's `names` and `selector`. A grant has only one selector, so any different ones
-    /// stay in `self`.
+    /// Moves this choice into a grant's `names` and `selector`. A grant has only one selector, so selectors that differ
+    /// from it stay in `self`, to go into another grant.
     fn move_to(&mut self, names: &mut Vec<String>, selector: &mut Option<LabelSelector>) {
         move_new(&mut self.names, names);
-        self.selectors.retain(|wanted| *selector.get_or_insert_with(|| wanted.clone()) != *wanted);
+        if selector.is_none() {
+            *selector = self.selectors.first().cloned();
+        }
+        self.selectors.retain(|wanted| selector.as_ref() != Some(wanted));
     }
 }
 
@@ -117,7 +121,8 @@ fn move_new<T: PartialEq>(from: &mut Vec<T>, to: &mut Vec<T>) {
 }
 
 impl Wanted {
-    /// The places that the arguments name, including the cluster of each folder and the Storage of each path.
+    /// Collects the clusters, Storages, repositories and paths that the arguments name. A folder also adds its cluster,
+    /// and a Storage path adds its Storage.
     fn parse(arguments: &Arguments) -> Result<Self> {
         let mut wanted = Self::default();
         arguments.cluster.iter().try_for_each(|text| wanted.clusters.add(text))?;
@@ -144,7 +149,8 @@ impl Wanted {
         Ok(wanted)
     }
 
-    /// Like [`Self::parse`], but leaves out the clusters and Storages that are named only as part of a folder or path.
+    /// Collects what `--undo` takes back. Unlike [`Self::parse`], it leaves out the clusters and Storages that appear
+    /// only as part of a folder or path.
     fn named_by(arguments: &Arguments) -> Result<Self> {
         let mut wanted = Self::parse(arguments)?;
         let is_named =
@@ -154,7 +160,8 @@ impl Wanted {
         Ok(wanted)
     }
 
-    /// Removes these places from a grant, and returns the places that the grant did not have.
+    /// Removes these clusters, Storages, repositories and paths from a grant. Returns those that the grant did not
+    /// have.
     fn remove_from(&self, spec: &mut AccessGrantSpec) -> Self {
         Self {
             clusters: self.clusters.remove_from(&mut spec.clusters, &mut spec.cluster_selector),
@@ -165,7 +172,8 @@ impl Wanted {
         }
     }
 
-    /// Adds these places to a grant. Returns the selectors that did not fit, because the grant already has another one.
+    /// Adds these clusters, Storages, repositories and paths to a grant. Returns the selectors that did not fit,
+    /// because the grant already has a different one.
     fn add_to(mut self, spec: &mut AccessGrantSpec) -> Self {
         self.clusters.move_to(&mut spec.clusters, &mut spec.cluster_selector);
         self.storages.move_to(&mut spec.storages, &mut spec.storage_selector);
@@ -176,8 +184,8 @@ impl Wanted {
     }
 }
 
-/// Adds the places to the namespace's own grants, creating further grants for selectors that do not fit. With `--undo`,
-/// removes the places instead.
+/// Runs `fluvial namespace allow`: adds clusters, Storages, repositories and folders to the grants that apply to this
+/// namespace alone. With `--undo`, removes them instead.
 pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let mut wanted = Wanted::parse(&arguments)?;
     let namespace = &arguments.namespace;
@@ -189,6 +197,8 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     if arguments.undo {
         return take_back(&client, &own, &Wanted::named_by(&arguments)?).await;
     }
+
+    // Names and selectors that match nothing are allowed, but are probably mistakes.
     warn_of_empty::<Cluster>(&client, &wanted.clusters.selectors).await;
     warn_of_empty::<Storage>(&client, &wanted.storages.selectors).await;
     warn_of_empty::<BackupRepository>(&client, &wanted.repositories.selectors).await;
@@ -196,6 +206,9 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     warn_of_missing::<Cluster>(&client, &wanted.clusters.names).await;
     warn_of_missing::<Storage>(&client, &wanted.storages.names).await;
     warn_of_missing::<BackupRepository>(&client, &wanted.repositories.names).await;
+
+    // Fill the grants `NAMESPACE`, `NAMESPACE.2` and so on, until nothing is left. A grant holds only one selector of
+    // each kind, so several may be needed.
     let mut number = 1;
     let mut conflicts = 0;
     while wanted != Wanted::default() {
@@ -206,6 +219,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         if name != OPEN && grant.spec.namespaces == own.namespaces && grant.spec.namespace_selector.is_none() {
             let rest = wanted.clone().add_to(&mut grant.spec);
             match store(&client, &grant, stored.as_ref()).await {
+                // Someone else has changed the grant meanwhile, so read it again and retry.
                 Err(error)
                     if conflicts < MAX_CONFLICTS && error.downcast_ref().and_then(Failure::code) == Some(409) =>
                 {
@@ -221,12 +235,17 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     Ok(())
 }
 
-/// Removes places from the namespace's own grants. Changes nothing unless the grants have every place exactly as it was
-/// typed.
+/// Removes the `unwanted` clusters, Storages, repositories and paths from the grants that apply to this namespace
+/// alone.
+///
+/// Fails without any change if one of them is not in those grants exactly as it was typed. `own` is an empty grant for
+/// the namespace.
 async fn take_back(client: &Client, own: &AccessGrantSpec, unwanted: &Wanted) -> Result<()> {
     let grants = objects::list::<AccessGrant>(client, "").await?;
     let is_own =
         |grant: &&AccessGrant| grant.spec.namespaces == own.namespaces && grant.spec.namespace_selector.is_none();
+
+    // Compute the new grants first, and track which of the unwanted entries are in none of them.
     let mut changed = Vec::new();
     let mut not_granted = unwanted.clone();
     for stored in grants.iter().filter(is_own) {
@@ -245,6 +264,8 @@ async fn take_back(client: &Client, own: &AccessGrantSpec, unwanted: &Wanted) ->
         let outcome = store(client, &grant, Some(stored)).await?;
         output::print(&format!("accessgrant.fluvial.io/{} {outcome}", grant.metadata.name))?;
     }
+
+    // Grants that are shared with other namespaces are not changed, but may still give access, so warn of them.
     let is_shared = |grant: &&AccessGrant| {
         !is_own(grant) && grant.spec.namespaces.iter().any(|name| name == ALL || own.namespaces.contains(name))
     };
