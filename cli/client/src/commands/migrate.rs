@@ -164,6 +164,7 @@ impl CopyArgs {
     }
 }
 
+/// Runs `fluvial migrate`: creates a `DataMigrate` that copies or moves a dataset into Storages.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let spec = arguments.copy.apply(spec(
         &arguments.dataset,
@@ -207,7 +208,8 @@ pub(crate) fn spec<'a>(
     spec_with_paths(dataset, storages.collect(), mode)
 }
 
-/// Like [`spec`], but each Storage has its own path.
+/// Builds the spec of a `DataMigrate` from the dataset `NAME` or `NAME@REF` to `storages`, each with its own path. All
+/// other settings have their defaults.
 pub(super) fn spec_with_paths(dataset: &str, mut storages: Vec<StorageRef>, mode: MigrateMode) -> DataMigrateSpec {
     let (dataset, version) = split_reference(dataset);
     DataMigrateSpec {
@@ -217,6 +219,7 @@ pub(super) fn spec_with_paths(dataset: &str, mut storages: Vec<StorageRef>, mode
             ..DataEnd::default()
         },
         to: DataEnd {
+            // A single target moves into `storage`, which leaves `storages` empty.
             storage: if storages.len() == 1 { storages.pop() } else { None },
             storages,
             ..DataEnd::default()
@@ -248,6 +251,7 @@ pub(super) struct Created {
 }
 
 impl Created {
+    /// Wraps the `DataMigrate` that the hub returned as JSON when it created it.
     pub(super) fn new(stored: Value) -> Result<Self> {
         let request = Box::new(objects::decode::<DataMigrate>(&stored)?);
         let name = request.metadata.name.clone();
@@ -260,7 +264,8 @@ impl Created {
     }
 }
 
-/// A DataMigrate with the name, the priority and the schedule that the user has given.
+/// Builds a `DataMigrate` from `spec` and the user's name, priority and schedule, without sending it. With `-v`, an
+/// annotation asks for a report that names the changed files.
 pub(super) fn new(
     namespace: &str,
     spec: DataMigrateSpec,
@@ -295,7 +300,8 @@ pub(super) async fn create(
     Created::new(operation::make(client, &*request).await?.stored)
 }
 
-/// Shows the plan of a dry run, or waits for the operation if that is asked for.
+/// Reports on a new `DataMigrate`. For a dry run, shows the plan and deletes the operation. Otherwise waits if
+/// requested, and adds the files or tables that the result is about.
 pub(super) async fn report(client: &Client, created: &Created, start: &operation::StartArgs) -> Result<()> {
     let Created { request, name, stored, path } = created;
     let namespace = request.metadata.namespace.as_str();
@@ -306,20 +312,23 @@ pub(super) async fn report(client: &Client, created: &Created, start: &operation
             plan::show(client, plan::Origin::Stored(namespace), name, request, &planned, start.output).await
         };
         let shown = Box::pin(shown).await;
-        // A failure is ignored, because a finished dry run also expires by its TTL.
+        // A failed deletion is ignored, because the hub also deletes a finished dry run when its TTL has passed.
         let _ = client::write(client, Method::DELETE, path, None).await;
         return shown;
     }
     let timeout = start.timeout.or(request.spec.copy.restore_archived.map(|_| RESTORE_TIMEOUT));
     let start = &operation::StartArgs { timeout, ..start.clone() };
     let outcome = operation::report_created(client, (&DataMigrate::INFO, namespace, name), stored, start).await;
+
+    // A verification and a failed `--undo` list the files that differ. A cutover that failed because its source kept
+    // changing lists the changes.
     let names_files = request.spec.mode == MigrateMode::Verify || (request.spec.undo && outcome.is_err());
     if start.wait && start.output == output::Form::Table {
         if names_files {
             return outcome.and(report::print_lines(client, path, |reason| reason != "Foreign").await);
         }
-        let has_failed = request.spec.mode == MigrateMode::Cutover && outcome.is_err() && !output::is_verbose();
-        if has_failed && has_reason(client, path, &Reason::SourceChanging).await {
+        let is_failed_cutover = request.spec.mode == MigrateMode::Cutover && outcome.is_err() && !output::is_verbose();
+        if is_failed_cutover && has_reason(client, path, &Reason::SourceChanging).await {
             return outcome.and(report::print_changes(client, path, plan::NAMED_ADDITIONS).await);
         }
     }

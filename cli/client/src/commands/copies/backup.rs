@@ -107,7 +107,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Resul
 }
 
 impl Restore {
-    /// Whether the command is about a path, and not about a backup.
+    /// Whether the argument is a file or directory to recover, and not the name of a dataset to restore from a backup.
     pub(crate) fn has_location(&self) -> bool {
         is_location(&self.dataset)
     }
@@ -124,9 +124,10 @@ fn usage_error(message: &str) -> anyhow::Error {
 /// Restores an earlier version of a file or directory, after refusing the options that apply only to backups.
 async fn restore_path(kubeconfig: Option<PathBuf>, arguments: &Restore) -> Result<()> {
     let Restore { repository, snapshot, from, directory, paths, parallelism, dry_run, schedule, start, .. } = arguments;
-    let names_backup = [repository, snapshot, from, &start.name].iter().any(|option| option.is_some());
-    let shapes_restore = directory.is_some() || !paths.is_empty() || parallelism.is_some() || schedule.is_set();
-    if names_backup || shapes_restore || start.output != output::Form::Table {
+    let has_backup_name_option = [repository, snapshot, from, &start.name].iter().any(|option| option.is_some());
+    let has_backup_restore_option =
+        directory.is_some() || !paths.is_empty() || parallelism.is_some() || schedule.is_set();
+    if has_backup_name_option || has_backup_restore_option || start.output != output::Form::Table {
         return Err(usage_error(
             "a path takes only --at, --to, --force and --dry-run; to restore a backup, name its dataset",
         ));
@@ -148,6 +149,8 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
     if arguments.has_location() {
         return restore_path(kubeconfig, &arguments).await;
     }
+
+    // Restoring a backup needs a repository and a destination.
     let Some(repository) = arguments.repository else {
         let name = &arguments.dataset;
         return Err(usage_error(&format!("for a file, write ./{name}; the backup of a dataset needs --repository")));
@@ -156,6 +159,7 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
         return Err(usage_error("a backup needs --to STORAGE or --directory"));
     }
     let client = client::connect(kubeconfig).await?;
+    // A destination directory is on the given cluster, or on the fleet's only cluster.
     let directory = match arguments.directory {
         Some(directory) => {
             let cluster = match arguments.cluster {
@@ -168,6 +172,8 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
         }
         None => None,
     };
+
+    // Create the operation. A dry run always waits, since its result is the plan.
     let operation::ScheduleFields { policy, schedule, trigger } = arguments.schedule.fields();
     let spec = DataRestoreSpec {
         dataset: arguments.dataset.clone(),
@@ -192,7 +198,8 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
     create(&client, operation, &arguments.dataset, &start).await
 }
 
-/// Creates an operation, and waits for it if requested.
+/// Creates the operation `request`, and waits for it if `--wait` is given. Without `--name`, the hub generates a name
+/// that starts with the name of `dataset`.
 async fn create<R: Resource>(
     client: &Client,
     mut request: R,

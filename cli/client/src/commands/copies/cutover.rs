@@ -68,8 +68,8 @@ pub struct Cutover {
     start: StartArgs,
 }
 
-/// Runs `fluvial cutover` for one dataset, or for all datasets of a lost cluster or cloud. Before going back to an
-/// earlier version, prints what would be lost.
+/// Runs `fluvial cutover`, which makes a copy the source of its dataset. Works on one dataset, or on all datasets of a
+/// lost cluster or cloud.
 pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> Result<()> {
     let Cutover {
         dataset,
@@ -102,18 +102,21 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         deadline_seconds: deadline.map(seconds),
         ..mirror.apply(copy.apply(migrate::spec(dataset, to, path.as_deref(), MigrateMode::Cutover)))
     };
+
+    // Without a dataset, `--cluster` or `--cloud` selects all datasets whose sources were there.
     let Some(dataset) = dataset else {
         let client = client::connect(kubeconfig).await?;
         return lost_sources::run(&client, &place, to.as_deref(), &spec_of, copy.is_dry_run(), &start).await;
     };
     let mut spec = spec_of(&dataset, to.as_deref());
+    // `DATASET@REF` with `--source-lost` goes back to an earlier version, so first print which files would be lost.
     if let (name, Some(reference)) = split_reference(&dataset)
         && source_lost
     {
         let client = client::connect(kubeconfig.clone()).await?;
         crate::commands::common::times::explain_time(&client, start.namespace.of(&client), (name, Some(reference)))
             .await;
-        match loss(&client, start.namespace.of(&client), name, reference).await {
+        match fetch_loss(&client, start.namespace.of(&client), name, reference).await {
             Ok(loss) => {
                 loss.lines.iter().for_each(|line| eprintln!("{}", output::plain(line)));
                 // Pin the version's number, because a time might select another version when the cutover runs.
@@ -121,7 +124,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
             }
             // Carry on: the operation itself will report an unknown dataset or version.
             Err(error) if error.downcast_ref().is_some_and(client::Failure::is_not_found) => {}
-            // The cutover must still work for a user who may not list files, or if a manifest is gone.
+            // Only warn, because the cutover must still work if the user may not list files, or a manifest is gone.
             Err(error) => eprintln!("warning: the files that are lost by going back cannot be listed: {error:#}"),
         }
     }
@@ -129,7 +132,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
 }
 
 /// Asks the hub what a dataset would lose by going back to the version `reference`.
-async fn loss(client: &Client, namespace: &str, name: &str, reference: &str) -> Result<Loss> {
+async fn fetch_loss(client: &Client, namespace: &str, name: &str, reference: &str) -> Result<Loss> {
     let url = client::with_query(
         &format!("{}/loss", crate::commands::data::dataset::path(namespace, name)?),
         [("version", reference)],

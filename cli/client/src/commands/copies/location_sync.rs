@@ -20,7 +20,8 @@ use crate::commands::migrate;
 use crate::output::{self, Line};
 use crate::{objects, signals, wait};
 
-/// How long an interrupted command still waits for the hub to name the sync, in order to cancel it.
+/// How long a command still waits for the hub's answer after Ctrl-C. The answer has the name of the new sync, which is
+/// needed to cancel it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the command waits for a cancelled sync to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,10 +40,12 @@ pub(crate) async fn run(
         let answer = places::send_within(client, namespace, &request, limit).await?;
         return migrate::show_preview(client, &answer, start).await;
     }
+
+    // Create the sync, while listening for Ctrl-C and other shutdown signals.
     let signalled = signals::shutdown_signal()?.shared();
-    // The wait for the sync may see a signal and return before `signalled` is woken. This second listener is polled
-    // only once, after that wait, to tell whether a signal has ended it.
-    let has_signal = signals::shutdown_signal()?;
+    // `migrate::report` below listens for Ctrl-C too, and may return because of it before `signalled` is woken. So this
+    // second listener is polled once after it returns, to find out whether a signal has arrived.
+    let signal_probe = signals::shutdown_signal()?;
     let unanswered = |why: &str| {
         anyhow!("{why} before the hub had answered: `fluvial op list -n {namespace}` shows whether a sync has begun")
     };
@@ -56,8 +59,11 @@ pub(crate) async fn run(
     };
     let stored = answer.sync.context("the hub has created no sync")?;
     let name = objects::decode::<DataMigrate>(&stored)?.metadata.name;
+
+    // The hub does not create a second sync that equals an existing one.
     if answer.existed && sync.follows() {
-        // The command promises that the copy is up to date when it ends, so it still makes one pass.
+        // An existing sync follows this source already. Still run one sync without `--follow`, because the copy must be
+        // up to date when the command ends.
         let flag = namespace_flag(namespace, client.default_namespace());
         eprintln!("note: operation {name} follows this source already, until `fluvial op cancel {name}{flag}`");
         let mut once = Box::new(sync.clone());
@@ -73,28 +79,37 @@ pub(crate) async fn run(
             form => output::value(&stored, form),
         };
     }
+
+    // Report on the new sync, and wait for it unless it repeats.
     operation::trace_creation(&stored);
     let created = migrate::Created::new(stored)?;
     let start = StartArgs { wait: sync.repetition().is_none(), ..start.clone() };
     tokio::select! {
-        // The wait for the operation listens for Ctrl-C too, but would leave the sync running.
+        // Check the signal first: `migrate::report` also returns on Ctrl-C, but would leave the sync running.
         biased;
         () = signalled.clone() => {}
         outcome = Box::pin(migrate::report(client, &created, &start)) => {
-            if has_signal.now_or_never().is_none() {
+            if signal_probe.now_or_never().is_none() {
                 return outcome;
             }
         }
     }
-    // Only an interrupt leads here. Cancel the sync, and wait until it has stopped.
+    cancel_interrupted(client, namespace, &name, &created.path).await
+}
+
+/// Cancels the sync `name` at the API path `path` after an interrupt, and waits until it has stopped. Always returns an
+/// error, which tells the user the state of the sync.
+async fn cancel_interrupted(client: &Client, namespace: &str, name: &str, path: &str) -> Result<()> {
     let advice =
         || format!("interrupted, but the sync may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
     let cancel = json!({ "spec": { "cancel": true } });
-    client::write(client, Method::PATCH, &created.path, Some((MERGE_PATCH, &cancel))).await.with_context(advice)?;
+    client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &cancel))).await.with_context(advice)?;
     let final_phase = |found: Option<DataMigrate>| {
-        Ok(Some(found.map_or(OperationPhase::Cancelled, |sync| sync.phase())).filter(|phase| phase.is_final()))
+        // A sync that has been deleted counts as cancelled.
+        let phase = found.map_or(OperationPhase::Cancelled, |sync| sync.phase());
+        Ok(phase.is_final().then_some(phase))
     };
-    match objects::until(client, namespace, &name, STOP_TIMEOUT, DataMigrate::INFO.singular, final_phase)
+    match objects::until(client, namespace, name, STOP_TIMEOUT, DataMigrate::INFO.singular, final_phase)
         .await
         .with_context(advice)?
     {

@@ -38,8 +38,16 @@ pub(crate) struct Place {
     yes: bool,
 }
 
-/// Asks the hub which datasets have a source in the place, in one namespace or in all.
-async fn plan(client: &Client, namespace: Option<&str>, place: &Place, to: Option<&str>) -> Result<Vec<LostSource>> {
+/// Asks the hub which datasets have their source in the lost cluster or cloud, and which copy would replace each
+/// source.
+///
+/// Without `namespace`, all namespaces are searched. `to` names the Storage whose copies to choose.
+async fn list_lost_sources(
+    client: &Client,
+    namespace: Option<&str>,
+    place: &Place,
+    to: Option<&str>,
+) -> Result<Vec<LostSource>> {
     let scope = match namespace {
         Some(namespace) => format!("namespaces/{}/", in_path("namespace", namespace)?),
         None => String::new(),
@@ -72,7 +80,8 @@ async fn plan(client: &Client, namespace: Option<&str>, place: &Place, to: Optio
     }
 }
 
-/// Shows the plan and, once it is confirmed, cuts the datasets over. Fails if any is left without a source.
+/// Shows which copies would replace the sources in a lost cluster or cloud and, after confirmation, runs the cutovers.
+/// Fails if any dataset is left without a source.
 ///
 /// `spec_of` makes the spec of one cutover, with all of the command's options, from a dataset and a Storage.
 pub(crate) async fn run(
@@ -83,7 +92,7 @@ pub(crate) async fn run(
     dry_run: bool,
     start: &StartArgs,
 ) -> Result<()> {
-    let lost = plan(client, start.namespace.namespace.as_deref(), place, to).await?;
+    let lost = list_lost_sources(client, start.namespace.namespace.as_deref(), place, to).await?;
     let place_name = place.cluster.as_ref().map_or_else(
         || format!("cloud {}", place.cloud.clone().unwrap_or_default()),
         |cluster| format!("cluster {cluster}"),
@@ -101,30 +110,35 @@ pub(crate) async fn run(
     if !place.yes && !planned.is_empty() {
         confirm(planned.len()).await?;
     }
+
+    // Run the cutovers, several at a time, and print the outcome of each as it ends.
     let cutovers =
         planned.into_iter().map(|(item, storage)| cut_over(client, item, spec_of(&item.dataset, Some(storage)), start));
     let mut outcomes = futures::stream::iter(cutovers).buffer_unordered(CONCURRENCY);
-    let mut done = 0;
-    let mut readable = 0;
+    let mut switched = 0;
+    let mut not_lost = 0;
     while let Some(Finished { dataset: name, outcome }) = outcomes.next().await {
         let message = match outcome {
             Ok(Some(message)) => {
-                done += 1;
+                switched += 1;
                 message
             }
             Ok(None) => {
-                readable += 1;
+                not_lost += 1;
                 "unchanged, as its source can still be listed".to_owned()
             }
             Err(error) => format!("{error:#}"),
         };
         eprintln!("{name}: {}", output::plain(&message));
     }
-    let mut summary = format!("{done} of {} datasets of {} have a new source", lost.len(), output::plain(&place_name));
-    if readable > 0 {
-        summary += &format!("; the sources of {readable} are not lost");
+
+    // Sum up. A dataset that neither has a new source nor can still read its old one is a failure.
+    let mut summary =
+        format!("{switched} of {} datasets of {} have a new source", lost.len(), output::plain(&place_name));
+    if not_lost > 0 {
+        summary += &format!("; the sources of {not_lost} are not lost");
     }
-    if done + readable < lost.len() {
+    if switched + not_lost < lost.len() {
         bail!("{summary}");
     }
     eprintln!("{summary}");
@@ -144,6 +158,7 @@ fn print_plan(lost: &[LostSource], form: output::Form) -> Result<()> {
     }
     let headings = ["NAMESPACE", "DATASET", "NEW SOURCE", "VERSION", "OF", "LAST KNOWN"].map(str::to_owned);
     if form == output::Form::Table {
+        // The columns 3 and 5 hold version numbers, and are aligned to the right.
         output::print(output::table(&headings, rows, &[3, 5]).trim_end())?;
     } else {
         let keys = ["namespace", "dataset", "storage", "version", "time", "lastKnown"];
@@ -168,13 +183,14 @@ async fn confirm(count: usize) -> Result<()> {
 
 /// How the cutover of one dataset ended.
 struct Finished {
-    /// `NAMESPACE/NAME`.
+    /// The dataset, as `NAMESPACE/NAME`.
     dataset: String,
     /// The operation's last message, or `None` if the dataset's source turned out not to be lost.
     outcome: Result<Option<String>>,
 }
 
-/// Runs the cutover of one dataset, and waits for it to end.
+/// Runs the cutover of one dataset, and waits for it to end. The outcome is the operation's last message, or `None` if
+/// the source turned out not to be lost.
 async fn cut_over(client: &Client, item: &LostSource, spec: DataMigrateSpec, start: &StartArgs) -> Finished {
     let mut request = DataMigrate::new(&item.namespace, "", spec);
     request.metadata.generate_name = format!("{}-", item.dataset);

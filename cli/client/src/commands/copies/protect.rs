@@ -36,6 +36,7 @@ use crate::wait::{self, Check, WaitReason, interruptible};
 
 /// The maximum number of datasets for which the command explains why the rule cannot be met.
 const EXPLAINED: usize = 3;
+/// The maximum number of warnings about copies and restore points that a rule would remove.
 const NAMED_LOSSES: usize = 10;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -110,7 +111,8 @@ impl Arguments {
         self.dry_run
     }
 
-    /// The settings that were given, for the datasets and Storages with these names.
+    /// The change that the command's options make to a rule, for the datasets and Storages with these names. An option
+    /// that was not given leaves its setting as it is.
     fn change(&self, datasets: &[String], storages: &[String]) -> RuleChange {
         let selector = self.storage_selector.clone();
         let has_choice = !storages.is_empty() || selector.is_some();
@@ -135,11 +137,12 @@ impl Arguments {
 
 /// The hub's answer to the command.
 struct Applied {
-    /// Absent after a dry run.
+    /// The rule as the hub has stored it. `None` after a dry run, which stores nothing.
     rule: Option<Value>,
     /// The word for the user: `created`, `configured` or `unchanged`.
     outcome: String,
-    /// A user who may not see the plan may still change the rule.
+    /// What the rule will do. `None` if the plan could not be fetched: a user may have the right to change a rule, but
+    /// not to see its plan.
     plan: Option<RulePlan>,
 }
 
@@ -149,13 +152,15 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let client = &client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.namespace.of(client))?;
     places::refuse_bare_folders(client, namespace, &arguments.datasets, &arguments.to).await?;
-    // A rule may name a cluster that joins later. While its copies are current, nothing else would reveal a
-    // misspelling.
+    // Warn if `--through` names an unknown cluster. That is allowed, since the cluster may join later, but a misspelt
+    // name would go unnoticed for as long as the copies are current.
     if let Some(cluster) = arguments.through.as_deref().filter(|cluster| !cluster.is_empty())
         && let Err(error) = objects::check_exists::<Cluster>(client, "", cluster).await
     {
         eprintln!("warning: the rule can copy nothing through {cluster:?}: {error:#}");
     }
+
+    // Store the rule. A dry run stores none, and ends by showing the plan.
     let Applied { rule, outcome, plan } = if arguments.has_locations() {
         Box::pin(apply_locations(client, namespace, &arguments)).await?
     } else {
@@ -167,21 +172,25 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         plan.warnings.iter().for_each(|line| eprintln!("warning: {}", output::plain(line)));
         return if is_table { show_plan(&plan) } else { output::value(&json!(plan), arguments.output) };
     };
+
+    // Report the change, with warnings about what the rule would remove.
     let rule = objects::decode::<CopyRule>(&stored)?;
     let name = &rule.metadata.name;
-    plan.iter().flat_map(losses).for_each(|line| eprintln!("warning: {line}"));
-    let waits = arguments.wait || arguments.has_locations();
-    if is_table && (!waits || output::is_verbose()) {
+    plan.iter().flat_map(loss_warnings).for_each(|line| eprintln!("warning: {line}"));
+    let should_wait = arguments.wait || arguments.has_locations();
+    if is_table && (!should_wait || output::is_verbose()) {
         output::say(&[Line::plain(format!("copyrule.fluvial.io/{name} {outcome}"))])?;
     }
-    if !waits {
-        plan.iter().flat_map(problems).for_each(|line| eprintln!("warning: {line}"));
+    if !should_wait {
+        plan.iter().flat_map(unmet_reasons).for_each(|line| eprintln!("warning: {line}"));
         return if is_table { Ok(()) } else { output::value(&stored, arguments.output) };
     }
+
+    // Wait until the rule is met, while showing the progress of its syncs. Then sum up the copies.
     let described = format!("copyrule {name}");
     let limit = arguments.timeout.unwrap_or(DAY);
     let waiting = Box::pin(async {
-        let met = wait(client, &rule, limit).await?;
+        let met = wait_until_met(client, &rule, limit).await?;
         if arguments.has_locations() { Box::pin(catch_up(client, met, limit)).await } else { Ok(met) }
     });
     let met = tokio::select! {
@@ -209,8 +218,10 @@ async fn apply_locations(client: &Client, namespace: &str, arguments: &Arguments
     Ok(Applied { rule: answer.rule, outcome: answer.rule_outcome, plan: answer.rule_plan })
 }
 
-/// Creates or changes a rule for named datasets and Storages. This uses only the API for CopyRules, so it also works
-/// with hubs of earlier releases.
+/// Creates or changes a rule for named datasets and Storages, and retries if the rule changes concurrently. A dry run
+/// only fetches the plan.
+///
+/// This uses only the API for CopyRules, so it also works with hubs of earlier releases.
 async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) -> Result<Applied> {
     const ATTEMPTS: usize = 8;
     ensure!(
@@ -224,9 +235,12 @@ async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) ->
         objects::check_exists::<Storage>(client, "", storage).await?;
     }
     let change = arguments.change(&arguments.datasets, &arguments.to);
-    // Drop any `@REF` from the rule's name, so that the request reaches the hub, which explains why it is refused.
+    // A rule cannot protect `DATASET@REF`. Drop `@REF` from the default rule name, so that the name is valid and the
+    // hub gets to explain why it refuses the rule.
     let name = arguments.name.clone().unwrap_or_else(|| split_reference(&change.default_name()).0.to_owned());
     let path = objects::path(&CopyRule::INFO, namespace, Some(in_path("rule", &name)?));
+
+    // Read the rule, apply the change, and write it back.
     let mut planned = None;
     for attempt in 0..ATTEMPTS {
         let existing = objects::get::<CopyRule>(client, namespace, &name).await?;
@@ -234,10 +248,11 @@ async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) ->
         let mut rule = CopyRule::new(namespace, &name, change.apply_to(old).map_err(anyhow::Error::msg)?);
         let outcome = outcome(old, &rule.spec).to_owned();
         if arguments.dry_run {
-            return Ok(Applied { rule: None, outcome, plan: Some(plan(client, &path, &rule).await?) });
+            return Ok(Applied { rule: None, outcome, plan: Some(fetch_plan(client, &path, &rule).await?) });
         }
         if attempt == 0 {
-            planned = plan(client, &path, &rule).await.ok();
+            // The plan is only needed for warnings, so a failure to fetch it is ignored.
+            planned = fetch_plan(client, &path, &rule).await.ok();
         }
         let written = match existing {
             Some(existing) if existing.spec == rule.spec => Ok(existing.to_value()?),
@@ -260,21 +275,21 @@ async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) ->
 }
 
 /// Asks the hub what `rule` would do, without storing it. `path` is the API path of the rule.
-async fn plan(client: &Client, path: &str, rule: &CopyRule) -> Result<RulePlan> {
+async fn fetch_plan(client: &Client, path: &str, rule: &CopyRule) -> Result<RulePlan> {
     objects::decode_answer(
         &client::write(client, Method::POST, &format!("{path}/plan"), Some((JSON, &rule.to_value()?))).await?,
     )
 }
 
 /// Says why a rule cannot be met, for the first few datasets.
-fn problems(plan: &RulePlan) -> Vec<String> {
+fn unmet_reasons(plan: &RulePlan) -> Vec<String> {
     let line =
         |item: &DatasetPlan| Some(format!("{}: the rule cannot be met: {}", item.dataset, item.problem.as_ref()?));
     plan.items.iter().filter_map(line).take(EXPLAINED).map(|line| output::plain(&line)).collect()
 }
 
 /// One line for each copy that the rule would remove, and for each dataset that would lose restore points.
-fn losses(plan: &RulePlan) -> Vec<String> {
+fn loss_warnings(plan: &RulePlan) -> Vec<String> {
     let mut lines = Vec::new();
     for DatasetPlan { dataset, removes, expiring_restore_points: expiring, .. } in &plan.items {
         if !removes.is_empty() {
@@ -294,7 +309,10 @@ fn losses(plan: &RulePlan) -> Vec<String> {
     lines.iter().map(|line| output::plain(line)).collect()
 }
 
-/// Shows the progress of the operations of a rule that has one dataset. Their failures appear in the rule's status.
+/// Shows the progress of a rule's running syncs, if the rule has a single dataset. Never returns; the caller drops the
+/// future.
+///
+/// Errors are ignored, because a failed sync also appears in the rule's status.
 async fn show_progress(client: &Client, rule: &CopyRule) -> Infallible {
     let namespace = &rule.metadata.namespace;
     loop {
@@ -309,20 +327,23 @@ async fn show_progress(client: &Client, rule: &CopyRule) -> Infallible {
     }
 }
 
-/// The rule's condition `Ready`, if it describes the rule's present generation.
-fn readiness(rule: &CopyRule) -> Option<&Condition> {
+/// The rule's condition `Ready`. `None` until the hub has evaluated the current generation of the rule's spec.
+fn ready_condition(rule: &CopyRule) -> Option<&Condition> {
     let status = rule.status.as_ref().filter(|status| status.observed_generation == rule.metadata.generation)?;
     status.conditions.iter().find(|condition| condition.kind == READY)
 }
 
-/// Waits until the rule is met, or until the hub says that a user must act.
-async fn wait(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyRule> {
+/// Waits until the rule is met, which means that all its copies are complete, and returns the updated rule.
+///
+/// Fails after `limit`, or as soon as the hub reports an obstacle other than copying in progress.
+async fn wait_until_met(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyRule> {
     let ObjectMeta { namespace, name, .. } = &rule.metadata;
-    if readiness(rule).is_some_and(|ready| ready.status != ConditionStatus::True) {
+    if ready_condition(rule).is_some_and(|ready| ready.status != ConditionStatus::True) {
         // Ask the hub to retry now, because the user may have fixed the problem since its last attempt.
         let patch = json!({ "metadata": { "annotations": { RETRY_REQUESTED: jiff::Timestamp::now().to_string() } } });
         let path = objects::path(&CopyRule::INFO, namespace, Some(name));
         match client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await {
+            // A user who may not change the rule (403) can still wait for it.
             Err(failure) if failure.code() != Some(403) => return Err(failure.into()),
             _ => {}
         }
@@ -330,7 +351,7 @@ async fn wait(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyR
     let mut reason = WaitReason::patient();
     let if_met = |rule: Option<CopyRule>| {
         let rule = rule.with_context(|| format!("rule \"{name}\" was deleted meanwhile"))?;
-        let Some(ready) = readiness(&rule) else { return Ok(None) };
+        let Some(ready) = ready_condition(&rule) else { return Ok(None) };
         if ready.status == ConditionStatus::True {
             return Ok(Some(rule));
         }
@@ -343,8 +364,9 @@ async fn wait(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyR
     objects::until(client, namespace, name, limit, &format!("rule \"{name}\""), if_met).await
 }
 
-/// Scans the sources of a rule that is met, and waits until its copies have the files that were found. The wait matters
-/// because the user may unplug the disk as soon as the command has ended.
+/// Rescans the sources of a rule that is met, and waits until its copies have the files that the scan found.
+///
+/// The wait matters because the user may unplug the disk as soon as the command has ended.
 async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Result<CopyRule> {
     let deadline = tokio::time::Instant::now() + limit;
     let namespace = &rule.metadata.namespace.clone();
@@ -357,11 +379,15 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
         let time_left = || deadline.saturating_duration_since(tokio::time::Instant::now());
         let mut is_first = true;
         let caught_up = wait::until(time_left(), async |_| {
+            // From the second check on, first wait for the rule to be met again. That fails if a sync cannot go on.
             if !std::mem::take(&mut is_first) {
-                rule = wait(client, &rule, time_left()).await?;
+                rule = wait_until_met(client, &rule, time_left()).await?;
             }
             let status = objects::require::<Dataset>(client, namespace, name).await?.status.unwrap_or_default();
+            // The version at the first check is the one that the scan produced.
             let scanned_version = *scanned_version.get_or_insert(status.version);
+
+            // Count the copies in the rule's Storages that have the scanned version or a later one.
             let rules = status.protection.iter().flat_map(|protection| &protection.rules);
             let storages: Vec<_> =
                 rules.filter(|state| state.rule == rule.metadata.name).flat_map(|state| &state.storages).collect();
@@ -385,25 +411,38 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
     Ok(rule)
 }
 
-/// Prints the copies that a rule would make, what stands in their way, and what they would cost.
-fn show_plan(plan: &RulePlan) -> Result<()> {
-    let cost = |cost: Option<f64>| cost.map_or_else(|| "unknown".to_owned(), amount);
-    let rows =
-        plan.items.iter().flat_map(|item| item.copies.iter().map(move |copy| (item, copy))).map(|(item, copy)| {
-            let names = [&item.dataset, &copy.storage, &copy.cloud];
+/// Formats an amount of money, or `unknown` if there is none.
+fn cost_text(cost: Option<f64>) -> String {
+    cost.map_or_else(|| "unknown".to_owned(), amount)
+}
+
+/// A table with a row for each copy in `plan`: its Storage, whether it exists, its sizes and its costs.
+fn copies_table(plan: &RulePlan) -> String {
+    let mut rows = Vec::new();
+    for item in &plan.items {
+        for copy in &item.copies {
             let state = if copy.exists { "exists" } else { "new" };
-            let figures = [
+            rows.push(vec![
+                output::plain(&item.dataset),
+                output::plain(&copy.storage),
+                output::plain(&copy.cloud),
                 state.to_owned(),
                 output::bytes(copy.bytes),
                 output::bytes(copy.kept_bytes),
-                cost(copy.cost),
-                cost(copy.cost_per_month),
-            ];
-            names.map(|name| output::plain(name)).into_iter().chain(figures).collect()
-        });
+                cost_text(copy.cost),
+                cost_text(copy.cost_per_month),
+            ]);
+        }
+    }
     let headings = ["DATASET", "STORAGE", "CLOUD", "COPY", "TO COPY", "KEPT", "COST", "A MONTH"].map(str::to_owned);
-    let mut lines = vec![output::table(&headings, rows.collect(), &[4, 5, 6, 7]).trim_end().to_owned(), String::new()];
-    lines.extend(problems(plan));
+    let right_aligned = [4, 5, 6, 7];
+    output::table(&headings, rows, &right_aligned).trim_end().to_owned()
+}
+
+/// Prints the result of a dry run: the copies that a rule would make, what stands in their way, and their cost.
+fn show_plan(plan: &RulePlan) -> Result<()> {
+    let mut lines = vec![copies_table(plan), String::new()];
+    lines.extend(unmet_reasons(plan));
     // Details are shown only for a single dataset; for many they would bury the table.
     if let [only] = &plan.items[..] {
         for copy in only.copies.iter().filter(|copy| plan.spec.storages.paths.contains_key(&copy.storage)) {
@@ -417,7 +456,9 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
             lines.push(output::plain(&format!("not chosen: {storage}: {why}")));
         }
     }
-    lines.extend(losses(plan));
+
+    // Say what would be removed, and how long earlier versions are kept.
+    lines.extend(loss_warnings(plan));
     let points: u64 = plan.items.iter().map(|item| item.restore_points).sum();
     lines.push(match plan.keep_seconds {
         0 => "no restore points are kept".to_owned(),
@@ -426,6 +467,8 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
             summary::keep_text(seconds)
         ),
     });
+
+    // End with the totals. For many datasets, the hub plans only the first ones.
     let shown = if plan.items.len() as u64 == plan.datasets {
         String::new()
     } else {
@@ -433,7 +476,7 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
     };
     let costs = match (plan.cost, plan.cost_per_month) {
         (None, None) => "; without prices, the cost is unknown".to_owned(),
-        (once, monthly) => format!("; cost: {} once, {} a month", cost(once), cost(monthly)),
+        (once, monthly) => format!("; cost: {} once, {} a month", cost_text(once), cost_text(monthly)),
     };
     lines.push(format!(
         "planned only: for {shown}{}, at most {} to copy{costs}",

@@ -26,7 +26,7 @@ use crate::kinds::in_path;
 use crate::wait::{self, Check, Unusable, WaitReason, interruptible};
 use crate::{objects, output};
 
-/// How long `snapshots` waits for the listing that follows each backup.
+/// How long `fluvial repository snapshots` waits for an agent to list the repository after the latest backup.
 const CATCH_UP: Duration = Duration::from_secs(30);
 /// The key of the password in the Secret.
 const PASSWORD: &str = "password";
@@ -125,6 +125,10 @@ pub struct Create {
     print: output::CreateOutput,
 }
 
+/// Runs a subcommand of `fluvial repository`.
+///
+/// A refresh, a check and a prune are requested by writing a new id into an annotation of the repository. They are done
+/// when its status reports that id as handled.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     match command {
@@ -132,7 +136,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::List { output } => get::one_kind(&client, "backuprepositories", ObjectFilter::default(), output).await,
         Command::Snapshots { name, refresh, namespace, timeout, output, .. } => {
             let mut status = if refresh {
-                let request_id = request("");
+                let request_id = new_request_id("");
                 let listed =
                     move |status: &BackupRepositoryStatus, request_id: &str| status.list_handled.ends_with(request_id);
                 request_and_wait(&client, &name, LIST_REQUESTED, &request_id, timeout, listed).await?
@@ -142,18 +146,19 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let prefix = namespace.map(|namespace| format!("{namespace}/")).unwrap_or_default();
             status.snapshots.retain(|snapshot| snapshot.dataset.starts_with(&prefix));
             match output {
-                output::Form::Table => output::print(&table(&status)),
+                output::Form::Table => output::print(&snapshots_table(&status)),
                 form => output::value(&serde_json::to_value(&status.snapshots).context("writing the snapshots")?, form),
             }
         }
         Command::Check { name, read_data, timeout } => {
-            let request_id = request(if read_data { "data-" } else { "" });
+            // The prefix `data-` makes the agent read all data, not only the structure.
+            let request_id = new_request_id(if read_data { "data-" } else { "" });
             let handled = |status: &BackupRepositoryStatus, request_id: &str| status.check_handled == request_id;
             let status = request_and_wait(&client, &name, CHECK_REQUESTED, &request_id, timeout, handled).await?;
             let check = status.last_check.unwrap_or_default();
             if let Some(first) = check.problems.first() {
                 let again = if check.read_data { "check it again with --read-data" } else { "check it again" };
-                let more = more(&check.problems);
+                let more = more_problems_suffix(&check.problems);
                 bail!("repository \"{name}\" is damaged: {first}{more}; repair it with `restic repair`, and {again}");
             }
             output::print(&format!(
@@ -162,8 +167,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             ))
         }
         Command::Prune { name, timeout } => {
-            let request_id = request("");
-            let before = read(&client, &name).await?.status.unwrap_or_default().snapshot_count;
+            let request_id = new_request_id("");
+            let before = get_visible(&client, &name).await?.status.unwrap_or_default().snapshot_count;
             let handled = |status: &BackupRepositoryStatus, request_id: &str| status.prune_handled == request_id;
             let status = request_and_wait(&client, &name, PRUNE_REQUESTED, &request_id, timeout, handled).await?;
             let gone = before.saturating_sub(status.snapshot_count);
@@ -194,6 +199,8 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     if !arguments.no_wait && !arguments.cluster.is_empty() {
         objects::check_exists::<Cluster>(client, "", &arguments.cluster).await?;
     }
+
+    // Put the password and the secret options into one Secret.
     let password = options::secret_value(&arguments.password).context("--password")?;
     if password.value.expose_secret().is_empty() {
         eprintln!(
@@ -221,6 +228,8 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
         create: true,
         retention: (retention != Retention::default()).then_some(retention),
     };
+
+    // Create the repository together with its Secret.
     let object = BackupRepository::new("", name, spec).to_value().context("writing the repository as JSON")?;
     let created =
         options::create_with(client, &objects::path(&BackupRepository::INFO, "", None), &object, &options_secret)
@@ -229,6 +238,8 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     if arguments.no_wait {
         return arguments.print.print(&format!("backuprepository.fluvial.io/{name} created"), &created);
     }
+
+    // Wait until an agent has opened the repository. If it is unusable, delete the object again.
     let mut waiting = WaitReason::new();
     let evaluate = |found: Option<BackupRepository>| {
         let status = found.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
@@ -236,7 +247,7 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
         let Some(ready) = ready else { return Ok(None) };
         match ready.status {
             ConditionStatus::True => Ok(Some(status)),
-            // A lock is temporary, so the command keeps waiting for it.
+            // Any failure but a lock means that the repository is unusable. A lock is temporary, so keep waiting.
             ConditionStatus::False if ready.reason != "Locked" => Err(Unusable(ready.message.clone()).into()),
             _ => {
                 waiting.update(&ready.message);
@@ -248,18 +259,18 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     let status = interruptible(&format!("repository {name}"), opened).await;
     let advice = "check --uri, --option endpoint=URL, the keys and the password, or create it anyway with --no-wait";
     let status = Box::pin(crate::commands::objects::delete::undo_if_unusable(client, &created, status, advice)).await?;
-    let holds = output::count(status.snapshot_count, "snapshot", "snapshots");
+    let snapshots = output::count(status.snapshot_count, "snapshot", "snapshots");
     let created = BackupRepository { status: Some(status), ..created };
-    arguments.print.print(&format!("backuprepository.fluvial.io/{name} created: {holds}"), &created)
+    arguments.print.print(&format!("backuprepository.fluvial.io/{name} created: {snapshots}"), &created)
 }
 
-/// A new, unique request ID.
-fn request(prefix: &str) -> String {
+/// A new id for a request to a repository: `prefix`, followed by the current time.
+fn new_request_id(prefix: &str) -> String {
     format!("{prefix}{}", jiff::Timestamp::now())
 }
 
 /// Fetches a repository, limited to what the user may see.
-async fn read(client: &Client, name: &str) -> Result<BackupRepository> {
+async fn get_visible(client: &Client, name: &str) -> Result<BackupRepository> {
     let path = objects::path(&BackupRepository::INFO, "", Some(in_path("repository", name)?));
     match client::get(client, &client::with_query(&path, [client::VISIBLE]), client::JSON).await {
         Err(failure) if failure.is_not_found() => bail!("there is no BackupRepository \"{name}\""),
@@ -267,9 +278,12 @@ async fn read(client: &Client, name: &str) -> Result<BackupRepository> {
     }
 }
 
-/// Returns the repository's status once it includes the last finished backup. An agent lists the repository shortly
-/// after each backup.
+/// Returns the repository's status once its list of snapshots includes the last finished backup. An agent lists the
+/// repository shortly after each backup.
+///
+/// If that takes longer than `within`, warns and returns the status as it is.
 async fn listed_since_last_backup(client: &Client, name: &str, within: Duration) -> Result<BackupRepositoryStatus> {
+    // Find when the last backup into this repository finished.
     let info = &DataBackup::INFO;
     let everywhere = format!("/apis/{}/{}/{}?visible=true", info.group, info.version, info.plural);
     let backups = match client::get(client, &everywhere, client::JSON).await {
@@ -284,10 +298,13 @@ async fn listed_since_last_backup(client: &Client, name: &str, within: Duration)
     let written = into_repository.map(|backup| &backup["status"]).filter(|status| status["snapshot"].is_object());
     let last_backup =
         written.filter_map(|status| status["finishedTime"].as_str()?.parse::<jiff::Timestamp>().ok()).max();
+
+    // Wait for a listing that covers that backup.
     let mut latest_status = None;
     let listed = wait::until(within, async |_| {
-        let status = latest_status.insert(read(client, name).await?.status.unwrap_or_default());
-        // The id of the last listing is `list/GENERATION/END OF THE LAST BACKUP/REQUEST`.
+        let status = latest_status.insert(get_visible(client, name).await?.status.unwrap_or_default());
+        // The id of the last listing has the form `list/GENERATION/TIME/REQUEST`, where `TIME` is the end of the last
+        // backup that it covers.
         let covered = status.list_handled.split('/').nth(2).and_then(|time| time.parse::<jiff::Timestamp>().ok());
         Ok(if covered >= last_backup { Check::Done(()) } else { Check::QUIET })
     })
@@ -324,7 +341,7 @@ async fn request_and_wait(
     let done = Box::pin(objects::until(client, "", name, within, "it", evaluate));
     let status = interruptible(&format!("repository {name}"), done).await?;
     let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
-    // The caller reports the problems that a check found.
+    // Fail if the repository is not ready. Damage is the exception, because the caller reports it in detail.
     if let Some(ready) = ready.filter(|ready| ready.status == ConditionStatus::False && ready.reason != "Damaged") {
         bail!("repository \"{name}\": {}", ready.message);
     }
@@ -332,7 +349,7 @@ async fn request_and_wait(
 }
 
 /// A suffix that counts the problems after the first; empty if there are none.
-fn more(problems: &[String]) -> String {
+fn more_problems_suffix(problems: &[String]) -> String {
     match problems.len() {
         0 | 1 => String::new(),
         n => format!(" (and {} more; see `fluvial describe backuprepository`)", n - 1),
@@ -340,7 +357,7 @@ fn more(problems: &[String]) -> String {
 }
 
 /// Formats a repository's snapshots as a table.
-fn table(status: &BackupRepositoryStatus) -> String {
+fn snapshots_table(status: &BackupRepositoryStatus) -> String {
     let headings = ["ID", "Time", "Dataset", "Files", "Bytes", "Added", "Root"].map(str::to_owned);
     let short = |text: &str| text.chars().take(8).collect::<String>();
     let row = |snapshot: &fluvial_kinds::kinds::SnapshotInfo| {

@@ -82,17 +82,21 @@ pub struct Create {
     print: output::CreateOutput,
 }
 
-/// Runs a `fluvial storage` command. `create` is handled here: it deletes the new Storage again if the check finds it
-/// unusable.
+/// Runs a subcommand of `fluvial storage`.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
-    let arguments = match command {
-        Command::Create(arguments) => *arguments,
-        Command::Adopt(arguments) => return adopt::run(&client::connect(kubeconfig).await?, arguments).await,
-        Command::MoveKeys(arguments) => return fleet_keys::run(&client::connect(kubeconfig).await?, arguments).await,
-        Command::Set(arguments) => return set::run(&client::connect(kubeconfig).await?, arguments).await,
-        Command::Drain(arguments) => return drain::run(&client::connect(kubeconfig).await?, arguments).await,
-        Command::Check(arguments) => return check::run(&client::connect(kubeconfig).await?, arguments).await,
-    };
+    match command {
+        Command::Create(arguments) => run_create(kubeconfig, *arguments).await,
+        Command::Adopt(arguments) => adopt::run(&client::connect(kubeconfig).await?, arguments).await,
+        Command::MoveKeys(arguments) => fleet_keys::run(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Set(arguments) => set::run(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Drain(arguments) => drain::run(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Check(arguments) => check::run(&client::connect(kubeconfig).await?, arguments).await,
+    }
+}
+
+/// Runs `fluvial storage create`: creates the Storage, and checks that its agent can write to it. If the check finds
+/// the Storage unusable, it is deleted again.
+async fn run_create(kubeconfig: Option<PathBuf>, arguments: Create) -> Result<()> {
     let spec = StorageSpec {
         uri: target_uri(&arguments.uri).context("--uri")?,
         capacity_bytes: arguments.capacity,
@@ -133,7 +137,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     arguments.print.print(&format!("storage.fluvial.io/{name} created"), &created)
 }
 
-/// Why the Storage's agent cannot write to it, if it cannot.
+/// Has the Storage's agent try to write to it. Returns `None` if that worked, and otherwise the reason why it failed.
 ///
 /// # Errors
 /// If the check could not be made, for example because the agent is not connected.
@@ -154,8 +158,10 @@ pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, optio
     create_object(client, Storage::new("", name, spec), options).await
 }
 
-/// Like [`create`], but takes the whole object, so that it can have labels.
+/// Creates `storage` with these options, and a Secret for the secret ones. Unlike [`create`], it takes the whole
+/// object, which can have labels.
 pub(crate) async fn create_object(client: &Client, mut storage: Storage, options: SplitOptions) -> Result<Storage> {
+    // Without secret options no Secret is stored, so its namespace does not matter.
     let namespace = if options.secret.is_empty() { "" } else { fleet_keys::namespace(client).await? };
     let secret = secret_of(namespace, &storage.metadata.name, options.secret);
     storage.spec.options = options.plain;

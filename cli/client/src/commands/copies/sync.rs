@@ -21,7 +21,8 @@ use crate::commands::migrate::{self, CopyArgs};
 use crate::kinds::in_path;
 use crate::location::is_location;
 
-/// The headings of `sync --help`, with their options. The first has those of everyday use.
+/// The headings of `sync --help`, each with the space-separated ids of its options. The first group has the everyday
+/// options.
 const HEADINGS: [(&str, &str); 6] = [
     ("Options", "to dry_run no_delete follow exclude include wait path cluster keep_owners namespace"),
     ("Which files of a folder or URI", "exclude_from include_from follow_links"),
@@ -34,8 +35,9 @@ const HEADINGS: [(&str, &str); 6] = [
     ("The operation", "interval schedule time_zone name priority timeout output"),
 ];
 
-/// Puts an option of `sync` below its heading.
+/// Gives an option of `sync` its heading and its position in `--help`, as `HEADINGS` lists them.
 fn arrange(option: Arg) -> Arg {
+    // Number all options in the order of `HEADINGS`. The heading "Options" is clap's default, so it need not be set.
     let mut all = HEADINGS.iter().flat_map(|(heading, ids)| ids.split(' ').map(move |id| (*heading, id))).enumerate();
     match all.find(|(_, (_, id))| option.get_id() == id) {
         Some((position, ("Options", _))) => option.display_order(position),
@@ -49,7 +51,8 @@ fn source(text: &str) -> Result<String, String> {
     if is_location(text) { Ok(text.to_owned()) } else { migrate::dataset_or_version(text) }
 }
 
-/// Parses the value of `--bwlimit` into bytes per second. No limit is 0.
+/// Parses the value of `--bwlimit`, such as `1.5M`, into bytes per second. Units are powers of 1,024, a bare number
+/// means KiB, and `off` returns 0.
 fn rate(text: &str) -> Result<u64, String> {
     let lower = text.trim().to_ascii_lowercase();
     let (number, unit) = lower.split_at(lower.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(lower.len()));
@@ -164,12 +167,14 @@ pub(crate) fn seconds(duration: Duration) -> u32 {
 }
 
 impl Sync {
-    /// Whether the source or any target is a folder or a URI that is registered for the sync.
+    /// Whether the source or a target is a folder or a URI, for which the hub creates a dataset or Storage. A sync to a
+    /// PersistentVolumeClaim never counts.
     pub(crate) fn has_locations(&self) -> bool {
         self.claim().is_none() && self.to.iter().chain([&self.dataset]).any(|text| is_location(text))
     }
 
-    /// The first target that is a PersistentVolumeClaim.
+    /// The first `pvc://` target as an external storage in the cluster of `--cluster`, or `None` if no target is a
+    /// PersistentVolumeClaim.
     fn claim(&self) -> Option<ExternalStorage> {
         let uri = self.to.iter().find(|target| target.starts_with("pvc://"))?.clone();
         Some(ExternalStorage { uri, cluster: self.cluster.clone().unwrap_or_default(), ..ExternalStorage::default() })
@@ -206,6 +211,8 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     };
     let namespace = in_path("namespace", start.namespace.of(&client))?;
     places::refuse_bare_folders(&client, namespace, std::slice::from_ref(dataset), to).await?;
+
+    // The first form: a dataset to a PersistentVolumeClaim.
     if let Some(claim) = arguments.claim() {
         ensure!(
             to.len() == 1 && path.is_none(),
@@ -225,6 +232,8 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
         let created = migrate::create(&client, arguments.apply(spec), schedule, start).await?;
         return migrate::report(&client, &created, &StartArgs { wait: !schedule.is_set(), ..start.clone() }).await;
     }
+
+    // The second form: a dataset to Storages, all given by name.
     ensure!(arguments.cluster.is_none(), "--cluster is for a target pvc://CLAIM: a Storage has its own cluster");
     if !arguments.has_locations() {
         ensure!(
@@ -235,6 +244,8 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
         let created = migrate::create(&client, arguments.apply(spec), schedule, start).await?;
         return migrate::report(&client, &created, start).await;
     }
+
+    // The third form: at least one end is a folder or a URI, which the hub resolves.
     if !is_location(dataset) {
         crate::commands::common::times::explain_time(&client, namespace, split_reference(dataset)).await;
     }
@@ -244,6 +255,7 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     request.dry_run = arguments.is_dry_run();
     let spec = arguments.apply(DataMigrateSpec { mode: MigrateMode::Sync, ..DataMigrateSpec::default() });
     let mut operation = migrate::new(namespace, spec, schedule, start);
+    // Send this process's umask along, because the agent that writes the files may have another one.
     let umask = std::fs::read_to_string("/proc/self/status").ok().and_then(|status| umask_in_status(&status));
     operation.metadata.annotations.extend(umask.map(|umask| (UMASK.to_owned(), format!("{umask:03o}"))));
     Box::pin(location_sync::run(&client, request, &operation, start)).await

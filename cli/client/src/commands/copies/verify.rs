@@ -29,7 +29,7 @@ const COMPARISON_TIMEOUT: Duration = Duration::from_hours(24);
 const NAMED_LEFT_OUT: u64 = 10;
 
 #[derive(Debug, Args)]
-// --schedule excludes --dry-run, which a verification does not have.
+// The shared `--schedule` option conflicts with `--dry-run`, which `verify` lacks, so its conflicts are redefined.
 #[command(mut_arg("schedule", |schedule| schedule.conflicts_with(Resettable::<Id>::Reset).conflicts_with("wait")))]
 pub struct Verify {
     /// A dataset, or a folder or URI that is the source of copies or is a copy itself.
@@ -70,10 +70,12 @@ pub struct Verify {
 }
 
 impl Verify {
+    /// Whether the first argument is a folder or a URI, and not the name of a dataset.
     pub(crate) fn has_locations(&self) -> bool {
         is_location(&self.dataset)
     }
 
+    /// Whether two locations are to be compared with each other.
     pub(crate) const fn is_comparison(&self) -> bool {
         self.target.is_some()
     }
@@ -110,10 +112,13 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
         ensure!(access.is_empty(), "options are for folders and URIs: a dataset and its Storages have their own");
         return Box::pin(verify_dataset(&client::connect(kubeconfig).await?, &arguments, start)).await;
     }
+
+    // A single folder or URI: the hub finds the copies that belong to it, and creates the verification.
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", start.namespace.of(&client))?;
     let mut request = places::request(&client, &[], storage.as_slice(), access).await?;
-    // The folder need not exist: it may be a lost source, or a copy that is to be repaired.
+    // Add the source here, because `places::request` would require the folder to exist. It may be a lost source, or a
+    // copy that is to be repaired.
     let uri = crate::location::parse(dataset)?.to_string();
     output::places::remember(&uri, dataset);
     request.sources.push(uri);
@@ -131,6 +136,7 @@ async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) 
     let namespace = in_path("namespace", start.namespace.of(client))?;
     let is_only_for_copies = storage.is_some() || *take_over || *old_source || schedule.is_set();
     let caches = if is_only_for_copies { None } else { caches::request(client, namespace, dataset).await? };
+    // `status.homes` lists the dataset's copies.
     let has_only_caches = match &caches {
         Some(_) => objects::require::<Dataset>(client, namespace, dataset)
             .await?
@@ -138,18 +144,23 @@ async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) 
             .is_none_or(|status| status.homes.is_empty()),
         None => false,
     };
+
+    // Verify the copies, unless the dataset has only caches. A failure is returned only after the caches have been
+    // reported too.
     let copies = async {
         let spec = arguments.apply(migrate::spec(dataset, storage.as_deref(), None, MigrateMode::Verify));
         migrate::report(client, &migrate::create(client, spec, schedule, start).await?, start).await
     };
     let copies = if has_only_caches { Ok(()) } else { Box::pin(copies).await };
     let Some(caches) = caches else { return copies };
+
+    // Report on the caches. Their lines go to stderr if stdout is for JSON or YAML, or in quiet mode.
     let to_stderr = |line: &str| {
         eprintln!("{line}");
         Ok(())
     };
-    let is_printed = start.output == output::Form::Table && !output::is_quiet();
-    let print: fn(&str) -> Result<()> = if is_printed { output::print } else { to_stderr };
+    let prints_to_stdout = start.output == output::Form::Table && !output::is_quiet();
+    let print: fn(&str) -> Result<()> = if prints_to_stdout { output::print } else { to_stderr };
     if !start.wait {
         return copies.and(to_stderr(
             "the caches are being verified: `fluvial get cachelocations -o yaml` will show the results",
@@ -169,26 +180,15 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
     let answer = places::send_within(client, namespace, &request, start.timeout.unwrap_or(COMPARISON_TIMEOUT)).await?;
     let comparison = answer.comparison.context("the hub's response has no comparison")?;
     if start.output == output::Form::Table {
-        // If many entries are unsupported, list their causes instead of each entry.
-        let grouped =
-            comparison.report.unsupported().filter(|report| report.left_out > NAMED_LEFT_OUT && !output::is_verbose());
-        if let Some(path) = &comparison.report_path {
-            let is_grouped =
-                |reason: &str| grouped.is_some() && FileReason::named(reason) == Some(FileReason::Unsupported);
-            report::print_lines(client, path, |reason| !is_grouped(reason)).await?;
-        }
-        let is_whole = comparison.account().lacking() == 0;
-        output::say(&[Line::new(if is_whole { Tone::Good } else { Tone::Plain }, counts(&comparison))])?;
-        if let Some(grouped) = &grouped {
-            output::say(&outcome::causes(&[grouped], usize::MAX).0)?;
-            output::say(&[Line::new(Tone::Faint, "To list them, add -v.")])?;
-        }
+        print_comparison(client, &comparison).await?;
     } else {
         output::value(
             &json!({ "equal": comparison.equal, "account": comparison.account(), "report": comparison.report }),
             start.output,
         )?;
     }
+
+    // Fail if a file is missing or different, or if entries were left out without `--allow-left-out`.
     let Account { failed, left_out, .. } = comparison.account();
     let files = output::count(failed, "file of the source is", "files of the source are");
     ensure!(
@@ -206,8 +206,27 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
     Ok(())
 }
 
+/// Prints the entries that differ between two locations, followed by the totals.
+async fn print_comparison(client: &Client, comparison: &Comparison) -> Result<()> {
+    // If many entries are unsupported, such as sockets, list their causes instead of each entry.
+    let grouped =
+        comparison.report.unsupported().filter(|report| report.left_out > NAMED_LEFT_OUT && !output::is_verbose());
+    if let Some(path) = &comparison.report_path {
+        let is_grouped = |reason: &str| grouped.is_some() && FileReason::named(reason) == Some(FileReason::Unsupported);
+        report::print_lines(client, path, |reason| !is_grouped(reason)).await?;
+    }
+    let has_every_file = comparison.account().lacking() == 0;
+    output::say(&[Line::new(if has_every_file { Tone::Good } else { Tone::Plain }, comparison_summary(comparison))])?;
+    if let Some(grouped) = &grouped {
+        let (cause_lines, _) = outcome::causes(&[grouped], usize::MAX);
+        output::say(&cause_lines)?;
+        output::say(&[Line::new(Tone::Faint, "To list them, add -v.")])?;
+    }
+    Ok(())
+}
+
 /// Summarises a comparison, as in `3 equal, 1 different, 0 missing`.
-fn counts(Comparison { equal, report, .. }: &Comparison) -> String {
+fn comparison_summary(Comparison { equal, report, .. }: &Comparison) -> String {
     let missing = report.count(FileReason::Missing);
     let different = report.count(FileReason::Different);
     let others = [

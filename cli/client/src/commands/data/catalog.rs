@@ -48,6 +48,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         answer.extend(bytes);
     }
     let summary: Value = serde_json::from_slice(&answer).context(INTERRUPTED)?;
+    // A response without tables is an error that arose after the hub had begun to respond.
     let Some(tables) = summary["tables"].as_object() else { bail!("{}", output::cell(&summary["message"])) };
     if form != output::Form::Table {
         return output::value(&summary, form);

@@ -159,54 +159,10 @@ pub struct Create {
     print: output::CreateOutput,
 }
 
+/// Runs a subcommand of `fluvial dataset`.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
-        Command::Create(arguments) => {
-            let mut mounts = mounts::read(&arguments.mounts)?;
-            mounts.iter_mut().for_each(|mount| arguments.filter.apply(mount));
-            mounts.iter_mut().for_each(|mount| arguments.place.apply(mount));
-            let annotations = [
-                (DESCRIPTION, arguments.description),
-                (OWNER, arguments.owner),
-                (annotations::READ_CONTENTS, arguments.read_contents.map(|reads| reads.to_string())),
-            ];
-            let request = CreateParams {
-                name: arguments.name,
-                mounts,
-                annotations: annotations
-                    .into_iter()
-                    .filter_map(|(key, value)| Some((key.to_owned(), value?)))
-                    .collect(),
-                labels: arguments.labels.into_iter().collect(),
-                rescan_every: arguments.rescan_every,
-                clusters: arguments.clusters,
-                access_modes: arguments.access_modes,
-                options: arguments.options.sorted()?,
-            };
-            let client = client::connect(kubeconfig).await?;
-            let namespace = arguments.namespace.of(&client);
-            let named = format!("{} -n {namespace}", request.name);
-            let advice = format!(
-                "change it with `fluvial dataset set-source {named} --source URI`, or run `fluvial dataset delete \
-                 {named}` first"
-            );
-            let made = create(&client, namespace, request).await;
-            let made = made.map_err(|error| client::advise_if_exists(error, &advice))?;
-            let name = &made.metadata.name;
-            let created = format!("dataset.data.fluid.io/{name} created");
-            if !arguments.wait {
-                return arguments.print.print(&created, &made);
-            }
-            let scanned = wait_for_scan(&client, namespace, name, arguments.timeout, "").await;
-            let advice = "correct the command and run it again, or create it anyway without --wait";
-            let scanned = Box::pin(delete::undo_if_unusable(&client, &made, scanned, advice)).await?;
-            if !arguments.print.is_object() {
-                output::print(&created)?;
-            }
-            let made = Dataset { status: Some(scanned.clone()), ..made.clone() };
-            warn_if_only_links(&made, &scanned);
-            arguments.print.print(&totals(name, &scanned), &made)
-        }
+        Command::Create(arguments) => run_create(kubeconfig, arguments).await,
         Command::History(command) => Box::pin(versions::run(&client::connect(kubeconfig).await?, &command)).await,
         Command::Ls(arguments) => tree::ls(&client::connect(kubeconfig).await?, arguments).await,
         Command::Cat(arguments) => tree::cat(&client::connect(kubeconfig).await?, arguments).await,
@@ -232,7 +188,58 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
-/// Requests a scan, and waits for it unless `--no-wait` is given.
+/// Runs `fluvial dataset create`. With `--wait`, waits for the first scan, and deletes the dataset again if its sources
+/// cannot be read.
+async fn run_create(kubeconfig: Option<PathBuf>, arguments: Create) -> Result<()> {
+    let mut mounts = mounts::read(&arguments.mounts)?;
+    mounts.iter_mut().for_each(|mount| arguments.filter.apply(mount));
+    mounts.iter_mut().for_each(|mount| arguments.place.apply(mount));
+    let annotations = [
+        (DESCRIPTION, arguments.description),
+        (OWNER, arguments.owner),
+        (annotations::READ_CONTENTS, arguments.read_contents.map(|reads| reads.to_string())),
+    ];
+    let request = CreateParams {
+        name: arguments.name,
+        mounts,
+        annotations: annotations.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect(),
+        labels: arguments.labels.into_iter().collect(),
+        rescan_every: arguments.rescan_every,
+        clusters: arguments.clusters,
+        access_modes: arguments.access_modes,
+        options: arguments.options.sorted()?,
+    };
+
+    // Create the dataset. If the name is taken, the error says how to change or delete the existing one.
+    let client = client::connect(kubeconfig).await?;
+    let namespace = arguments.namespace.of(&client);
+    let named = format!("{} -n {namespace}", request.name);
+    let advice = format!(
+        "change it with `fluvial dataset set-source {named} --source URI`, or run `fluvial dataset delete \
+                 {named}` first"
+    );
+    let made = create(&client, namespace, request).await;
+    let made = made.map_err(|error| client::advise_if_exists(error, &advice))?;
+    let name = &made.metadata.name;
+    let created = format!("dataset.data.fluid.io/{name} created");
+    if !arguments.wait {
+        return arguments.print.print(&created, &made);
+    }
+
+    // Wait for the first scan, and print its totals.
+    let scanned = wait_for_scan(&client, namespace, name, arguments.timeout, "").await;
+    let advice = "correct the command and run it again, or create it anyway without --wait";
+    let scanned = Box::pin(delete::undo_if_unusable(&client, &made, scanned, advice)).await?;
+    if !arguments.print.is_object() {
+        output::print(&created)?;
+    }
+    let made = Dataset { status: Some(scanned.clone()), ..made.clone() };
+    warn_if_only_links(&made, &scanned);
+    arguments.print.print(&totals(name, &scanned), &made)
+}
+
+/// Runs `fluvial dataset rescan`: requests a scan and, unless `--no-wait` is given, waits for it and says whether it
+/// found a new version.
 async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     let Rescan { name, namespace, digests, no_wait, timeout, .. } = arguments;
     let namespace = namespace.of(client);
@@ -281,7 +288,7 @@ pub(crate) struct CreateParams {
     pub clusters: Vec<String>,
     /// The access modes for mounts.
     pub access_modes: Vec<String>,
-    /// The backend options. They apply to every non-local mount, or to all mounts if all are local.
+    /// The backend options. They apply to every remote source, or to all sources if all are local folders.
     pub options: SplitOptions,
 }
 
@@ -292,6 +299,7 @@ pub(crate) struct CreateParams {
 pub(crate) async fn create(client: &Client, namespace: &str, request: CreateParams) -> Result<Dataset> {
     let CreateParams { name, mut mounts, annotations, labels, rescan_every, clusters, access_modes, options } = request;
     let secret = options_secret(namespace, &name, options.secret);
+    // If the dataset has both folders and remote stores, the options are meant only for the remote stores.
     let is_local = |mount: &Mount| mount.mount_point.starts_with("file://");
     let all_local = mounts.iter().all(is_local);
     for mount in mounts.iter_mut().filter(|mount| all_local || !is_local(mount)) {

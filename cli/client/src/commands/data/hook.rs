@@ -49,6 +49,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     in_path("namespace", namespace)?;
     in_path("hook", &name)?;
     let HubEndpoint { server, ca } = hub(&path)?;
+
+    // Store a random token in a Secret, and create the hook that refers to it.
     let token: SecretString = URL_SAFE_NO_PAD.encode(rand::random::<[u8; TOKEN_BYTES]>()).into();
     let values = BTreeMap::from([(KEY.to_owned(), token.clone())]);
     let secret = format!("{name}-hook-token");
@@ -57,6 +59,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let hook = SourceHook::new(namespace, &name, SourceHookSpec { token_secret_ref: reference });
     let hook = hook.to_value().context("writing the hook as JSON")?;
     options::create_with(&client, &objects::path(&SourceHook::INFO, namespace, None), &hook, &options_secret).await?;
+
+    // Hand out what a sender needs: the CA, the URLs and the token.
     if let Some(file) = ca_file {
         std::fs::write(&file, ca).with_context(|| format!("writing {}", file.display()))?;
     }
@@ -75,16 +79,20 @@ pub(crate) struct HubEndpoint {
     pub ca: Vec<u8>,
 }
 
-/// Reads the hub of the current context from the kubeconfig at `path`.
+/// Reads the hub's URL and CA certificates from the current context of the kubeconfig at `path`.
 pub(crate) fn hub(path: &std::path::Path) -> Result<HubEndpoint> {
-    let shown = || format!("reading {}", path.display());
-    let file = fluvial_kube::read_kubeconfig(path).with_context(shown)?;
+    let reading_context = || format!("reading {}", path.display());
+    let file = fluvial_kube::read_kubeconfig(path).with_context(reading_context)?;
     let context = file.contexts.iter().find(|context| Some(&context.name) == file.current_context.as_ref());
-    let named = context.and_then(|context| context.context.as_ref()).map(|context| &context.cluster);
-    let cluster = file.clusters.iter().find(|cluster| Some(&cluster.name) == named).and_then(|c| c.cluster.as_ref());
-    let server =
-        cluster.and_then(|cluster| cluster.server.clone()).context("it names no server").with_context(shown)?;
+    let cluster_name = context.and_then(|context| context.context.as_ref()).map(|context| &context.cluster);
+    let cluster =
+        file.clusters.iter().find(|cluster| Some(&cluster.name) == cluster_name).and_then(|c| c.cluster.as_ref());
+    let server = cluster
+        .and_then(|cluster| cluster.server.clone())
+        .context("it names no server")
+        .with_context(reading_context)?;
     let ca = cluster.and_then(|cluster| cluster.certificate_authority_data.as_deref()).unwrap_or_default();
-    let ca = STANDARD.decode(ca).context("certificate-authority-data is not valid base64").with_context(shown)?;
+    let ca =
+        STANDARD.decode(ca).context("certificate-authority-data is not valid base64").with_context(reading_context)?;
     Ok(HubEndpoint { server: server.trim_end_matches('/').to_owned(), ca })
 }

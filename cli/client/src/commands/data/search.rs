@@ -68,6 +68,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         return output::value(&json!({ "datasets": rows("datasets"), "files": rows("files") }), arguments.output);
     }
     print_table(rows("datasets"), &["namespace", "name", "files", "size", "matches"], &[2, 3])?;
+    // Say so if nothing matched, and put a blank line between two tables.
     match (rows("datasets").is_empty(), rows("files").is_empty()) {
         (true, true) => eprintln!("nothing matches \"{}\"", output::plain(&text)),
         (false, false) => output::print("\n")?,
@@ -77,15 +78,15 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 }
 
 /// Describes which fields of a dataset matched. If only the name did, the dataset's description is added.
-fn matches(hit: &Value) -> String {
-    let place = |found: &Value| match output::cell(&found["field"]) {
+fn matched_fields(hit: &Value) -> String {
+    let describe_match = |found: &Value| match output::cell(&found["field"]) {
         field if field == "name" => field,
         field => format!("{field}: {}", output::cell(&found["text"])),
     };
-    let places: Vec<String> = hit["matches"].as_array().into_iter().flatten().map(place).collect();
+    let fields: Vec<String> = hit["matches"].as_array().into_iter().flatten().map(describe_match).collect();
     match hit["description"].as_str() {
-        Some(description) if places == ["name"] => format!("name ({})", output::plain(description)),
-        _ => places.join("; "),
+        Some(description) if fields == ["name"] => format!("name ({})", output::plain(description)),
+        _ => fields.join("; "),
     }
 }
 
@@ -96,7 +97,7 @@ fn print_table(rows: &[Value], columns: &[&str], right_aligned: &[usize]) -> Res
     }
     let cell = |row: &Value, column: &str| match row[column].as_u64() {
         Some(bytes) if column == "size" => output::bytes(bytes),
-        _ if column == "matches" => matches(row),
+        _ if column == "matches" => matched_fields(row),
         _ => output::cell(&row[column]),
     };
     let headings: Vec<String> = columns.iter().map(|column| column.to_uppercase()).collect();

@@ -71,6 +71,7 @@ pub struct Remove {
     copies: CopyOptions,
 }
 
+/// Runs a subcommand of `fluvial cluster`.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     match command {
@@ -97,6 +98,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Remove(arguments) => {
             let target =
                 Target { kind: "cluster", namespace: "", name: &arguments.name, path: &path(&arguments.name)? };
+            // First deal with the copies in the cluster, as the command's options say.
             arguments.copies.apply(&client, target, arguments.timeout).await?;
             let within = (!arguments.no_wait).then_some(arguments.timeout);
             remove(&client, &arguments.name, arguments.copies, within, &mut |line| eprintln!("{line}")).await?;
@@ -106,11 +108,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
+/// The API path of the cluster `name`. Fails if that is no valid name.
 fn path(name: &str) -> Result<String> {
     Ok(objects::path(&Cluster::INFO, "", Some(in_path("cluster", name)?)))
 }
 
-/// The name of the fleet's only cluster, as the default of `--cluster`.
+/// The name of the fleet's only cluster, as the default of `--cluster`. Fails with advice if there are none or several.
 pub(crate) async fn only(client: &Client) -> Result<String> {
     const NAMED: usize = 10;
     let names = objects::names(client, &objects::path(&Cluster::INFO, "", None), NAMED).await;
@@ -134,7 +137,8 @@ async fn approve(client: &Client, name: &str) -> Result<()> {
     })
 }
 
-/// The clusters whose agents wait for approval, as rows for `fluvial status`.
+/// The clusters whose agents have asked to join and wait for approval, as rows for `fluvial status`. At most 20 are
+/// returned.
 pub(crate) async fn waiting(client: &Client) -> Result<Vec<Value>> {
     let sql = "select name from clusters where state = 'Pending' order by name limit 20";
     let names = query::ask(client, sql, query::Form::Json, "linearizable").await?;
@@ -144,6 +148,7 @@ pub(crate) async fn waiting(client: &Client) -> Result<Vec<Value>> {
             Err(failure) if matches!(failure.code(), Some(403 | 404)) => continue,
             cluster => cluster?,
         };
+        // A pending cluster without an applicant has no agent yet, so there is nothing to approve.
         if !cluster["status"]["applicant"].is_null() && cluster["spec"]["approval"] != "Approved" {
             rows.push(json!({ "name": row["name"], "request": cluster["metadata"]["annotations"][REQUESTED_BY] }));
         }
@@ -169,6 +174,7 @@ pub(crate) async fn remove(
     within: Option<Duration>,
     on_progress: &mut impl FnMut(&str),
 ) -> Result<()> {
+    // Before the deletion, note the cluster's caches and Storages for the messages below.
     let path = path(name)?;
     let all =
         format!("/apis/{}/{}/{}", CacheLocation::INFO.group, CacheLocation::INFO.version, CacheLocation::INFO.plural);
@@ -189,6 +195,7 @@ pub(crate) async fn remove(
             storages.join(", ")
         ));
     }
+    // `left` is the Cluster object if its deletion is still under way.
     let (Some(left), Some(within)) = (left, within) else { return Ok(()) };
     gone(client, &path, &left, within).await.with_context(|| format!("cluster \"{name}\""))
 }

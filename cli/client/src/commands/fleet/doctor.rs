@@ -28,6 +28,8 @@ use crate::output;
 
 /// How many clusters are asked at a time.
 const CONCURRENCY: usize = 32;
+/// The advice for a check that may have failed because the user lacks a permission.
+const NEEDS_ROLE: &str = "it needs the role fluvial:fleet-view";
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -54,6 +56,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         Err(_) if is_expired => {}
         Err(error) => examination.unchecked(Severity::Error, "hubs", format!("{error:#}"), "see the hubs' logs"),
     }
+
+    // Write the support archive if requested, and print the findings with a summary.
     examination.findings.sort_by_key(|finding| finding.severity);
     if let Some(file) = &arguments.bundle {
         bundle::write(client.as_ref().ok(), &examination, file).await?;
@@ -63,7 +67,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count() as u64;
     let errors = output::count(count(Severity::Error), "error", "errors");
     if arguments.output == output::Form::Table {
-        output::print(&text(findings))?;
+        output::print(&findings_text(findings))?;
         output::print(&format!(
             "Checked {}, {} and {}: {errors}, {}.",
             output::count(checked.hubs, "hub", "hubs"),
@@ -81,20 +85,21 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 /// Collects the findings about the hubs and clusters. Unless `only` names some clusters, also checks grants, keys,
 /// Secrets and data.
 async fn examine(client: &Client, only: &[String], examination: &mut Examination) {
-    let rights = "it needs the role fluvial:fleet-view";
     match hubs::details(client).await {
         Ok(hubs) => examination.hubs(hubs, Timestamp::now()),
         Err(failure) if failure.code() == Some(403) => {
-            examination.unchecked(Severity::Note, "hubs", "hubs and agents were not checked".to_owned(), rights);
+            examination.unchecked(Severity::Note, "hubs", "hubs and agents were not checked".to_owned(), NEEDS_ROLE);
         }
-        Err(failure) => examination.unchecked(Severity::Error, "hubs", failure.to_string(), rights),
+        Err(failure) => examination.unchecked(Severity::Error, "hubs", failure.to_string(), NEEDS_ROLE),
     }
+
+    // List the clusters to check, and report the names in `only` that do not exist.
     let listed = async {
         let rows = query::ask(client, "select name, state from clusters order by name", query::Form::Json, "stale");
         serde_json::from_slice::<Vec<Value>>(&rows.await?).context("reading the hub's response")
     };
     let mut clusters = listed.await.unwrap_or_else(|error| {
-        examination.unchecked(Severity::Error, "clusters", format!("{error:#}"), rights);
+        examination.unchecked(Severity::Error, "clusters", format!("{error:#}"), NEEDS_ROLE);
         Vec::new()
     });
     clusters.retain(|cluster| only.is_empty() || only.iter().any(|name| cluster["name"] == name.as_str()));
@@ -102,6 +107,8 @@ async fn examine(client: &Client, only: &[String], examination: &mut Examination
         let problem = "there is no such cluster".to_owned();
         examination.unchecked(Severity::Error, &format!("cluster {name}"), problem, "see `fluvial cluster list`");
     }
+
+    // Ask each cluster for its health, several at a time.
     let ask = async |cluster: Value| {
         let name = output::cell(&cluster["name"]);
         let state = output::cell(&cluster["state"]);
@@ -115,29 +122,33 @@ async fn examine(client: &Client, only: &[String], examination: &mut Examination
         examination.cluster(&name, &state, health);
     }
     if only.is_empty() {
-        match crate::commands::objects::grant_impact::findings(client).await {
-            Ok(findings) => examination.findings.extend(findings),
-            Err(error) => examination.unchecked(Severity::Note, "grants", format!("{error:#}"), "see the hubs' logs"),
-        }
-        match crate::commands::common::fleet_keys::findings(client).await {
-            Ok(findings) => examination.findings.extend(findings),
-            Err(error) => examination.unchecked(Severity::Warning, "keys", format!("{error:#}"), rights),
-        }
-        match secrets::findings(client).await {
-            Ok(findings) => examination.findings.extend(findings),
-            Err(error) => examination.unchecked(Severity::Note, "secrets", format!("{error:#}"), "see the hubs' logs"),
-        }
-        match data::findings(client, examination.answers.contains_key("hubs")).await {
-            Ok(findings) => examination.findings.extend(findings),
-            Err(error) => {
-                examination.unchecked(Severity::Warning, "datasets", format!("{error:#}"), "see the hubs' logs")
-            }
-        }
+        examine_objects(client, examination).await;
+    }
+}
+
+/// Adds the findings that concern no single machine: about grants, keys, Secrets and data.
+async fn examine_objects(client: &Client, examination: &mut Examination) {
+    match crate::commands::objects::grant_impact::findings(client).await {
+        Ok(findings) => examination.findings.extend(findings),
+        Err(error) => examination.unchecked(Severity::Note, "grants", format!("{error:#}"), "see the hubs' logs"),
+    }
+    match crate::commands::common::fleet_keys::findings(client).await {
+        Ok(findings) => examination.findings.extend(findings),
+        Err(error) => examination.unchecked(Severity::Warning, "keys", format!("{error:#}"), NEEDS_ROLE),
+    }
+    match secrets::findings(client).await {
+        Ok(findings) => examination.findings.extend(findings),
+        Err(error) => examination.unchecked(Severity::Note, "secrets", format!("{error:#}"), "see the hubs' logs"),
+    }
+    let sees_hubs = examination.answers.contains_key("hubs");
+    match data::findings(client, sees_hubs).await {
+        Ok(findings) => examination.findings.extend(findings),
+        Err(error) => examination.unchecked(Severity::Warning, "datasets", format!("{error:#}"), "see the hubs' logs"),
     }
 }
 
 /// Formats the findings. Findings that differ only in their subject are shown together.
-fn text(findings: &[Finding]) -> String {
+fn findings_text(findings: &[Finding]) -> String {
     const NAMED: usize = 3;
     let mut groups: Vec<(&Finding, Vec<&str>)> = Vec::new();
     for finding in findings {

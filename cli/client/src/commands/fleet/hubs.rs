@@ -56,13 +56,14 @@ pub fn run(kubeconfig: Option<PathBuf>, command: Command) -> LocalBoxFuture<'sta
     Box::pin(dispatch(kubeconfig, command))
 }
 
+/// Runs one of the `fluvial hub` subcommands that need only the API.
 async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Members { output } => {
             let client = client::connect(kubeconfig).await?;
             let items = details(&client).await?["items"].as_array().cloned().unwrap_or_default();
             match output {
-                output::Form::Table => output::print(&table(&items)),
+                output::Form::Table => output::print(&hubs_table(&items)),
                 form => output::value(&Value::Array(items), form),
             }
         }
@@ -98,7 +99,7 @@ pub async fn members(client: &Client) -> Result<Vec<Value>, Failure> {
     }
 }
 
-fn table(items: &[Value]) -> String {
+fn hubs_table(items: &[Value]) -> String {
     let fields = ["id", "name", "address", "role", "leader", "state", "version", "lag"];
     let row = |item: &Value| fields.iter().map(|field| item.get(field).map(output::cell).unwrap_or_default()).collect();
     output::table(&fields.map(str::to_uppercase), items.iter().map(row).collect(), &[0])

@@ -33,8 +33,10 @@ pub(crate) async fn kubectl(kubeconfig: Option<PathBuf>, Kubectl { arguments }: 
     let path = client::kubeconfig(kubeconfig)?;
     let hubs = client::connect_with_hubs(Some(path.clone()), None).await?.hubs;
     // kubectl cannot fail over, so pass it the hub that answered if that is not the kubeconfig's server.
-    let other = Some(hubs.current()).filter(|url| *url != hubs.known().server).map(|url| format!("--server={url}"));
-    let error = std::process::Command::new("kubectl").env("KUBECONFIG", path).args(other).args(arguments).exec();
+    let server_flag =
+        Some(hubs.current()).filter(|url| *url != hubs.known().server).map(|url| format!("--server={url}"));
+    // `exec` returns only if it fails.
+    let error = std::process::Command::new("kubectl").env("KUBECONFIG", path).args(server_flag).args(arguments).exec();
     Err(error).context("starting kubectl, which must be on the PATH")
 }
 

@@ -28,9 +28,10 @@ pub(crate) struct Risk {
 }
 
 impl Risk {
-    /// This risk's query, changed to leave out datasets that are at risk only because their CopyRule is still copying a
-    /// change. The user sees that running sync anyway.
+    /// This risk's query for the table that people read. It leaves out datasets that are at risk only because their
+    /// CopyRule is still copying a change, since the table shows that sync anyway.
     pub(crate) fn sql_for_people(&self) -> String {
+        // True for a dataset `d` whose sync runs without a problem, and whose tags, copies and rules are all healthy.
         const ORDINARY_PASS: &str = "exists (select 1 from operations o where o.namespace = d.namespace \
             and o.dataset = d.name and o.mode = 'sync' and o.phase in ('Pending', 'Executing') and o.problem is null) \
             and d.wanted_copies is not null and d.tags_at_risk = '[]' and not exists (select 1 from copies c \
@@ -42,7 +43,8 @@ impl Risk {
     }
 }
 
-/// All kinds of risk, the gravest first.
+/// All kinds of risk, the gravest first. Each has the SQL query that lists the affected objects, and advice for the
+/// user.
 pub(crate) fn lists() -> [Risk; 5] {
     let operations = |condition: &str| {
         format!(
@@ -98,14 +100,16 @@ pub(crate) async fn first_rows(client: &Client, sql: &str, consistency: &str) ->
     let sql = format!("{sql} limit {}", MAX_ROWS + 1);
     let ask = || query::ask(client, &sql, query::Form::Json, consistency);
     let answer = match ask().await {
-        // Users often ask just after a hub has failed, when a query may time out during the election.
+        // Retry once after a timeout. Users often ask just after a hub has failed, and a query may time out during the
+        // election.
         Err(error) if error.downcast_ref().and_then(Failure::code) == Some(504) => ask().await?,
         answer => answer?,
     };
     serde_json::from_slice(&answer).context("reading the hub's response")
 }
 
-/// Like [`first_rows`], but returns `None` if an older hub lacks a table or column of the query.
+/// Runs a query like [`first_rows`]. Returns `None` if the hub rejects it (400), as an older hub does that lacks one of
+/// its tables or columns.
 pub(crate) async fn if_known(client: &Client, sql: &str, consistency: &str) -> Result<Option<Vec<Value>>> {
     match first_rows(client, sql, consistency).await {
         Err(error) if error.downcast_ref().and_then(Failure::code) == Some(400) => Ok(None),
@@ -121,7 +125,8 @@ pub(crate) struct LastSuccess {
     pub time: Option<Timestamp>,
 }
 
-/// The last backup, the last check and, for a user who `sees_hubs`, the last hub snapshot.
+/// The times of the last successful backup and the last check of a copy. For a user who may list hubs (`sees_hubs`),
+/// also that of the last hub snapshot.
 pub(crate) async fn last_successes(client: &Client, sees_hubs: bool, consistency: &str) -> Result<Vec<LastSuccess>> {
     let mut queries =
         vec![("backup", "backup", attention::LAST_BACKUP), ("check", "check of a copy", attention::LAST_CHECK)];

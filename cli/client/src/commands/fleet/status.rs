@@ -29,7 +29,9 @@ const CONSISTENCY: &str = "linearizable";
 /// How long another hub may take to answer.
 const HUB_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The copies that were synced last. The inner query limits the rows for which sources and accounts are looked up.
+/// The query for the section on copies: those that are unhealthy, behind or most recently synced.
+///
+/// The inner query picks 11 rows, so that sources and comparison results are looked up only for those.
 const COPIES: &str = "select c.namespace, c.dataset, \
     (select min(s.uri) from sources s where s.namespace = c.namespace and s.dataset = c.dataset) as source, \
     c.uri, c.state, c.current, c.verified_at, \
@@ -41,10 +43,10 @@ const COPIES: &str = "select c.namespace, c.dataset, \
       order by state = 'Ready', current, verified_at desc limit 11) c \
     order by c.state = 'Ready', c.current, c.namespace, c.dataset, c.uri";
 
-/// What an operation is to a user, such as `sync` or `backup`.
+/// An SQL expression for the user's word for an operation, such as `sync` or `backup`.
 const WORK: &str =
     "case when kind = 'DataMigrate' and mode not in ('copy', 'move') then mode else lower(substr(kind, 5)) end";
-/// Leaves out a failure `o` if the same work has failed again since.
+/// An SQL condition that leaves out a failed operation `o` if the same work has failed again since.
 const LATEST_FAILURE: &str = "and not exists (select 1 from operations again where again.namespace = o.namespace \
     and again.dataset = o.dataset and o.dataset != '' and again.kind = o.kind and again.mode is o.mode \
     and again.target is o.target and again.phase = 'Failed' and again.finished_at > o.finished_at \
@@ -155,7 +157,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     output::value(&report, arguments.output)
 }
 
-/// Adds each section when it is ready, beginning with the hubs.
+/// Fetches the sections of the status into `sections`, and returns the times of the last backup, check and hub
+/// snapshot.
+///
+/// The hubs come first, so that the caller can still show them if a later query fails.
 async fn gather(
     kubeconfig: Option<PathBuf>,
     arguments: &Arguments,
@@ -166,13 +171,15 @@ async fn gather(
     }
     let client = client::connect(kubeconfig.clone()).await?;
     let list = hub_list(&client).await?;
-    let hubs = hubs(&list, &kubeconfig).await;
+    let hubs = hub_rows(&list, &kubeconfig).await;
     let is_for_people = arguments.output == output::Form::Table;
     let sees_hubs = !hubs.is_empty();
     let mut add =
         |key, title, rows, advice: &str| sections.push(Section { key, title, rows, advice: advice.to_owned() });
     add("hubs", "Hubs", hubs, "");
     add("disks", "Hubs that are low on space", low_disks(&list), "");
+
+    // Add the sections about data, work and clusters.
     let copies = risks::if_known(&client, COPIES, CONSISTENCY).await?.unwrap_or_default();
     let copies_advice = if copies.len() > MAX_ROWS {
         "To list all: `fluvial query 'select dataset, uri, state, current from copies'`"
@@ -181,22 +188,7 @@ async fn gather(
     };
     add("copies", "Copies", copies, copies_advice);
     for (key, title, sql) in SECTIONS {
-        // Try the better query first, and fall back to the plain one if the hub is too old for it.
-        let newer = match with_newer_columns(key, sql, is_for_people) {
-            Some(sql) => risks::if_known(&client, &sql, CONSISTENCY).await?,
-            None => None,
-        };
-        let mut rows = match newer {
-            Some(rows) => rows,
-            None => risks::first_rows(&client, sql, CONSISTENCY).await?,
-        };
-        if key == "unlisted" {
-            for row in &mut rows {
-                let problem =
-                    scan_problem(&client, &output::cell(&row["namespace"]), &output::cell(&row["name"])).await;
-                row["reason"] = json!(problem);
-            }
-        }
+        let rows = section_rows(&client, key, sql, is_for_people).await?;
         let advice = if key == "failed" {
             "`fluvial op describe NAME` has the details, and `op delete` dismisses one."
         } else {
@@ -206,6 +198,8 @@ async fn gather(
     }
     add("approvals", "Clusters that wait for `fluvial cluster approve`", super::cluster::waiting(&client).await?, "");
     add("repositories", "Repositories that cannot be used", broken_repositories(&client).await?, "");
+
+    // Add a section for each kind of risk, with its advice.
     for risk in risks::lists() {
         let sql = if is_for_people { risk.sql_for_people() } else { risk.sql.clone() };
         let rows = risks::if_known(&client, &sql, CONSISTENCY).await?.unwrap_or_default();
@@ -219,7 +213,31 @@ async fn gather(
     risks::last_successes(&client, sees_hubs, CONSISTENCY).await
 }
 
-/// A better query for a section, which uses columns that older hubs lack; `None` if the section has only one query.
+/// Fetches the rows of the section `key`, whose basic query is `sql`. `is_for_people` is true for table output.
+async fn section_rows(client: &Client, key: &str, sql: &str, is_for_people: bool) -> Result<Vec<Value>> {
+    // Try the better query first, and fall back to the plain one if the hub is too old for it.
+    let newer = match with_newer_columns(key, sql, is_for_people) {
+        Some(sql) => risks::if_known(client, &sql, CONSISTENCY).await?,
+        None => None,
+    };
+    let mut rows = match newer {
+        Some(rows) => rows,
+        None => risks::first_rows(client, sql, CONSISTENCY).await?,
+    };
+    // The reason why a dataset is not listed comes from its scan, and is fetched for each row.
+    if key == "unlisted" {
+        for row in &mut rows {
+            let problem = scan_problem(client, &output::cell(&row["namespace"]), &output::cell(&row["name"])).await;
+            row["reason"] = json!(problem);
+        }
+    }
+    Ok(rows)
+}
+
+/// Rewrites a section's query to use columns that older hubs lack. Returns `None` for a section that needs no rewrite.
+///
+/// The new query prefers an operation's problem to its message, and hides failures that have been resolved.
+/// `is_for_people` also uses the user's word for the kind, and keeps only the latest of repeated failures.
 fn with_newer_columns(key: &str, sql: &str, is_for_people: bool) -> Option<String> {
     let sql =
         if is_for_people { sql.replace("name, kind,", &format!("name, {WORK} as kind,")) } else { sql.to_owned() };
@@ -251,12 +269,12 @@ fn low_disks(list: &Value) -> Vec<Value> {
     list["items"].as_array().into_iter().flatten().filter_map(row).collect()
 }
 
-/// The hubs, and whether each answers from here.
-async fn hubs(list: &Value, kubeconfig: &Option<PathBuf>) -> Vec<Value> {
+/// A status row for each hub in `list`, with its state as seen from this machine.
+async fn hub_rows(list: &Value, kubeconfig: &Option<PathBuf>) -> Vec<Value> {
     // If the hubs are behind a public address, this machine cannot reach each one, so use the state that they report.
     let is_hidden = !list["publicAddresses"][0].is_null();
     let check = async |hub: &Value| {
-        let state = if is_hidden { hub["state"].clone() } else { json!(probe(kubeconfig, &hub["address"]).await) };
+        let state = if is_hidden { hub["state"].clone() } else { json!(probe_hub(kubeconfig, &hub["address"]).await) };
         let role = if hub["leader"] == true { json!("leader") } else { hub["role"].clone() };
         let version = &hub["version"];
         let lag = &hub["lag"];
@@ -265,8 +283,8 @@ async fn hubs(list: &Value, kubeconfig: &Option<PathBuf>) -> Vec<Value> {
     futures::future::join_all(list["items"].as_array().into_iter().flatten().map(|hub| Box::pin(check(hub)))).await
 }
 
-/// The state of a hub as seen from this machine.
-async fn probe(kubeconfig: &Option<PathBuf>, address: &Value) -> &'static str {
+/// Connects to the hub at `address` and asks for its readiness. Returns `Ready`, `NotReady` or `Unreachable`.
+async fn probe_hub(kubeconfig: &Option<PathBuf>, address: &Value) -> &'static str {
     let server = format!("https://{}", output::cell(address));
     let Ok(Ok(client)) = tokio::time::timeout(HUB_TIMEOUT, client::connect_to(kubeconfig.clone(), Some(&server))).await
     else {
@@ -281,7 +299,7 @@ async fn probe(kubeconfig: &Option<PathBuf>, address: &Value) -> &'static str {
 async fn wait_for_hubs(kubeconfig: &Option<PathBuf>, count: usize, timeout: Duration) -> Result<()> {
     let ended = wait::until(timeout, async |_| {
         let list = hub_list(&client::connect(kubeconfig.clone()).await?).await?;
-        let hubs = hubs(&list, kubeconfig).await;
+        let hubs = hub_rows(&list, kubeconfig).await;
         let ready = hubs.iter().filter(|hub| hub["state"] == "Ready" && hub["role"] != "learner").count();
         let wanted = hubs.len().max(count);
         Ok(if ready == wanted {

@@ -63,6 +63,8 @@ pub struct Policy {
     approve: Vec<String>,
 }
 
+/// Runs `fluvial token create`, `list` or `revoke`. A new token is for one cluster, for one hub, or reusable by many
+/// clusters.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     match command {

@@ -36,6 +36,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, Arguments { no_browser, por
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.with_context(|| format!("listening on port {port}"))?;
     let address = listener.local_addr().context("finding the port")?;
     let link = |code: &str| format!("http://{address}/ui/#code={code}");
+    // The proxy replaces the sign-in code each time that it is used, and `codes` receives the new one.
     let (code, mut codes) = watch::channel(proxy::random_secret());
     let stop = shutdown_signal()?;
 
@@ -68,7 +69,7 @@ async fn open(link: &str) -> Result<()> {
     let program = std::env::var("BROWSER").ok().filter(|name| !name.is_empty());
     let program = program.as_deref().unwrap_or("xdg-open");
     let mut browser = Command::new(program);
-    // In a process group of its own, so that Ctrl-C does not close the browser.
+    // Start the browser in a process group of its own, so that Ctrl-C does not close it.
     browser.arg(link).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
     let status = browser.status().await.with_context(|| format!("running {program}"))?;
     anyhow::ensure!(status.success(), "{program} failed ({status})");

@@ -19,7 +19,7 @@ use crate::commands::common::{operation, outcome, report};
 use crate::output::{self, Line, Tone};
 use crate::{client, objects};
 
-/// How many added files a plan names. It names all that are changed or removed.
+/// The maximum number of added files that a plan names. Changed and removed files are always all named.
 pub(super) const NAMED_ADDITIONS: u64 = 10;
 
 /// Where to find a dry run's results: the operation for each of its targets, and its reports of files.
@@ -32,7 +32,7 @@ pub(super) enum Origin<'a> {
 }
 
 impl Origin<'_> {
-    /// The API path below which an operation has its report.
+    /// The API path to which `/report` is appended to fetch the file report of the operation `name`.
     fn path(self, name: &str) -> Result<String> {
         match self {
             Self::Stored(namespace) => operation::path(&DataMigrate::INFO, namespace, name),
@@ -40,7 +40,7 @@ impl Origin<'_> {
         }
     }
 
-    /// The dry run's operation for one of several targets.
+    /// Fetches the operation `name`, which plans one of the dry run's several targets.
     async fn part(self, client: &Client, name: &str) -> Result<DataMigrate> {
         let Self::Answer(answer) = self else {
             return objects::decode(&client::get(client, &self.path(name)?, client::JSON).await?);
@@ -59,7 +59,7 @@ pub(super) async fn show(
     status: &DataMigrateStatus,
     form: output::Form,
 ) -> Result<()> {
-    // These cutovers copy nothing, so they have a message instead of a plan.
+    // A cutover with `--source-lost` or `--undo` copies nothing, so it has a message instead of a plan.
     if request.spec.source_lost || request.spec.undo {
         if status.operation.phase != OperationPhase::Complete {
             bail!("the dataset cannot be cut over: {}: {}", status.operation.reason, status.operation.message);
@@ -75,6 +75,7 @@ pub(super) async fn show(
             bail!("{}: {}", status.operation.reason, status.operation.message);
         }
     };
+    // JSON and YAML get the plan, extended by the parts of the status that apply.
     if form != output::Form::Table {
         let mut document = serde_json::to_value(plan).context("writing the plan")?;
         document["changes"] = json!(status.changes);
@@ -95,7 +96,7 @@ pub(super) async fn show(
         return output::value(&document, form);
     }
     if !request.fans_out() {
-        show_one(client, origin, name, request, status).await?;
+        show_target(client, origin, name, request, status).await?;
         return output::say(&conclusion(status));
     }
     // With several targets, each gets its own section, and the totals follow.
@@ -106,10 +107,10 @@ pub(super) async fn show(
         }
         if let Some(name) = &target.operation {
             let part = origin.part(client, name).await?.status.unwrap_or_default();
-            show_one(client, origin, name, request, &part).await?;
+            show_target(client, origin, name, request, &part).await?;
             output::say(&remarks(&part))?;
         } else if let Some(plan) = &target.plan {
-            output::say(&[vec![intent(plan, target.changes, None)], details(plan)].concat())?;
+            output::say(&[vec![changes_sentence(plan, target.changes, None)], details(plan)].concat())?;
         }
     }
     if shows_costs(plan) {
@@ -118,8 +119,9 @@ pub(super) async fn show(
     output::say(&conclusion(status))
 }
 
-/// Shows the changes of one target, and then whatever else matters about them.
-async fn show_one(
+/// Prints the plan for one target: the files that would change, those that would still differ, warnings, and the route
+/// and costs.
+async fn show_target(
     client: &Client,
     origin: Origin<'_>,
     name: &str,
@@ -130,7 +132,7 @@ async fn show_one(
     // A first migration adds every file, so the added files are not listed one by one.
     let is_first =
         request.spec.mode.makes_new_copy() && status.changes.is_none_or(|changes| changes.previous_files == 0);
-    let mut lines = vec![intent(plan, status.changes, status.operation.report.as_ref())];
+    let mut lines = vec![changes_sentence(plan, status.changes, status.operation.report.as_ref())];
     if let Some(files) = &status.operation.report {
         let path = origin.path(name)?;
         let max_added = if output::is_verbose() { u64::MAX } else { NAMED_ADDITIONS * u64::from(!is_first) };
@@ -153,8 +155,9 @@ async fn show_one(
     output::say(&[lines, details(plan)].concat())
 }
 
-/// One sentence on what the pass would do.
-fn intent(plan: &MigratePlan, changes: Option<Changes>, report: Option<&Summary>) -> Line {
+/// One sentence on what the real run would do, such as `Would add 2 files and remove 1 in TARGET (3 MiB).` Without
+/// `changes`, only an upper limit is known.
+fn changes_sentence(plan: &MigratePlan, changes: Option<Changes>, report: Option<&Summary>) -> Line {
     let target = &plan.to_uri;
     let Some(changes) = changes else {
         let files = output::count(plan.files, "file", "files");
@@ -168,13 +171,13 @@ fn intent(plan: &MigratePlan, changes: Option<Changes>, report: Option<&Summary>
         ("compare", changes.compared),
     ];
     // Only the first step names the unit, as in "add 2 files and remove 1".
-    let step = |(at, (verb, files)): (usize, (&str, u64))| match at {
+    let step = |(index, (verb, files)): (usize, (&str, u64))| match index {
         0 => format!("{verb} {}", output::count(files, "file", "files")),
         _ => format!("{verb} {}", output::number(files)),
     };
     let mut steps: Vec<String> = steps.into_iter().filter(|(_, files)| *files > 0).enumerate().map(step).collect();
     let Some(last) = steps.pop() else {
-        // Directories are named in the report, but not counted as files.
+        // No file would change. Directories may, because the report names them although they are not counted as files.
         let names_any =
             report.is_some_and(|report| report.count(FileReason::Added) + report.count(FileReason::Removed) > 0);
         let what = if names_any { "only directories" } else { "nothing" };
@@ -186,10 +189,12 @@ fn intent(plan: &MigratePlan, changes: Option<Changes>, report: Option<&Summary>
     Line::plain(format!("Would {steps} {preposition} {target}{size}."))
 }
 
-/// The hub's notes and warnings about a plan. The first clause of its message is left out, since every plan has it.
+/// The hub's notes and warnings about a plan. Each clause of its message becomes a note, except the first, which is the
+/// same in every plan.
 fn remarks(status: &DataMigrateStatus) -> Vec<Line> {
     let mut message = status.operation.message.as_str();
     let mut refusal = None;
+    // If the real run would be refused, the last clause says why. Show that clause as a warning instead of a note.
     if let Some(DryRunRefusal { message: why, .. }) = &status.refusal
         && let Some((rest, _)) = message.strip_suffix(why).and_then(|start| start.rsplit_once("; "))
     {
@@ -220,17 +225,21 @@ pub(super) fn tables(status: &DataMigrateStatus) -> Vec<Line> {
     status.tables.iter().map(describe).collect()
 }
 
-/// Whether to show a plan's costs: with `-v`, if a configured price applies, or unless the plan is known to be free.
+/// Whether to show a plan's costs. They are hidden only if the plan is known to be free, no configured price applies,
+/// and `-v` is not given.
 fn shows_costs(plan: &MigratePlan) -> bool {
     let has_price =
         plan.legs.iter().any(|leg| leg.link.is_some()) || plan.requests.iter().any(|requests| requests.cost.is_some());
     output::is_verbose() || has_price || plan.cost != Some(0.0)
 }
 
-/// The route if the bytes leave their cluster, the prices if there are any, and what else the plan warns of.
+/// The detail lines of a plan: route, traffic, requests, archived objects, disk space, totals and the hub's reasoning.
+/// Without `-v`, a local route and unpriced traffic are left out.
 fn details(plan: &MigratePlan) -> Vec<Line> {
     let is_verbose = output::is_verbose();
     let mut lines = if is_verbose || plan.route != "local" { outcome::route(plan) } else { Vec::new() };
+
+    // List what costs money: the traffic on each leg of the route, the requests, and the restores of archived objects.
     for Leg { kind, from, to, bytes, link, price_per_gb, cost } in &plan.legs {
         let price = match (link, price_per_gb.zip(*cost)) {
             (Some(link), Some((price, cost))) => format!("{} at {price} per GB (link {link})", amount(cost)),
@@ -253,6 +262,8 @@ fn details(plan: &MigratePlan) -> Vec<Line> {
         let files = output::number(files);
         lines.push(Line::fact("Archived", &format!("{files} to restore ({}): {price}", output::bytes(bytes))));
     }
+
+    // Add the disk space for Fluvial's own records, what is not copied, and the totals.
     if let Some(room) = plan.room {
         let [at_agent, at_hubs] = [room.agent_bytes, room.hub_bytes].map(output::bytes);
         let room = format!("about {at_agent} on the disk of {}'s agent, and {at_hubs} at each hub", plan.executor);
@@ -260,7 +271,7 @@ fn details(plan: &MigratePlan) -> Vec<Line> {
     }
     lines.extend(plan.stays_behind.iter().map(|what| Line::fact("Not copied", what)));
     lines.extend(totals(plan));
-    // The first reason only repeats the route.
+    // Without `-v`, list the reasons for the route only if there are several, since the first merely repeats the route.
     if is_verbose || (plan.route != "local" && plan.reasons.len() > 1) {
         lines.push(Line::plain("Considered:"));
         lines.extend(plan.reasons.iter().map(|reason| Line::plain(format!("  {reason}"))));
@@ -270,7 +281,7 @@ fn details(plan: &MigratePlan) -> Vec<Line> {
     lines
 }
 
-/// The listings and requests that a sync with `--follow` needs in a month without changes.
+/// Lines on the listings and requests that a sync with `--follow` needs in a month without changes, and their cost.
 fn idle_month(IdleMonth { listings, requests, queue_requests }: &IdleMonth) -> Vec<Line> {
     let mut texts =
         vec![format!("each end is listed {} times a month while nothing changes", output::number(*listings))];

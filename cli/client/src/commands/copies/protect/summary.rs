@@ -13,14 +13,16 @@ use crate::output::{self, Line, Tone};
 /// The maximum number of causes to show for entries that were left out of the dataset.
 const CAUSES: usize = 3;
 
-/// How many copies the rule keeps and, for a single dataset, where.
+/// The summary of a rule that is met: how many copies it keeps, and how to end it. For a single dataset, it also lists
+/// the copies.
 pub(super) async fn lines(client: &Client, rule: &CopyRule) -> Vec<Line> {
     let namespace = &rule.metadata.namespace;
     let flag = namespace_flag(namespace, client.default_namespace());
     let datasets = rule.status.as_ref().map_or(0, |status| status.protected);
-    let mut lines = match rule.spec.datasets.names.first().filter(|_| datasets == 1) {
+    let only_dataset = if datasets == 1 { rule.spec.datasets.names.first() } else { None };
+    let mut lines = match only_dataset {
         Some(name) if let Ok(Some(dataset)) = objects::get(client, namespace, name).await => {
-            of_one(rule, &dataset, &flag)
+            single_dataset_lines(rule, &dataset, &flag)
         }
         _ => {
             let copies = output::count(rule.spec.copies.into(), "copy", "copies");
@@ -51,10 +53,12 @@ pub(super) fn keep_text(seconds: u32) -> String {
 
 /// The summary of a rule with a single dataset: its size, each copy, and the entries that were left out. `flag` is the
 /// namespace option for suggested commands.
-fn of_one(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
+fn single_dataset_lines(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
     let unknown = DatasetStatus::default();
     let status = dataset.status.as_ref().unwrap_or(&unknown);
     let name = &dataset.metadata.name;
+    // A dataset that a command created for a folder or URI is shown by that location, since the user never chose its
+    // name.
     let source = match dataset.sources() {
         [only] if fluvial_kinds::locations::is_registered(&dataset.metadata) => redacted(&only.mount_point),
         _ => name.clone(),
@@ -64,23 +68,28 @@ fn of_one(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
     let size = output::bytes(status.total_bytes);
     let start = format!("Protected {source} ({files}, {size}) with {copies} of version {}:", status.version);
     let mut lines = vec![Line::new(Tone::Good, start)];
+
+    // List the copies in the rule's Storages. A copy that differs from the source gets a warning.
     let states = status
         .protection
         .iter()
         .flat_map(|protection| &protection.rules)
         .filter(|state| state.rule == rule.metadata.name);
     for storage in states.flat_map(|state| &state.storages) {
-        // A Storage may hold other copies of the dataset beside the rule's.
+        // A Storage may hold other copies of the dataset, so if the rule names a path there, list only the copy at that
+        // path.
         let path = rule.spec.storages.paths.get(storage).map_or("", |path| path.trim_matches('/'));
         let is_own = |dataset_copy: &&DatasetCopy| {
             dataset_copy.storage == *storage && (path.is_empty() || dataset_copy.uri.ends_with(&format!("/{path}")))
         };
-        lines.extend(status.homes.iter().filter(is_own).map(copy));
+        lines.extend(status.homes.iter().filter(is_own).map(copy_line));
     }
     if lines.iter().any(|line| line.tone == Tone::Warning) {
         let sql = format!("select path, message from copy_entries where dataset = '{name}'");
         lines.push(Line::new(Tone::Faint, format!("To list them: `fluvial query \"{sql}\"`")));
     }
+
+    // List the entries that the scan left out of the dataset, such as sockets.
     if let Some(report) = status.report.as_ref().filter(|report| report.left_out > 0) {
         lines.push(Line::new(Tone::Warning, "The source also has entries that no version can hold:"));
         let (causes, is_whole) = outcome::causes(&[report], CAUSES);
@@ -93,10 +102,11 @@ fn of_one(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
 }
 
 /// A line with the copy's URI, and a warning if its last comparison with the source found differences.
-fn copy(dataset_copy: &DatasetCopy) -> Line {
+fn copy_line(dataset_copy: &DatasetCopy) -> Line {
     match dataset_copy.account.as_ref().filter(|account| !account.counts.is_equal()) {
         None => Line::plain(format!("  {}", dataset_copy.uri)),
-        // A rule does not sync a copy that has the current version, so the last comparison may be old. Say when it was.
+        // Say when the comparison was made. It may be old, because a rule does not sync a copy that has the current
+        // version.
         Some(account) => {
             let verdict = account.counts.qualify(&format!("matched its source {}", when(account.time)));
             Line::new(Tone::Warning, format!("  {} {verdict}", dataset_copy.uri))

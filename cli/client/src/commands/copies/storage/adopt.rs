@@ -1,4 +1,5 @@
-//! `fluvial storage adopt`: takes the copies in a Storage into the catalog, with their datasets, versions and tags.
+//! `fluvial storage adopt`: registers the copies that another or an earlier fleet left in a Storage, with their
+//! datasets, versions and tags.
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
@@ -48,18 +49,21 @@ struct Page {
     next: Option<String>,
 }
 
-/// Adopts the Storage's copies, and prints the outcome for each. Fails if any cannot be adopted.
+/// Runs `fluvial storage adopt`: has the hub register the copies that it finds in the Storage, and prints the outcome
+/// for each. Fails if any copy cannot be adopted.
 pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: Adopt) -> Result<()> {
     let path = format!("{}/adopt", objects::path(&Storage::INFO, "", Some(in_path("storage", &name)?)));
     let mut copies = Vec::new();
-    let ended = ask_for_all(client, &path, dry_run, &mut copies).await;
+    let paging_result = adopt_all_pages(client, &path, dry_run, &mut copies).await;
     if form != Form::Table {
         output::value(&json!({ "storage": name, "dryRun": dry_run, "copies": copies }), form)?;
     } else if !copies.is_empty() {
-        print(&copies, dry_run)?;
+        print_table(&copies, dry_run)?;
     }
-    // Report a failure only now, because the copies on earlier pages have been handled already.
-    ended?;
+    // Report a failed page only after printing, because the copies on earlier pages have been handled already.
+    paging_result?;
+
+    // Sum up: each copy was adopted, was known already, or was skipped.
     let count = |outcome: &str| copies.iter().filter(|copy| copy.outcome == outcome).count() as u64;
     let adopted = count(ADOPTED);
     let known = count(KNOWN);
@@ -87,7 +91,7 @@ pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: 
 
 /// Requests the adoption page by page, and appends the results to `copies`. After a failure, `copies` still has the
 /// earlier pages.
-async fn ask_for_all(client: &Client, path: &str, dry_run: bool, copies: &mut Vec<Adoption>) -> Result<()> {
+async fn adopt_all_pages(client: &Client, path: &str, dry_run: bool, copies: &mut Vec<Adoption>) -> Result<()> {
     let mut next: Option<String> = None;
     loop {
         let mut parameters = if dry_run { vec![("dryRun", "All")] } else { Vec::new() };
@@ -104,7 +108,7 @@ async fn ask_for_all(client: &Client, path: &str, dry_run: bool, copies: &mut Ve
 }
 
 /// Prints a table of the copies, followed by their notes.
-fn print(copies: &[Adoption], dry_run: bool) -> Result<()> {
+fn print_table(copies: &[Adoption], dry_run: bool) -> Result<()> {
     let row = |copy: &Adoption| {
         let result = if dry_run && copy.outcome == ADOPTED { "Adoptable" } else { copy.outcome.as_str() };
         let version = copy.version.map(|number| number.to_string()).unwrap_or_default();

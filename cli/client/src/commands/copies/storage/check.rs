@@ -47,7 +47,10 @@ pub(super) struct Answer {
     lent_on: BTreeSet<String>,
 }
 
-/// Asks the hub to check a Storage. Without parameters, the Storage's own agent only writes and deletes one file.
+/// Asks the hub to check the Storage `name`.
+///
+/// By default the Storage's own agent only writes and deletes one file. The query `parameters` can ask for every call
+/// (`full`), or for another `cluster`.
 pub(super) async fn ask(client: &Client, name: &str, parameters: &[(&str, &str)]) -> Result<Answer> {
     let path = format!("{}/check", objects::path(&Storage::INFO, "", Some(in_path("storage", name)?)));
     let path = client::with_query(&path, parameters.iter().copied());
@@ -55,9 +58,9 @@ pub(super) async fn ask(client: &Client, name: &str, parameters: &[(&str, &str)]
         .context("reading the hub's response")
 }
 
-/// The clusters that cache a dataset that has a copy in the Storage. Empty for a folder, which only its own cluster
-/// reads.
-async fn readers(client: &Client, name: &str) -> Result<BTreeSet<String>> {
+/// The clusters that may read from the Storage `name`, because they cache a dataset with a copy there. Empty for a
+/// folder, which only its own cluster reads.
+async fn caching_clusters(client: &Client, name: &str) -> Result<BTreeSet<String>> {
     let sql = format!(
         "select distinct c.cluster from homes h join cache_locations c using (namespace, dataset) \
          where h.storage = {} and h.uri not like 'file:%'",
@@ -74,8 +77,10 @@ pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: 
     let mut answers = Vec::new();
     let mut clusters = BTreeSet::from_iter(cluster);
     if clusters.is_empty() {
+        // Check on the Storage's own cluster first. The others to check are those that lend it their cloud identity
+        // (`lent_on`), or else those that cache its datasets.
         let own = ask(client, &name, &[("full", "true")]).await?;
-        clusters = if own.lent_on.is_empty() { readers(client, &name).await? } else { own.lent_on.clone() };
+        clusters = if own.lent_on.is_empty() { caching_clusters(client, &name).await? } else { own.lent_on.clone() };
         clusters.remove(&own.cluster);
         answers.push(own);
     }
@@ -89,7 +94,7 @@ pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: 
     let problems: Vec<_> =
         failed.map(|check| format!("on cluster \"{}\": {}", check.cluster, output::plain(&check.message))).collect();
     if form == Form::Table {
-        print(&answers)?;
+        print_calls(&answers)?;
     } else {
         output::value(&json!({ "storage": name, "ok": problems.is_empty(), "clusters": answers }), form)?;
     }
@@ -98,7 +103,7 @@ pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: 
 }
 
 /// Prints a table with one row for each call that each cluster has tried.
-fn print(answers: &[Answer]) -> Result<()> {
+fn print_calls(answers: &[Answer]) -> Result<()> {
     let mut rows = Vec::new();
     for Answer { cluster, writable, calls, .. } in answers {
         if *writable == Some(true) && calls.is_empty() {

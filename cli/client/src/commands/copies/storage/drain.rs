@@ -43,13 +43,14 @@ pub struct Drain {
 
 /// A copy that is still in the Storage.
 #[derive(Deserialize)]
-struct Left {
+struct RemainingCopy {
     namespace: String,
     dataset: String,
     problem: Option<String>,
 }
 
-/// Starts or undoes a drain, and by default waits for it to finish.
+/// Runs `fluvial storage drain`: starts or undoes moving the Storage's copies elsewhere, and by default waits until it
+/// is empty.
 pub(super) async fn run(client: &Client, Drain { name, undo, no_wait, timeout, .. }: Drain) -> Result<()> {
     let storage = objects::require::<Storage>(client, "", &name).await?;
     let mut patch = json!({ "spec": { "draining": !undo } });
@@ -63,13 +64,14 @@ pub(super) async fn run(client: &Client, Drain { name, undo, no_wait, timeout, .
     if undo || no_wait {
         return Ok(());
     }
-    interruptible(&format!("storage {name}"), wait(client, &name, timeout.unwrap_or(DAY))).await?;
+    interruptible(&format!("storage {name}"), wait_until_drained(client, &name, timeout.unwrap_or(DAY))).await?;
     output::print(&format!("Storage {name} has no copies, and can go: fluvial storage delete {name}"))
 }
 
 /// Waits until the Storage has no copies. Fails if the drain stalls or is undone, or after `limit`.
-async fn wait(client: &Client, name: &str, limit: Duration) -> Result<()> {
-    // Copies that are still moving sort first.
+async fn wait_until_drained(client: &Client, name: &str, limit: Duration) -> Result<()> {
+    // This query names a few of the copies that remain in the Storage. Those that are still moving come before the
+    // stalled ones.
     let sql = format!(
         "select h.namespace, h.dataset, d.drain_problem as problem from homes h \
          join datasets d on d.namespace = h.namespace and d.name = h.dataset where h.storage = '{name}' \
@@ -79,13 +81,16 @@ async fn wait(client: &Client, name: &str, limit: Duration) -> Result<()> {
     let drained = wait::until(limit, async |_| {
         let storage = objects::require::<Storage>(client, "", name).await?;
         let status = storage.status.unwrap_or_default();
-        let left: Vec<Left> = serde_json::from_slice(&query::ask(client, &sql, Form::Json, "linearizable").await?)?;
+        let left: Vec<RemainingCopy> =
+            serde_json::from_slice(&query::ask(client, &sql, Form::Json, "linearizable").await?)?;
         if !storage.spec.draining {
             bail!("the drain of Storage {name} was undone meanwhile");
         } else if status.homes == 0 && left.is_empty() && status.observed_generation == storage.metadata.generation {
             return Ok(Check::Done(()));
         }
-        let describe = |left: &Left| {
+
+        // Copies remain. Name one of them as progress, or several in the error if the drain has stalled.
+        let describe = |left: &RemainingCopy| {
             format!("; {}/{}: {}", left.namespace, left.dataset, left.problem.as_deref().unwrap_or("moving"))
         };
         let is_stalled = status.conditions.iter().any(|condition| {

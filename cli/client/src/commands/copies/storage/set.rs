@@ -27,12 +27,13 @@ pub struct Set {
     options: Options,
 }
 
-/// The Secret for a Storage's secret options.
+/// Describes the Secret that holds the secret options `values` of the Storage `name`. Nothing is stored yet.
 pub(crate) fn secret_of(namespace: &str, name: &str, values: BTreeMap<String, SecretString>) -> OptionsSecret {
     OptionsSecret::new(namespace, format!("{name}-storage-options"), format!("storage.{name}"), values)
 }
 
-/// Patches a Storage and stores its new secret options, then checks that it can still be written.
+/// Runs `fluvial storage set`: changes the Storage's cluster or options, stores its new secret options, and checks that
+/// it can still be written.
 pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) -> Result<()> {
     let SplitOptions { plain, secret } = options.sorted()?;
     if cluster.is_none() && plain.is_empty() && secret.is_empty() {
@@ -47,15 +48,21 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
             );
         }
     }
+
+    // Choose the Secret's namespace. A Secret that an earlier release put in `OLD_NAMESPACE` is updated in place,
+    // because other objects may refer to it too.
     let mut references = storage.spec.encrypt_options;
-    // A Secret in the old namespace is updated in place, because other objects may refer to it too.
     let old = secret_of(OLD_NAMESPACE, &name, BTreeMap::new());
     let mut used = references.iter().map(|option| &option.value_from.secret_key_ref);
-    let is_old = used.any(|used| used.name == old.name() && matches!(used.namespace.as_str(), "" | OLD_NAMESPACE));
-    let namespace = if is_old || secret.is_empty() { OLD_NAMESPACE } else { fleet_keys::namespace(client).await? };
-    if is_old && !secret.is_empty() {
+    let uses_old_secret =
+        used.any(|used| used.name == old.name() && matches!(used.namespace.as_str(), "" | OLD_NAMESPACE));
+    let namespace =
+        if uses_old_secret || secret.is_empty() { OLD_NAMESPACE } else { fleet_keys::namespace(client).await? };
+    if uses_old_secret && !secret.is_empty() {
         eprintln!("warning: the editors of namespace {namespace} can read these keys: run `fluvial storage move-keys`");
     }
+
+    // Build the patch. Each given option replaces any earlier reference to a Secret under the same name.
     references.retain(|option| !secret.contains_key(&option.name) && !plain.contains_key(&option.name));
     references.extend(secret_of(namespace, &name, secret.clone()).references(true));
     let mut patch = json!({ "spec": { "options": plain, "encryptOptions": references } });
@@ -66,7 +73,8 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
     }
     let path = objects::path(&Storage::INFO, "", Some(&name));
     if !secret.is_empty() {
-        // Try the change first, so that a refusal leaves the Secret as it was.
+        // Make a dry run of the patch first, so that a refusal leaves the Secret as it was. Then add the new values to
+        // the stored ones.
         let trial = client::with_query(&path, [("dryRun", "All")]);
         let owner = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
         let mut values = secret_of(namespace, &name, BTreeMap::new()).stored(client).await?;
@@ -77,6 +85,8 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
     }
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
     output::print(&format!("storage.fluvial.io/{name} configured"))?;
+
+    // Check that the agent can still write to the Storage.
     let check::Answer { writable, message, .. } = check::ask(client, &name, &[]).await?;
     match writable {
         Some(true) => {}

@@ -15,13 +15,14 @@ use crate::client::{self, MERGE_PATCH};
 use crate::commands::data::dataset;
 use crate::{objects, output};
 
-/// A verification that the caches of a dataset have been asked for.
+/// A pending request to a dataset's caches to verify their files.
 pub(super) struct Requested {
     token: String,
     caches: Vec<CacheLocation>,
 }
 
-/// Asks the caches to verify their files. `None` if there are none, or the user may not ask them.
+/// Asks the caches of the dataset `name` to verify their files, by annotating the dataset. Returns `None` if it has no
+/// caches or, with a warning, if the user may not ask.
 pub(super) async fn request(client: &Client, namespace: &str, name: &str) -> Result<Option<Requested>> {
     let ask = async {
         let mut caches = objects::list::<CacheLocation>(client, namespace).await?;
@@ -60,7 +61,7 @@ impl Requested {
         for CacheLocation { metadata, spec, .. } in &self.caches {
             let what = format!("the verification of the cache in {}", spec.cluster);
             let evaluate = |cache: Option<CacheLocation>| match cache {
-                Some(cache) => self.result(&what, cache.status.unwrap_or_default(), repair),
+                Some(cache) => self.final_result(&what, cache.status.unwrap_or_default(), repair),
                 None => Ok(Some(CacheVerification { skipped: "it has been removed".to_owned(), ..Default::default() })),
             };
             let found = objects::until(client, &metadata.namespace, &metadata.name, limit, &what, evaluate).await?;
@@ -75,11 +76,14 @@ impl Requested {
         Ok(())
     }
 
-    /// A cache's result, once it has one and, with `repair`, has fetched its damaged files again.
-    fn result(&self, what: &str, status: CacheLocationStatus, repair: bool) -> Result<Option<CacheVerification>> {
+    /// The result of this request in a cache's `status`, or `None` if the caller must keep waiting.
+    ///
+    /// With `repair`, a result with damaged files is final only when the cache has fetched them again, and it is an
+    /// error if that fails. `what` names the verification in that error.
+    fn final_result(&self, what: &str, status: CacheLocationStatus, repair: bool) -> Result<Option<CacheVerification>> {
         let phases = || status.versions.iter().map(|version| &version.phase).chain([&status.phase]);
         let is_in = |phase: CachePhase| phases().any(|current| current == phase.as_str());
-        // The result of a later request will do too. Request tokens are timestamps, so they can be compared.
+        // Accept the result of this request or of a later one. Request tokens are timestamps, so they can be compared.
         let is_recent =
             |found: &&CacheVerification| found.request == self.token || is_later(&found.request, &self.token);
         match status.verification.as_deref().filter(is_recent) {

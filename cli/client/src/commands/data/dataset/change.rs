@@ -82,7 +82,8 @@ pub struct Annotate {
     namespace: Namespace,
 }
 
-/// Sets the annotations that were given. An empty text removes its annotation.
+/// Runs `fluvial dataset annotate`: sets the dataset's owner, its description, or whether its tables are read. An empty
+/// text removes its annotation.
 pub(super) async fn annotate(client: &Client, arguments: Annotate) -> Result<()> {
     let Annotate { name, owner, description, read_contents, namespace } = arguments;
     let given = [
@@ -90,26 +91,32 @@ pub(super) async fn annotate(client: &Client, arguments: Annotate) -> Result<()>
         (DESCRIPTION, description),
         (annotations::READ_CONTENTS, read_contents.map(|reads| reads.to_string())),
     ];
-    // A merge patch removes an annotation whose value is null.
-    let change =
-        |(key, value): (&'static str, Option<String>)| Some((key, Some(value?).filter(|text| !text.is_empty())));
-    let changes: BTreeMap<_, _> = given.into_iter().filter_map(change).collect();
+    let mut changes = BTreeMap::new();
+    for (key, value) in given {
+        let Some(text) = value else { continue };
+        // An empty text becomes null, which removes the annotation in a merge patch.
+        changes.insert(key, if text.is_empty() { None } else { Some(text) });
+    }
     let patch = json!({ "metadata": { "annotations": changes } });
     client::write(client, Method::PATCH, &path(namespace.of(client), &name)?, Some((MERGE_PATCH, &patch))).await?;
     output::print(&format!("dataset.data.fluid.io/{name} annotated"))
 }
 
+/// The scheme of a source's URI, such as `s3` or `file`. Empty if it has none.
 fn scheme(mount: &Mount) -> &str {
     mount.mount_point.split_once("://").map_or("", |(scheme, _)| scheme)
 }
 
-/// Changes a dataset's sources, or their options and filters.
+/// Runs `fluvial dataset set-source`: changes a dataset's sources, or their options and filters, and warns of the
+/// effects on its copies.
 pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<()> {
     let namespace = in_path("namespace", arguments.namespace.of(client))?;
     let name = &arguments.name;
     let options = arguments.options.sorted()?;
     let dataset = objects::require::<Dataset>(client, namespace, name).await?;
     let old = &dataset.spec.mounts;
+
+    // Compute the new sources (the `mounts` of the spec).
     let mut mounts = if arguments.mounts.is_empty() { old.clone() } else { mounts::read(&arguments.mounts)? };
     let new_secret = options_secret(namespace, name, options.secret.clone());
     let all_local = mounts.iter().all(|mount| scheme(mount) == "file");
@@ -136,22 +143,24 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
             mount.encrypt_options.extend(new_secret.references(false));
         }
     }
+
+    // Build the patch. `scan_request` stays empty unless a scan must be requested explicitly.
     let path = path(namespace, name)?;
     let mut patch = json!({ "spec": { "mounts": mounts } });
-    let mut request = String::new();
+    let mut scan_request = String::new();
     let has_secrets = !options.secret.is_empty();
     if has_secrets || !arguments.clusters.is_empty() {
         // New clusters, and new values in the same Secret, do not change the spec and so trigger no scan. Request one
         // explicitly.
-        request = jiff::Timestamp::now().to_string();
-        patch["metadata"] = json!({ "annotations": { annotations::REQUESTED: request } });
+        scan_request = jiff::Timestamp::now().to_string();
+        patch["metadata"] = json!({ "annotations": { annotations::REQUESTED: scan_request } });
     }
     if !arguments.clusters.is_empty() {
         patch["metadata"]["annotations"][annotations::SOURCE_CLUSTERS] = arguments.clusters.join(",").into();
     }
     if has_secrets {
-        // Try the change first, so that a refusal leaves the Secret as it was. Then store the Secret before the real
-        // change, whose scan needs the new keys.
+        // Make a dry run of the patch first, so that a refusal leaves the Secret as it was. Then store the Secret
+        // before the real patch, whose scan needs the new keys.
         let trial = client::with_query(&path, [("dryRun", "All")]);
         let dataset = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
         let mut values = new_secret.stored(client).await?;
@@ -160,8 +169,10 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         secret.store(client).await?;
         secret.set_owner(client, &dataset).await?;
     }
+
+    // Apply the patch, and warn of its side effects.
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
-    let outcome = if mounts == *old && request.is_empty() { "unchanged" } else { "configured" };
+    let outcome = if mounts == *old && scan_request.is_empty() { "unchanged" } else { "configured" };
     output::print(&format!("dataset.data.fluid.io/{name} {outcome}"))?;
     let asked =
         Asked { mounts: !arguments.mounts.is_empty(), secrets: has_secrets, no_filters: arguments.clear_filters };
@@ -169,7 +180,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         eprintln!("warning: {}", output::plain(&warning));
     }
     if arguments.wait {
-        output::print(&totals(name, &wait_for_scan(client, namespace, name, arguments.timeout, &request).await?))?;
+        output::print(&totals(name, &wait_for_scan(client, namespace, name, arguments.timeout, &scan_request).await?))?;
     }
     Ok(())
 }
@@ -185,8 +196,11 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
     new.metadata.annotations.remove(LAST_APPLIED);
     // Record the old owner explicitly. Otherwise the user who renames the dataset would own it, as its new creator.
     new.metadata.annotations.extend(old.metadata.owner().map(|owner| (OWNER.to_owned(), owner.to_owned())));
-    // The old dataset has handled this request for digests already, but the new one would take it for a fresh request.
+    // Drop any request to compute digests. The old dataset has handled it already, but the new one would take it for a
+    // fresh request.
     new.metadata.annotations.remove(annotations::DIGESTS_REQUESTED);
+
+    // Copy the secret options into a Secret for the new name, and point the spec's references at it.
     let old_secret = options_secret(namespace, &name, BTreeMap::new());
     let values = old_secret.stored(client).await?;
     let secret = options_secret(namespace, &new_name, values.clone());
@@ -197,11 +211,13 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
             secret.name().clone_into(&mut reference.name);
         }
     }
+
+    // Create the new dataset, and only then move everything over and delete the old one.
     let object = new.to_value().context("writing the dataset as JSON")?;
     let created =
         options::create_with(client, &objects::path(&Dataset::INFO, namespace, None), &object, &secret).await?;
     let new = objects::decode::<Dataset>(&created)?;
-    replace(client, &old, &new)
+    move_to_new_dataset(client, &old, &new)
         .await
         .with_context(|| format!("\"{new_name}\" was created, but \"{name}\" still exists"))?;
     output::print(&format!("dataset.data.fluid.io/{name} renamed to {new_name}"))
@@ -227,6 +243,7 @@ async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
         for item in
             list["items"].as_array().into_iter().flatten().filter(|item| item["status"]["finishedTime"].is_null())
         {
+            // Check the operation itself and, for a flow, each of its steps.
             let mut steps = item["spec"]["steps"].as_array().into_iter().flatten().chain([item]);
             let uses = steps.any(|step| operation::dataset_of(step) == Some(name));
             ensure!(!uses, "operation {} uses it: wait for it or delete it", item["metadata"]["name"]);
@@ -235,8 +252,9 @@ async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
     Ok(())
 }
 
-/// Replaces the old name among the datasets of a Placement or CopyRule.
-async fn rename_in(
+/// Patches a Placement or CopyRule, whose list of datasets is `names`, to name the dataset `new` instead of `old`. Does
+/// nothing if the list lacks `old`.
+async fn rename_in_list(
     client: &Client,
     info: &KindInfo,
     object: &ObjectMeta,
@@ -260,13 +278,17 @@ async fn rename_in(
 /// or the rules would make new copies.
 async fn rename_in_rules(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
     for rule in objects::list::<CopyRule>(client, &old.metadata.namespace).await? {
-        rename_in(client, &CopyRule::INFO, &rule.metadata, rule.spec.datasets.names, old, new).await?;
+        rename_in_list(client, &CopyRule::INFO, &rule.metadata, rule.spec.datasets.names, old, new).await?;
     }
     Ok(())
 }
 
-/// Moves shares, placements, copies and rules to the new dataset, and deletes the old one.
-async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
+/// Finishes a rename: moves the shares, placements, copies, history and rules of the dataset `old` to `new`, and
+/// deletes `old`.
+///
+/// If the user may not move the shares, history or rules, there is only a warning. A failure to move copies is an
+/// error.
+async fn move_to_new_dataset(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
     let namespace = &old.metadata.namespace;
     let name = &old.metadata.name;
     match Shares::read(client, old).await {
@@ -282,8 +304,9 @@ async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
         Err(error) => return Err(error),
     }
     for placement in objects::list::<Placement>(client, namespace).await? {
-        rename_in(client, &Placement::INFO, &placement.metadata, placement.spec.datasets.names, old, new).await?;
+        rename_in_list(client, &Placement::INFO, &placement.metadata, placement.spec.datasets.names, old, new).await?;
     }
+    // Transfer the copies (`homes`) and the history of versions.
     if let Some(status) = old.status.as_ref().filter(|status| !status.homes.is_empty() || !status.versions.is_empty()) {
         let copies = format!("{}/copies", path(namespace, name)?);
         let transfer = client::with_query(&copies, [("to", new.metadata.name.as_str())]);

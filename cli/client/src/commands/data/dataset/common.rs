@@ -27,7 +27,7 @@ const UNREADABLE_FOR: Duration = Duration::from_secs(5);
 /// How long [`scan_now`] waits for its scan.
 const SCAN_TIMEOUT: Duration = Duration::from_hours(1);
 
-/// The Secret that holds the secret options of a dataset.
+/// Describes the Secret that holds the secret options `values` of the dataset `name`. Nothing is stored yet.
 pub(crate) fn options_secret(
     namespace: &str,
     name: &str,
@@ -36,7 +36,10 @@ pub(crate) fn options_secret(
     OptionsSecret::new(namespace, format!("{name}-options"), format!("dataset.{name}"), values)
 }
 
-/// Waits like [`scanned()`], but stops on Ctrl-C. Then prints the warnings about the dataset's sources and its queue.
+/// Waits until a dataset has been scanned, like [`scanned()`], but stops on Ctrl-C.
+///
+/// Then warns if a source lies in another dataset's copy, or if the queue of its bucket notifications cannot be
+/// read.
 pub(super) async fn wait_for_scan(
     client: &Client,
     namespace: &str,
@@ -66,7 +69,8 @@ pub(super) struct RequestedScan {
     pub before: Dataset,
 }
 
-/// Asks the hub to scan a dataset again, and perhaps to compute its digests afterwards. It waits for neither.
+/// Asks the hub to scan a dataset again and, if `digests` is set, to compute the digests of its files afterwards.
+/// Returns without waiting.
 pub(super) async fn request_scan(client: &Client, namespace: &str, name: &str, digests: bool) -> Result<RequestedScan> {
     let request = jiff::Timestamp::now().to_string();
     let mut patch = json!({ "metadata": { "annotations": { annotations::REQUESTED: request } } });
@@ -77,7 +81,8 @@ pub(super) async fn request_scan(client: &Client, namespace: &str, name: &str, d
     Ok(RequestedScan { request, before: objects::decode(&before)? })
 }
 
-/// Waits until the digests for a request have been computed, and fails if some files have got none.
+/// Waits until the agent has computed the digests of a dataset's files for `request`. Fails if any file could not be
+/// read, or after `within`.
 pub(super) async fn wait_for_digests(
     client: &Client,
     namespace: &str,
@@ -88,7 +93,7 @@ pub(super) async fn wait_for_digests(
     let ended = wait::until(within, async |_| {
         let dataset = objects::require::<Dataset>(client, namespace, name).await?;
         let state = dataset.status.map(|status| status.contents).unwrap_or_default();
-        // Another user's later request covers this one.
+        // If a later request has replaced this one, wait for that one instead: it covers this one too.
         let latest = dataset.metadata.annotations.get(annotations::DIGESTS_REQUESTED).map_or(request, String::as_str);
         Ok(match state.digests_problem {
             problem if state.digests_handled == latest => Check::Done(problem),
@@ -106,13 +111,15 @@ pub(super) async fn wait_for_digests(
     }
 }
 
-/// Scans a dataset, so that its current version matches its sources. If the scan fails, warns that the result of the
-/// last scan is used.
+/// Scans a dataset and waits for the result, so that its current version matches its sources.
+///
+/// A failed scan is no error. It only causes a warning that the result of the last scan is used.
 pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Result<()> {
     let url = format!("{}/scan", path(namespace, name)?);
     let scan = async {
         let mut first = Some(client::write(client, Method::POST, &url, None).await?);
-        // The hub holds each answer back until the scan has ended, or for a few seconds.
+        // Poll until the scan is done. The hub delays each answer until then, but by at most a few seconds. The answer
+        // to the POST serves as the first poll.
         wait::until(SCAN_TIMEOUT, async |_| {
             let answer = match first.take() {
                 Some(answer) => answer,
@@ -127,14 +134,17 @@ pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Re
         .await
     };
     let code = |error: &anyhow::Error| error.downcast_ref().and_then(client::Failure::code);
+    // `why` says why the dataset may be out of date, or is `None` if the scan has succeeded.
     let why = match scan.await {
         Ok(Ok(warning)) => warning,
         Err(error) if code(&error) == Some(403) => Some("you may not request a scan".to_owned()),
-        // Either there is no such dataset, or the hub is of an earlier release and lacks the route.
+        // If there is no such dataset, the caller's next request reports that. Otherwise the hub is of an earlier
+        // release and lacks the route, so request the scan by annotation.
         Err(error) if code(&error) == Some(404) => {
             let Ok(Some(_)) = objects::get::<Dataset>(client, namespace, name).await else { return Ok(()) };
             let rescan = async {
-                let request = request_scan(client, namespace, name, false).await?.request;
+                let with_digests = false;
+                let request = request_scan(client, namespace, name, with_digests).await?.request;
                 scanned(client, namespace, name, client::RESPONSE_TIMEOUT, &request).await
             };
             Box::pin(rescan).await.err().map(|error| format!("{error:#}"))
@@ -148,20 +158,24 @@ pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Re
     Ok(())
 }
 
-/// Why the dataset's notification queue cannot be read. `None` if it has no queue, the queue is readable, or the agent
-/// has not reported on it within a few seconds.
+/// Why the queue with the notifications of the dataset's bucket cannot be read. `None` if it has no queue, the queue is
+/// readable, or the agent has not reported on it within a few seconds.
 async fn queue_problem(client: &Client, namespace: &str, name: &str) -> Option<String> {
     const PATIENCE: Duration = Duration::from_secs(5);
     let reported = wait::until(PATIENCE, async |_| {
         let dataset = objects::require::<Dataset>(client, namespace, name).await?;
         let has_queue =
             dataset.spec.mounts.iter().any(|mount| mount.options.contains_key(fluvial_base::backends::QUEUE_OPTION));
-        let Some(status) = dataset.status.filter(|_| has_queue) else { return Ok(Check::Done(None)) };
+        if !has_queue {
+            return Ok(Check::Done(None));
+        }
+        let Some(status) = dataset.status else { return Ok(Check::Done(None)) };
         Ok(match status.conditions.into_iter().find(|condition| condition.kind == QUEUE_READABLE) {
             Some(condition) => Check::Done((condition.status == ConditionStatus::False).then_some(condition.message)),
             None => Check::QUIET,
         })
     });
+    // An error or a timeout also yields `None`, since the result is only used for a warning.
     reported.await.ok()?.ok()?
 }
 
@@ -194,6 +208,9 @@ pub(crate) async fn scanned(
         if is_current && status.root.is_some() && (request.is_empty() || is_handled) {
             return Ok(Check::Done(status));
         }
+
+        // The scan is not done. Give up immediately if the sources can never be scanned, and after `UNREADABLE_FOR` if
+        // they stay unreadable.
         if let Some(condition) = condition.filter(|condition| condition.status == ConditionStatus::False) {
             last_message.clone_from(&condition.message);
         }
@@ -230,7 +247,8 @@ pub(super) fn warn_if_only_links(dataset: &Dataset, status: &DatasetStatus) {
     }
 }
 
-/// A one-line summary of a dataset's size.
+/// A one-line summary of a dataset: its numbers of files, directories and bytes, the cluster that listed it, and the
+/// entries that the scan skipped.
 pub(crate) fn totals(name: &str, status: &DatasetStatus) -> String {
     let by = status.source_cluster.as_deref().map(|cluster| format!(", listed by {cluster}")).unwrap_or_default();
     let skipped = status
@@ -267,7 +285,7 @@ pub(crate) fn name_and_version<'a>(text: &'a str, flag: Option<&'a str>) -> Resu
     }
 }
 
-/// The manifest root of `NAME[@REF]`.
+/// Resolves `NAME[@REF]` to the root hash of that version's manifest. Without `@REF`, it is the current version's.
 pub(super) async fn root(client: &Client, namespace: &str, text: &str) -> Result<String> {
     let (name, reference) = name_and_version(text, None)?;
     explain_listed_time(client, namespace, (name, reference)).await;
@@ -282,7 +300,8 @@ pub(super) async fn root(client: &Client, namespace: &str, text: &str) -> Result
     root.with_context(|| format!("dataset \"{name}\" has not been scanned yet: its contents are unknown"))
 }
 
-/// Where a version's files are, for a table.
+/// A table cell that says where a version's files are: in Storages, only in caches, at the source, only partly kept
+/// (`incomplete`), or nowhere (`none`).
 pub(super) fn copies_of(info: &VersionInfo) -> String {
     match info.kept_in.as_slice() {
         [] if info.version.only_cached => format!("cache in {}", info.version.cached_in.join(",")),

@@ -12,9 +12,12 @@ pub(super) struct Asked {
     pub(super) no_filters: bool,
 }
 
-/// The warnings to print when the dataset's sources are replaced by `mounts`.
+/// The warnings to print when the dataset's sources are replaced by `mounts`: about its cutover, and about files that
+/// its copies will lose.
 pub(super) fn of(dataset: &Dataset, mounts: &[Mount], asked: Asked) -> Vec<String> {
     let locations = DatasetSpec { mounts: mounts.to_vec(), ..DatasetSpec::default() }.locations();
+    // After a cutover, the dataset reads from a copy. The cutover stays in force only if the new sources are at the
+    // locations that it replaced.
     let cutover = dataset.cutover().filter(|cutover| cutover.replaces == locations);
     let mut warnings = cutover.map(|cutover| after_cutover(dataset, cutover, mounts, asked)).unwrap_or_default();
     if cutover.is_none()
@@ -23,6 +26,9 @@ pub(super) fn of(dataset: &Dataset, mounts: &[Mount], asked: Asked) -> Vec<Strin
         let mirror = &ended.source.mount_point;
         warnings.push(format!("this ends the cutover: what was written to {mirror} is not copied to the new sources"));
     }
+
+    // Find the copies that a sync keeps equal to the sources, except the one that the dataset reads from since its
+    // cutover.
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
     let mirrors: Vec<&str> = homes
         .filter(|copy| copy.mirror && copy.state != CopyState::Removing)
@@ -31,8 +37,8 @@ pub(super) fn of(dataset: &Dataset, mounts: &[Mount], asked: Asked) -> Vec<Strin
         })
         .map(|copy| copy.uri.as_str())
         .collect();
-    let has_other_place = cutover.is_none() && locations != dataset.spec.locations();
-    if !mirrors.is_empty() && has_other_place {
+    let has_other_locations = cutover.is_none() && locations != dataset.spec.locations();
+    if !mirrors.is_empty() && has_other_locations {
         warnings.push(format!(
             "the next pass of a sync or a rule makes the copies ({}) equal to the new sources, and removes the files that \
              those lack; `fluvial sync --dry-run` names them",
@@ -57,7 +63,8 @@ fn may_leave_out_more(old: &[Mount], new: &[Mount]) -> bool {
     })
 }
 
-/// The warnings for a dataset whose cutover stays in force: the changes that have no effect on the copy it reads from.
+/// The warnings for a dataset that still reads from a copy since its cutover. They name the requested changes that have
+/// no effect on that copy.
 fn after_cutover(dataset: &Dataset, cutover: &Cutover, mounts: &[Mount], asked: Asked) -> Vec<String> {
     let name = &dataset.metadata.name;
     let mirror = &cutover.source.mount_point;
@@ -78,11 +85,11 @@ fn after_cutover(dataset: &Dataset, cutover: &Cutover, mounts: &[Mount], asked: 
              `fluvial dataset report {name}` lists them"
         ));
     }
-    let was_filtered = |(old, new): (&Mount, &Mount)| {
+    let is_filter_loosened = |(old, new): (&Mount, &Mount)| {
         (!old.include.is_empty() && old.include != new.include)
             || old.exclude.iter().any(|pattern| !new.exclude.contains(pattern))
     };
-    if old.iter().zip(mounts).any(was_filtered) {
+    if old.iter().zip(mounts).any(is_filter_loosened) {
         warnings.push(format!("files that the patterns left out before the cutover were never copied to {mirror}"));
     }
     warnings

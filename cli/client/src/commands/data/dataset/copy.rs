@@ -43,7 +43,7 @@ pub struct Arguments {
 }
 
 /// Splits `NAME[@REF][:PATH]` into `NAME[@REF]` and the path. `None` if the text cannot name a dataset.
-fn in_dataset(text: &str) -> Option<(&str, &str)> {
+fn split_dataset_path(text: &str) -> Option<(&str, &str)> {
     let (dataset, path) = split_path(text);
     let (name, _) = split_reference(dataset);
     (!name.is_empty() && !name.contains(['/', '.'])).then_some((dataset, path))
@@ -65,11 +65,12 @@ pub(super) struct Version<'a> {
     pub dataset: String,
     pub number: u64,
     pub file: &'a str,
-    /// The name that the whole dataset gets inside a directory.
+    /// The name of the directory to create when the whole dataset is downloaded into an existing directory.
     pub name: &'a str,
 }
 
-/// Downloads to `target`, or into it if it is a directory. Every link stays a link.
+/// Downloads a file or directory of a version to `target`, or into `target` if that is a directory. Symbolic links are
+/// copied as links, and `force` overwrites existing files.
 pub(super) async fn download(client: &Client, version: Version<'_>, target: PathBuf, force: bool) -> Result<Copied> {
     let existing = if force { Existing::Overwrite } else { Existing::Refuse };
     let download = Download::open(client, version.dataset, &version.number.to_string(), existing).await?;
@@ -81,8 +82,9 @@ async fn copy(client: &Client, arguments: Arguments) -> Result<Copied> {
     let Arguments { source, destination, force, skip_existing, root, namespace } = arguments;
     let namespace = namespace.of(client);
     let local = Path::new(&source);
-    let into = destination.to_str().filter(|text| text.contains(':')).and_then(in_dataset);
-    match (in_dataset(&source), into) {
+    let into = destination.to_str().filter(|text| text.contains(':')).and_then(split_dataset_path);
+    match (split_dataset_path(&source), into) {
+        // Upload if the destination is `NAME:PATH`, unless the source could be a dataset too and is no local file.
         (from, Some((dataset, path))) if from.is_none() || local.exists() => {
             let (name, version) = common::name_and_version(dataset, root.as_deref())?;
             ensure!(version.is_none(), "a version never changes: copy to {name}:{path}");
@@ -91,6 +93,7 @@ async fn copy(client: &Client, arguments: Arguments) -> Result<Copied> {
             let Copied { files, bytes, target } = upload.copy(local, path).await?;
             Ok(Copied { files, bytes, target: format!("{name}:{target} (version {})", upload.scanned().await?) })
         }
+        // Otherwise download, if the source can name a dataset.
         (Some((dataset, path)), _) => {
             let (name, version) = common::name_and_version(dataset, root.as_deref())?;
             if into.is_some() {

@@ -20,7 +20,7 @@ use crate::objects;
 use crate::output::{self, Form};
 use crate::wait::{self, Check};
 
-/// How many versions are searched for the path at a time.
+/// How many versions are asked concurrently whether they have the path.
 const PARALLEL_LOOKUPS: usize = 8;
 
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ pub struct EraseArgs {
     timeout: Duration,
 }
 
-/// A path in a dataset.
+/// One file or directory of a dataset, whose history across versions is to be shown, searched or erased.
 pub(super) struct FileHistory<'a> {
     pub client: &'a Client,
     pub namespace: &'a str,
@@ -46,7 +46,8 @@ pub(super) struct FileHistory<'a> {
     pub output: Form,
 }
 
-/// Whether two versions have the same entry. Only some versions know a file's digest.
+/// Whether two listing entries describe the same file, directory or link. Digests are compared only if both entries
+/// have one, since not every version records them.
 fn is_same(one: &Value, other: &Value) -> bool {
     let has_other_digest = one["digest"].is_string() && other["digest"].is_string() && one["digest"] != other["digest"];
     !has_other_digest
@@ -54,15 +55,16 @@ fn is_same(one: &Value, other: &Value) -> bool {
 }
 
 impl FileHistory<'_> {
-    /// Prints what each of these versions has at the path.
+    /// Prints the path's history: for each of `versions`, whether the path was added, changed, removed or stayed the
+    /// same, and which copies have it.
     pub(super) async fn print(&self, mut versions: Vec<VersionInfo>) -> Result<()> {
+        // Look the path up in each version that still has its manifest. The entry is null where the version lacks the
+        // path.
         versions.retain(|info| !info.version.lacks_manifest);
         let lookups = futures::stream::iter(&versions).map(|info| self.entry(info.version.number));
         let entries: Vec<Value> = lookups.buffered(PARALLEL_LOOKUPS).try_collect().await?;
         ensure!(entries.iter().any(Value::is_object), "no version of dataset \"{}\" has {:?}", self.name, self.file);
-        let mut rows = Vec::new();
-        let mut items = Vec::new();
-        let mut before = &Value::Null;
+
         // A version can become current again if the source returns to the same contents. The timeline has an entry for
         // each period in which a version was current.
         let mut timeline = Vec::new();
@@ -70,6 +72,11 @@ impl FileHistory<'_> {
             timeline.extend(info.version.periods(info.current).map(|period| (*period.start(), info, entry)));
         }
         timeline.sort_by_key(|(time, ..)| *time);
+
+        // Compare each entry with the one before it. `rows` are for the table, and `items` for JSON or YAML.
+        let mut rows = Vec::new();
+        let mut items = Vec::new();
+        let mut before = &Value::Null;
         for (time, info, entry) in timeline {
             let change = match (std::mem::replace(&mut before, entry), entry) {
                 (Value::Null, Value::Null) => continue,
@@ -114,17 +121,19 @@ impl FileHistory<'_> {
         Ok(None)
     }
 
+    /// Whether the version with this number has the path.
     pub(super) async fn has(&self, version: u64) -> Result<bool> {
         Ok(self.entry(version).await?.is_object())
     }
 
-    /// The entry at the path in a version, or null.
+    /// The listing entry of the path in the version `number`, or JSON null if that version lacks the path.
     async fn entry(&self, number: u64) -> Result<Value> {
         let url = format!("{}/tree", path(self.namespace, self.name)?);
         let number = number.to_string();
         let url = client::with_query(&url, [("root", number.as_str()), ("path", self.file), ("stat", "true")]);
         match client::get(self.client, &url, JSON).await {
-            // With status 400, the version has a file in place of one of the path's directories.
+            // Status 400 means that one of the path's parent directories is a file in this version, so the path is
+            // absent too.
             Err(failure) if matches!(failure.code(), Some(400 | 404)) => Ok(Value::Null),
             found => Ok(found?["items"][0].take()),
         }
@@ -134,6 +143,7 @@ impl FileHistory<'_> {
     /// affected versions.
     pub(super) async fn erase(&self, arguments: &EraseArgs) -> Result<()> {
         let Self { client, namespace, name, file, .. } = *self;
+        // Scan first, so that the hub knows that the path has been deleted at the source. Then request the erasure.
         Box::pin(scan_now(client, namespace, name)).await?;
         let query = [("path", file)].into_iter().chain(arguments.dry_run.then_some(("dryRun", "All")));
         let url = client::with_query(&format!("{}/versions", path(namespace, name)?), query);
@@ -152,6 +162,8 @@ impl FileHistory<'_> {
         if !arguments.dry_run {
             self.wait_for_copies(deadline).await?;
         }
+
+        // Report which versions and copies are affected.
         if erasure.versions.is_empty() {
             let cleaned =
                 if arguments.dry_run { "" } else { "; the copies have deleted all bytes that no version needs" };
@@ -165,7 +177,7 @@ impl FileHistory<'_> {
         let verb = if arguments.dry_run { "would be" } else { "is" };
         let storages = erasure.storages.join(", ");
         let storages = if storages.is_empty() { storages } else { format!(", and from the copies in {storages}") };
-        let lines: String = erasure.versions.iter().map(describe).collect();
+        let lines: String = erasure.versions.iter().map(erased_version_line).collect();
         output::print(&format!("{file:?} {verb} erased from these versions{storages}:{lines}"))?;
         eprintln!(
             "note: this does not reach backups, caches, the same contents at other paths, earlier sources, or the old object \
@@ -178,7 +190,7 @@ impl FileHistory<'_> {
     async fn wait_for_copies(&self, deadline: Instant) -> Result<()> {
         let deleted = wait::until(deadline.saturating_duration_since(Instant::now()), async |_| {
             let dataset = objects::require::<Dataset>(self.client, self.namespace, self.name).await?;
-            Ok(match dataset.status.unwrap_or_default().homes.iter().find(|copy| is_pending(copy)) {
+            Ok(match dataset.status.unwrap_or_default().homes.iter().find(|copy| has_erased_data(copy)) {
                 Some(copy) => Check::Waiting(format!("the copy in {} has yet to delete it", copy.storage)),
                 None => Check::Done(()),
             })
@@ -190,7 +202,7 @@ impl FileHistory<'_> {
 }
 
 /// Whether a copy still holds the erased file's contents, or a stored description that names the file.
-fn is_pending(copy: &DatasetCopy) -> bool {
+fn has_erased_data(copy: &DatasetCopy) -> bool {
     copy.keeping.needs_cleanup
         || copy
             .claim
@@ -199,8 +211,9 @@ fn is_pending(copy: &DatasetCopy) -> bool {
             .is_some_and(|description| description.series > 0 && description.written.is_none())
 }
 
-/// An indented line, after a newline, for a version that an erasure changes.
-fn describe(ErasedVersion { number, tags, merged_into, .. }: &ErasedVersion) -> String {
+/// Describes a version that an erasure changes: its number, its tags, and the version that it then equals, if any. The
+/// text starts with a newline and is indented.
+fn erased_version_line(ErasedVersion { number, tags, merged_into, .. }: &ErasedVersion) -> String {
     let tags = if tags.is_empty() { String::new() } else { format!(" ({})", tags.join(", ")) };
     let merged = merged_into.map(|other| format!(", which is then the same as version {other} and gives way to it"));
     format!("\n  version {number}{tags}{}", merged.unwrap_or_default())

@@ -25,7 +25,7 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    /// Replaces the settings that were given, and keeps the others.
+    /// Sets the patterns and `follow_links` of `mount` from the options that were given. Its other settings stay.
     pub(super) fn apply(&self, mount: &mut Mount) {
         for (given, patterns) in [(&self.include, &mut mount.include), (&self.exclude, &mut mount.exclude)] {
             if !given.is_empty() {
@@ -57,7 +57,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Replaces the settings that were given, and keeps the others.
+    /// Sets the cloud and the region of `mount` from the options that were given. Its other settings stay.
     pub(super) fn apply(&self, mount: &mut Mount) {
         for (given, field) in [(&self.cloud, &mut mount.cloud), (&self.region, &mut mount.region)] {
             if let Some(given) = given {
@@ -69,10 +69,13 @@ impl Place {
 
 /// Parses the `--source` arguments of one dataset into its mounts.
 ///
+/// By default, a single source becomes the dataset's root, and each of several appears under the last component of its
+/// location.
+///
 /// # Errors
 /// If a local folder does not exist, or an argument is empty.
 pub(super) fn read(texts: &[String]) -> Result<Vec<Mount>> {
-    let mut mounts = texts.iter().map(|text| mount(text)).collect::<Result<Vec<Mount>>>()?;
+    let mut mounts = texts.iter().map(|text| parse_source(text)).collect::<Result<Vec<Mount>>>()?;
     if let [one] = mounts.as_mut_slice() {
         if one.path.is_empty() {
             "/".clone_into(&mut one.path);
@@ -90,11 +93,11 @@ pub(super) fn read(texts: &[String]) -> Result<Vec<Mount>> {
 }
 
 /// Parses one `--source` argument. Its path and name stay empty if the argument gives no path.
-fn mount(text: &str) -> Result<Mount> {
-    let (location, path) = split(text);
+fn parse_source(text: &str) -> Result<Mount> {
+    let (location, path) = split_location_and_path(text);
     let mount_point = location_uri(location).with_context(|| format!("--source {}", redacted(text)))?;
-    // The hub would refuse such a URI too, but its error would quote the path and name derived from the URI, which may
-    // contain a secret.
+    // Refuse a URI with a query or credentials here. The hub would refuse it too, but its error would quote the path
+    // and name derived from the URI, which may contain a secret.
     if let Err(error @ (UriError::Query(_) | UriError::Credentials(_))) = Uri::parse(&mount_point)
         && !backends::of_uri(&mount_point).is_some_and(Backend::is_shared_with_engines)
     {
@@ -105,8 +108,9 @@ fn mount(text: &str) -> Result<Mount> {
     Ok(Mount { mount_point, path, name, ..Mount::default() })
 }
 
-/// Splits a `--source` argument into the location and, if one is given, its path in the dataset.
-fn split(text: &str) -> (&str, Option<&str>) {
+/// Splits a `--source` argument into the location and, if one is given, its path in the dataset. The forms are
+/// `/PATH=URI`, `LOCATION=/PATH` and `LOCATION`.
+fn split_location_and_path(text: &str) -> (&str, Option<&str>) {
     if text.starts_with('/')
         && let Some((path, uri)) = text.split_once('=')
         && uri.split_once("://").is_some_and(|(scheme, _)| is_scheme(scheme))
@@ -114,12 +118,13 @@ fn split(text: &str) -> (&str, Option<&str>) {
         return (uri, Some(path));
     }
     match text.rsplit_once("=/") {
-        // Split at the last "=/": a location that contains one needs an explicit path.
+        // Split at the last "=/". A location that itself contains "=/" must therefore be followed by an explicit path.
         Some((location, _)) if !location.is_empty() => (location, Some(&text[location.len() + 1..])),
         _ => (text, None),
     }
 }
 
+/// Whether `text` is a valid URI scheme: a letter, followed by letters, digits, `+`, `-` or `.`.
 fn is_scheme(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphabetic())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.'))
@@ -151,7 +156,7 @@ fn location_uri(location: &str) -> Result<String> {
 /// name must exist, because the user may have meant a bucket.
 ///
 /// # Errors
-/// If it is no URI, and neither the folder nor, for those forms, its parent exists.
+/// If a relative folder does not exist. For `./NAME` and `../NAME`, only if its parent does not exist either.
 pub(crate) fn target_uri(location: &str) -> Result<String> {
     let is_new = (location.starts_with("./") || location.starts_with("../")) && !Path::new(location).exists();
     match location.trim_end_matches('/').rsplit_once('/') {

@@ -24,7 +24,7 @@ use crate::{location, objects};
 pub(crate) struct Request<'a> {
     /// A local path or a URI, as the user has written it.
     pub place: &'a str,
-    /// A version's time, number or tag.
+    /// The version to restore, from `--at`: a time, a number or a tag.
     pub at: Option<&'a str>,
     pub to: Option<&'a Path>,
     pub force: bool,
@@ -37,15 +37,18 @@ struct Located<'a> {
     local: Option<PathBuf>,
 }
 
-/// Finds the datasets whose source or copy contains `place`. `elsewhere` names the clusters on other machines.
+/// Finds the datasets whose source or copy contains `place`, which is a local path or a URI.
+///
+/// `elsewhere` names the clusters on other machines. Their folders do not count, even if they have the same path.
 fn locate<'a>(datasets: &'a [Dataset], place: &str, elsewhere: &[&str]) -> Result<Located<'a>> {
     let parsed_place = location::parse(place);
     // Parsing a location resolves symbolic links and rejects some names. For a link or such a name, look up the nearest
     // folder above it instead, and append the rest of the path.
     let path = Path::new(place);
     let needs_folder = !place.contains("://") && (path.is_symlink() || parsed_place.is_err());
-    let parsed = |folder: &Path| Some((location::parse(folder.to_str()?).ok()?, path.strip_prefix(folder).ok()?));
-    if needs_folder && let Some((folder, below)) = path.ancestors().skip(1).find_map(parsed) {
+    let split_at_folder =
+        |folder: &Path| Some((location::parse(folder.to_str()?).ok()?, path.strip_prefix(folder).ok()?));
+    if needs_folder && let Some((folder, below)) = path.ancestors().skip(1).find_map(split_at_folder) {
         let mut holders = holders(datasets, &folder, elsewhere);
         for holder in &mut holders {
             holder.path = Path::new(&holder.path).join(below).display().to_string();
@@ -58,7 +61,8 @@ fn locate<'a>(datasets: &'a [Dataset], place: &str, elsewhere: &[&str]) -> Resul
     Ok(Located { holders: holders(datasets, &uri, elsewhere), local: uri.is_folder().then(|| uri.path().into()) })
 }
 
-/// Restores the requested path from the first dataset that contains it and has it in some version.
+/// Runs `fluvial restore PATH`: finds the datasets whose source or copy contains the path, and restores it from the
+/// first one that has it in some version.
 pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) -> Result<()> {
     let machine = fluvial_mount::machine::id();
     let clusters = objects::list_visible::<Cluster>(client).await?;
@@ -75,35 +79,39 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
     );
     for Holder { dataset, path, is_copy } in &holders {
         let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
-        // Never restore into a copy, because the next sync would undo the change.
-        let source_path = local.as_deref().filter(|_| !is_copy);
+        // Only a path in a source may be restored in place. In a copy, the next sync would undo the change.
+        let source_path = if *is_copy { None } else { local.as_deref() };
         let request = Request { place: &place, ..request };
-        if let Some(version) = choose(&history, &request, source_path).await? {
+        if let Some(version) = choose_version(&history, &request, source_path).await? {
             return restore(&history, &request, source_path, &version).await;
         }
     }
     bail!("no version has {place}: it may be excluded, or was never there during a sync")
 }
 
-/// Chooses the version to restore, or returns `None` if no version has the path. `source_path` is the file's local
-/// path, if it lies in a source on this machine.
-async fn choose(
+/// Chooses the version to restore: the one that `--at` names, or else the newest readable one that has the path.
+/// Returns `None` if no version has it.
+///
+/// `source_path` is the local path, if it lies in a source on this machine. If that path still exists, `--at` is
+/// required.
+async fn choose_version(
     history: &FileHistory<'_>,
     request: &Request<'_>,
     source_path: Option<&Path>,
 ) -> Result<Option<Version>> {
     let FileHistory { client, namespace, name, file, .. } = *history;
     let place = request.place;
-    let all = versions(client, namespace, name, None).await?;
+    let all = list_versions(client, namespace, name, None).await?;
     let Some(newest) = history.newest(&all).await? else { return Ok(None) };
     if let Some(at) = request.at {
-        let named = versions(client, namespace, name, Some(at)).await?.pop().context("the hub names no version")?;
+        let named =
+            list_versions(client, namespace, name, Some(at)).await?.pop().context("the hub names no version")?;
         let Version { number, time, .. } = named.version;
         ensure!(
             history.has(number).await?,
             "{place} is not in version {number} of {time:.0}; `fluvial dataset versions {name}:{file}` shows its history"
         );
-        return if_kept(named, place).map(Some);
+        return require_readable(named, place).map(Some);
     }
     if let Some(present) = source_path.and_then(|source_path| source_path.symlink_metadata().ok()) {
         Box::pin(history.print(all)).await?;
@@ -112,13 +120,14 @@ async fn choose(
         let refill = if present.is_dir() { refill.as_str() } else { "" };
         bail!("{place} exists: choose one of its versions with --at, as in `--at yesterday` or `--at 1`{refill}");
     }
-    // A copy that is behind may be the only one that still has the file.
+    // Prefer the newest version whose files can still be read. It may be an older one that only an outdated copy still
+    // has.
     let readable: Vec<VersionInfo> = all.into_iter().filter(|info| info.readable).collect();
-    if_kept(history.newest(&readable).await?.unwrap_or(newest), place).map(Some)
+    require_readable(history.newest(&readable).await?.unwrap_or(newest), place).map(Some)
 }
 
 /// Returns the version if its files can still be read, and otherwise an error that says so.
-fn if_kept(VersionInfo { version, readable, .. }: VersionInfo, place: &str) -> Result<Version> {
+fn require_readable(VersionInfo { version, readable, .. }: VersionInfo, place: &str) -> Result<Version> {
     ensure!(
         readable,
         "{place} is in version {}, which no copy keeps any more, so only a backup can have it; `fluvial protect` keeps \
@@ -139,13 +148,15 @@ async fn restore(
 ) -> Result<()> {
     let Request { place, to, force, dry_run, .. } = *request;
     let Version { number, time, .. } = *version;
+
+    // Choose the target. Without `--force`, an existing file stays, and the restored one is put beside it.
     let real = source_path.unwrap_or(Path::new(place));
     let file_name = real.file_name().and_then(|name| name.to_str()).unwrap_or(history.name);
     let default_target = Path::new(if source_path.is_some() { place } else { file_name });
     let is_beside = to.is_none() && !force && default_target.symlink_metadata().is_ok();
     let target = match to {
         Some(to) => to.to_owned(),
-        None if is_beside => beside(default_target, number)?,
+        None if is_beside => versioned_name(default_target, number)?,
         // Download into the parent directory, where the file or directory gets its own name. If the target were the
         // directory that is being restored, the download would go inside it.
         None => source_path.and_then(Path::parent).unwrap_or(Path::new("")).join("."),
@@ -158,6 +169,8 @@ async fn restore(
             Line::plain("This was a dry run: nothing was changed."),
         ]);
     }
+
+    // Download the version, and say where it is.
     let dataset = path(history.namespace, history.name)?;
     let download = copy::Version { dataset, number, file: history.file, name: file_name };
     let copied = Box::pin(copy::download(history.client, download, target, force)).await?;
@@ -177,7 +190,12 @@ async fn restore(
 }
 
 /// Lists a dataset's versions, or only the one that `reference` selects.
-async fn versions(client: &Client, namespace: &str, name: &str, reference: Option<&str>) -> Result<Vec<VersionInfo>> {
+async fn list_versions(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    reference: Option<&str>,
+) -> Result<Vec<VersionInfo>> {
     let url = client::with_query(
         &format!("{}/versions", path(namespace, name)?),
         reference.map(|version| ("version", version)),
@@ -185,14 +203,13 @@ async fn versions(client: &Client, namespace: &str, name: &str, reference: Optio
     objects::decode_answer(&client::get(client, &url, JSON).await?["items"])
 }
 
-/// The name for a version beside the present file, such as `notes.v3.txt`.
-fn beside(present: &Path, version: u64) -> Result<PathBuf> {
+/// The path for restoring `version` beside the existing file `present`, such as `notes.v3.txt` for `notes.txt`. Fails
+/// if that path exists or its name is too long.
+fn versioned_name(present: &Path, version: u64) -> Result<PathBuf> {
     let stem = present.file_stem().context("name a place for the restored directory with --to")?.to_string_lossy();
-    let extension =
-        present.extension().filter(|_| !present.is_dir()).map(|extension| format!(".{}", extension.to_string_lossy()));
-    let name = match extension {
-        Some(extension) => format!("{stem}.v{version}{extension}"),
-        None => format!("{}.v{version}", present.file_name().unwrap_or_default().to_string_lossy()),
+    let name = match present.extension() {
+        Some(extension) if !present.is_dir() => format!("{stem}.v{version}.{}", extension.to_string_lossy()),
+        _ => format!("{}.v{version}", present.file_name().unwrap_or_default().to_string_lossy()),
     };
     let beside = present.with_file_name(name);
     match beside.symlink_metadata() {

@@ -70,26 +70,31 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     let format = arguments.format;
     let mut all = Vec::new();
     for name in names {
-        all.push(access(client, &arguments, name).await?);
+        all.push(request_access(client, &arguments, name).await?);
     }
+    // DuckDB and JSON have separate settings for each dataset, so each uses the first endpoint that the hub offers.
     if matches!(format, Format::Duckdb | Format::Json) {
         for (name, access) in names.iter().zip(&all) {
-            print(format, namespace, std::slice::from_ref(name), access, &access.items[0])?;
+            print_settings(format, namespace, std::slice::from_ref(name), access, &access.items[0])?;
         }
         return Ok(());
     }
-    // Shell variables and Spark settings have one endpoint for the whole bucket, so one member must serve all datasets.
+    // Shell variables and Spark settings can name only one endpoint, so find a member that serves all datasets.
     let serves_all =
         |one: &&Endpoint| all.iter().all(|page| page.items.iter().any(|other| other.cluster == one.cluster));
     let endpoint = all[0].items.iter().find(serves_all).with_context(|| {
         format!("no one member serves all of {}: name them one at a time, or use --format duckdb", names.join(", "))
     })?;
-    print(format, namespace, names, &all[0], endpoint)
+    print_settings(format, namespace, names, &all[0], endpoint)
 }
 
 /// Asks the hub for the S3 endpoints and keys with which `NAME` or `NAME@REF` can be read. Fails if no member serves
 /// it.
-async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arguments, text: &str) -> Result<Access> {
+async fn request_access(
+    client: &Client,
+    Arguments { namespace, cluster, ttl, .. }: &Arguments,
+    text: &str,
+) -> Result<Access> {
     let (name, version) = super::common::name_and_version(text, None)?;
     explain_time(client, namespace.of(client), (name, version)).await;
     let dataset = super::common::path(namespace.of(client), name)?;
@@ -114,11 +119,18 @@ async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arg
 }
 
 /// Prints the settings with which a client reads the datasets `names` from one endpoint.
-fn print(format: Format, namespace: &str, names: &[String], access: &Access, endpoint: &Endpoint) -> Result<()> {
+fn print_settings(
+    format: Format,
+    namespace: &str,
+    names: &[String],
+    access: &Access,
+    endpoint: &Endpoint,
+) -> Result<()> {
     let Access { region, expires_at, .. } = access;
     let name = &names[0];
     let Endpoint { cluster, url, access_key_id: id, secret_access_key: secret, .. } = endpoint;
-    // The member itself reports this URL, and shells and databases evaluate our output, so refuse special characters.
+    // Refuse special characters in the URL. A member chooses its own URL, and shells and databases evaluate this
+    // output, so it could otherwise inject commands.
     let is_plain = url.chars().all(|letter| letter.is_ascii_alphanumeric() || ":/.-_[]".contains(letter));
     let (scheme, host) = match url.split_once("://") {
         Some(parts) if is_plain => parts,

@@ -61,8 +61,9 @@ fn role_name(dataset: &Dataset) -> String {
     format!("{SHARE_PREFIX}{}", dataset.metadata.name)
 }
 
-/// The dataset's Role or RoleBinding; null if there is none.
-async fn read(client: &Client, info: &KindInfo, dataset: &Dataset) -> Result<Value> {
+/// Fetches the Role or RoleBinding, as `info` says, with which the dataset is shared. Returns JSON null if there is
+/// none.
+async fn get_rbac_object(client: &Client, info: &KindInfo, dataset: &Dataset) -> Result<Value> {
     match client::get(client, &objects::path(info, &dataset.metadata.namespace, Some(&role_name(dataset))), JSON).await
     {
         Err(failure) if failure.is_not_found() => Ok(Value::Null),
@@ -74,13 +75,13 @@ async fn read(client: &Client, info: &KindInfo, dataset: &Dataset) -> Result<Val
 }
 
 impl<'a> Shares<'a> {
-    /// Reads the subjects from the dataset's `RoleBinding`.
+    /// Reads the users and groups that the dataset is shared with from its `RoleBinding`.
     pub(super) async fn read(client: &Client, dataset: &'a Dataset) -> Result<Self> {
-        let binding = read(client, &RoleBinding::INFO, dataset).await?;
-        // The binding of an earlier dataset with this name may not have been garbage-collected yet.
-        let ours = binding["metadata"]["ownerReferences"][0]["uid"] == dataset.metadata.uid;
+        let binding = get_rbac_object(client, &RoleBinding::INFO, dataset).await?;
+        // Ignore a binding that belongs to an earlier dataset of this name, and has not been garbage-collected yet.
+        let is_ours = binding["metadata"]["ownerReferences"][0]["uid"] == dataset.metadata.uid;
         let subjects = match binding.get("subjects") {
-            Some(subjects) if ours => serde_json::from_value(subjects.clone())?,
+            Some(subjects) if is_ours => serde_json::from_value(subjects.clone())?,
             _ => Vec::new(),
         };
         Ok(Self { dataset, subjects, binding })
@@ -99,14 +100,15 @@ impl<'a> Shares<'a> {
                 "resources": ["datasetmounts"], "resourceNames": [format!("dataset:{name}")],
             },
         ] });
-        let old_role = read(client, &Role::INFO, self.dataset).await?;
+        let old_role = get_rbac_object(client, &Role::INFO, self.dataset).await?;
         self.write(client, &Role::INFO, role, &old_role).await?;
         let role = json!({ "apiGroup": RBAC_GROUP, "kind": "Role", "name": role_name(self.dataset) });
         self.write(client, &RoleBinding::INFO, json!({ "roleRef": role, "subjects": self.subjects }), &self.binding)
             .await
     }
 
-    /// Creates `object`, or replaces `old` if that is not null, with the dataset as its owner.
+    /// Stores `object` as the dataset's Role or RoleBinding, owned by the dataset. It replaces `old`, or is created if
+    /// `old` is null.
     async fn write(&self, client: &Client, info: &KindInfo, mut object: Value, old: &Value) -> Result<()> {
         let owner = &self.dataset.metadata;
         let name = role_name(self.dataset);
@@ -150,6 +152,8 @@ pub(super) async fn share(client: &Client, arguments: Arguments) -> Result<()> {
     output::print(&output::plain(&format!("With their roles, these may read it: {}", front_page::readers(&readers))))
 }
 
+/// Runs `fluvial dataset unshare`: removes users and groups from those that a dataset is shared with. Fails if one of
+/// them is not among those.
 pub(super) async fn unshare(client: &Client, arguments: Arguments) -> Result<()> {
     let removed = arguments.subjects();
     ensure!(!removed.is_empty(), "specify who loses access: --with USER or --with-group GROUP");

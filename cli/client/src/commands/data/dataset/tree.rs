@@ -93,7 +93,7 @@ impl Ls {
     }
 }
 
-/// The files and links below a directory.
+/// The number and total size of the files and links below a directory.
 #[derive(Default)]
 struct Total {
     files: u64,
@@ -136,7 +136,7 @@ async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
                 page.items.iter().filter(|item| item["type"] != "directory").for_each(|item| total.add(item))
             }
             Listing::Table => {
-                output::print(&page.items.iter().map(|item| line(item, arguments.long)).collect::<String>())?
+                output::print(&page.items.iter().map(|item| entry_line(item, arguments.long)).collect::<String>())?
             }
             Listing::Json => all.extend(page.items),
         }
@@ -159,7 +159,7 @@ async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
     Ok(())
 }
 
-/// Lists a directory of a dataset's version, or a folder or URI.
+/// Runs `fluvial ls`: lists or sums up a directory of a dataset's version, or a folder or URI.
 pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
     if arguments.has_location() {
         return Box::pin(ls_location(client, &arguments)).await;
@@ -178,19 +178,32 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
         total.add(&client::get(client, &client::with_query(&url, query), JSON).await?["items"][0]);
         return total.print(&arguments);
     }
+    list_directory(client, &arguments, &url, directory, reference).await
+}
+
+/// Prints the entries of a dataset's `directory` page by page and, with `--recursive`, those of its subdirectories.
+///
+/// `url` is the API path of the dataset's tree, and `reference` selects the version.
+async fn list_directory(
+    client: &Client,
+    arguments: &Ls,
+    url: &str,
+    directory: &str,
+    reference: Option<&str>,
+) -> Result<()> {
     let mut version = reference.map(str::to_owned);
-    // Directories that are still to be listed, the next one last.
+    // A stack of the directories that are still to be listed, relative to `directory`.
     let mut pending = vec![String::new()];
     let mut all = Vec::new();
-    while let Some(below) = pending.pop() {
-        let at = joined(directory.trim_matches('/'), &below);
+    while let Some(subdirectory) = pending.pop() {
+        let full_path = joined(directory.trim_matches('/'), &subdirectory);
         let mut directories = Vec::new();
         let mut after = None::<String>;
         loop {
-            let mut query = vec![("path", at.as_str()), ("limit", PAGE), LISTING];
+            let mut query = vec![("path", full_path.as_str()), ("limit", PAGE), LISTING];
             query.extend(version.as_deref().map(|root| ("root", root)));
             query.extend(after.as_deref().map(|name| ("after", name)));
-            let mut page = client::get(client, &client::with_query(&url, query), JSON).await?;
+            let mut page = client::get(client, &client::with_query(url, query), JSON).await?;
             // Pin the version, in case the dataset changes between pages.
             version = page.get("root").and_then(Value::as_str).map(str::to_owned).or(version);
             let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
@@ -198,14 +211,14 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
             };
             let mut lines = String::new();
             for mut item in items {
-                let relative = joined(&below, text(&item, "name"));
+                let relative = joined(&subdirectory, text(&item, "name"));
                 if arguments.recursive && text(&item, "type") == "directory" {
                     directories.push(relative.clone());
                 }
                 item["path"] = json!(relative);
                 // A table is printed page by page, but JSON must be one document.
                 match arguments.output {
-                    Listing::Table => lines.push_str(&line(&item, arguments.long)),
+                    Listing::Table => lines.push_str(&entry_line(&item, arguments.long)),
                     Listing::Json => all.push(item),
                 }
             }
@@ -233,7 +246,7 @@ pub(super) fn text<'a>(item: &'a Value, field: &str) -> &'a str {
 }
 
 /// Formats one entry of a listing. Control characters in names are escaped; `-o json` has the exact names.
-fn line(item: &Value, long: bool) -> String {
+fn entry_line(item: &Value, long: bool) -> String {
     let mark = match text(item, "type") {
         "directory" => "/".to_owned(),
         "symlink" if long => format!(" -> {}", output::plain(text(item, "target"))),
@@ -250,7 +263,7 @@ fn line(item: &Value, long: bool) -> String {
         "symlink" => 'l',
         _ => '-',
     };
-    // Sources without timestamps report 1970, or nothing.
+    // Show the time to the second (19 characters). A source without timestamps reports 1970, or nothing.
     let time: String = text(item, "mtime").chars().take(19).collect();
     format!("{letter} {:<4} {size:>14} {time:<19} {name}{mark}\n", text(item, "mode"))
 }
@@ -305,11 +318,15 @@ pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
 /// Whether an argument of `diff` names a dataset and not a version. If a dataset and a tag have the same name, the
 /// dataset is meant; `@TAG` names the tag.
 async fn is_dataset(client: &Client, namespace: &str, text: &str) -> Result<bool> {
-    let has_version = text.contains('@') || text.parse::<Root>().is_ok();
-    let (false, Ok(url)) = (has_version, path(namespace, text)) else {
-        // Only `NAME@REF` names a dataset here; `@REF`, a root and an invalid name do not.
-        return Ok(text.find('@').is_some_and(|at| at > 0));
-    };
+    if text.contains('@') {
+        // `NAME@REF` names a dataset, but a bare `@REF` does not.
+        return Ok(!text.starts_with('@'));
+    }
+    // Neither a root hash nor an invalid name can be a dataset.
+    if text.parse::<Root>().is_ok() {
+        return Ok(false);
+    }
+    let Ok(url) = path(namespace, text) else { return Ok(false) };
     match client::get(client, &url, JSON).await {
         Ok(_) => Ok(true),
         Err(failure) if matches!(failure.code(), Some(400 | 403 | 404 | 422)) => Ok(false),
@@ -322,6 +339,8 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     let namespace = arguments.namespace.of(client);
     let (name, older) = name_and_version(&arguments.name, None)?;
     let without_at = |text: &str| text.strip_prefix('@').unwrap_or(text).to_owned();
+    // Work out the older and the newer version. Another dataset is compared by its root hash, after a fresh scan of
+    // each dataset that has no `@REF`. If `to` is `None`, the newer side is the sources as they are now.
     let (from, to) = match (older, arguments.first.as_deref(), arguments.second.as_deref()) {
         (None, Some(from), Some(to)) => (without_at(from), Some(without_at(to))),
         (_, Some(other), None) if is_dataset(client, namespace, other).await? => {
@@ -339,6 +358,8 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     if to.is_none() {
         Box::pin(scan_now(client, namespace, name)).await?;
     }
+
+    // Stream the differences from the hub, and print them.
     let mut query = vec![("from", from.as_str())];
     if !arguments.no_renames {
         query.push(("renames", "true"));
@@ -357,7 +378,7 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
         differs = true;
         Ok(match arguments.output {
             Listing::Json => format!("{change}\n"),
-            Listing::Table => format!("{}\n", difference(change)),
+            Listing::Table => format!("{}\n", change_line(change)),
         })
     };
     lines::print(response.into_body(), &url, "diff", show).await?;
@@ -367,8 +388,9 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     Ok(differs)
 }
 
-/// Prints the columns that differ between two versions of a dataset. The hub refuses if they are of two datasets, whose
-/// columns are not compared.
+/// Prints the table columns that differ between two versions of a dataset.
+///
+/// Prints nothing if the hub refuses the request, as it does when the versions belong to different datasets.
 async fn print_column_changes(
     client: &Client,
     namespace: &str,
@@ -388,7 +410,7 @@ async fn print_column_changes(
 }
 
 /// Formats one change as `+ path`, `- path`, `R old -> path` or `~ path (size, digest)`.
-fn difference(change: &Value) -> String {
+fn change_line(change: &Value) -> String {
     let path = output::plain(text(change, "path"));
     match text(change, "change") {
         "added" => format!("+ {path}"),
@@ -409,22 +431,22 @@ mod tests {
     fn entries_are_one_line_each_whatever_their_names() {
         let file =
             json!({ "path": "a\nb", "type": "file", "size": 12, "mode": "0644", "mtime": "2024-05-06T07:08:09.5Z" });
-        assert_eq!(line(&file, false), "a\\nb\n");
-        assert_eq!(line(&file, true), "- 0644             12 2024-05-06T07:08:09 a\\nb\n");
+        assert_eq!(entry_line(&file, false), "a\\nb\n");
+        assert_eq!(entry_line(&file, true), "- 0644             12 2024-05-06T07:08:09 a\\nb\n");
         let directory = json!({ "path": "x/d", "type": "directory", "bytes": 7, "files": 1 });
-        assert_eq!(line(&directory, false), "x/d/\n");
-        assert_eq!(line(&directory, true), format!("d {:<4} {:>14} {:<19} x/d/\n", "", 7, ""));
+        assert_eq!(entry_line(&directory, false), "x/d/\n");
+        assert_eq!(entry_line(&directory, true), format!("d {:<4} {:>14} {:<19} x/d/\n", "", 7, ""));
         let link = json!({ "path": "l", "type": "symlink", "target": "t" });
-        assert_eq!(line(&link, false), "l\n");
-        assert!(line(&link, true).ends_with("l -> t\n"));
+        assert_eq!(entry_line(&link, false), "l\n");
+        assert!(entry_line(&link, true).ends_with("l -> t\n"));
     }
 
     #[test]
     fn differences_begin_with_a_sign() {
-        assert_eq!(difference(&json!({ "path": "a", "change": "added" })), "+ a");
-        assert_eq!(difference(&json!({ "path": "a", "change": "removed" })), "- a");
+        assert_eq!(change_line(&json!({ "path": "a", "change": "added" })), "+ a");
+        assert_eq!(change_line(&json!({ "path": "a", "change": "removed" })), "- a");
         assert_eq!(
-            difference(&json!({ "path": "a", "change": "changed", "what": ["size", "digest"] })),
+            change_line(&json!({ "path": "a", "change": "changed", "what": ["size", "digest"] })),
             "~ a (size, digest)"
         );
     }

@@ -22,7 +22,8 @@ use crate::wait::{self, Check};
 
 const ALLOW_LOSS: (&str, &str) = ("allowLoss", "true");
 
-/// How long `tag` waits until agents have recorded the new tag in the claims of the copies that keep the version.
+/// How long `tag` waits for agents to record a new tag in each copy that keeps the version. A copy's claim, its
+/// ownership record in the Storage, lists the tags.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 const UNREADABLE_RESPONSE: &str = "reading the hub's response";
 
@@ -93,13 +94,14 @@ struct History<'a> {
     output: Form,
 }
 
-/// Runs one of the subcommands on a dataset's history.
+/// Runs `fluvial dataset versions`, `tag`, `untag`, `rollback` or `lineage`.
 pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
     let (Command::Versions { target, .. }
     | Command::Lineage(target)
     | Command::Tag { target, .. }
     | Command::Untag { target, .. }
     | Command::Rollback { target, .. }) = command;
+    // Parse `NAME[@REF]`. Only `versions` also takes a path, as `NAME:PATH`.
     let (dataset, file) =
         if matches!(command, Command::Versions { .. }) { split_path(&target.dataset) } else { (&*target.dataset, "") };
     let (name, version) = name_and_version(dataset, None)?;
@@ -112,6 +114,7 @@ pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
         explain_time(client, namespace, (name, version)).await;
     }
     let history = History { client, name, path: path(namespace, name)?, output: target.output };
+
     match command {
         Command::Versions { erase, .. } if erase.erase => {
             ensure!(!file.is_empty() && version.is_none(), "--erase takes a path and no version, as in {name}:PATH");
@@ -125,6 +128,7 @@ pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
             history.print(&(version_table(&answer["items"])? + &kept_space(&answer["keptBytes"])), &answer["items"])
         }
         Command::Tag { tag, force, allow_loss, timeout, .. } => {
+            // Without `@REF`, the tag is for the sources as they are now, so scan them first.
             if version.is_none() {
                 Box::pin(scan_now(client, namespace, name)).await?;
             }
@@ -132,6 +136,7 @@ pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
             history.tag(tag, version, &Vec::from_iter(options.into_iter().flatten()), *timeout).await
         }
         Command::Untag { tag, allow_loss, .. } => {
+            // The tag may be given as `NAME@TAG` or as a second argument, but not both.
             let tag = version
                 .xor(tag.as_deref())
                 .with_context(|| format!("name one tag: fluvial dataset untag {name} TAG"))?;
@@ -182,7 +187,8 @@ impl History<'_> {
         query.extend(options);
         let mut info = self.change(Method::PUT, "tags", &query).await?;
         let deadline = Instant::now() + timeout;
-        // A timeout is ignored here, because `info` then still says what is missing.
+        // Wait until running syncs have shown whether they kept the bytes. A timeout is ignored, because `info` then
+        // has the warning that is printed below.
         if info.pending {
             _ = wait::until(timeout, async |_| {
                 info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
@@ -194,6 +200,8 @@ impl History<'_> {
             })
             .await?;
         }
+
+        // Wait briefly until the copies have recorded the tag. `unclaimed_in` lists the Storages that have yet to.
         if !info.unclaimed_in.is_empty() {
             _ = wait::until(CLAIM_TIMEOUT.min(deadline.saturating_duration_since(Instant::now())), async |_| {
                 info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
@@ -208,7 +216,7 @@ impl History<'_> {
                 info.unclaimed_in.join(", ")
             );
         }
-        let mut text = format!("{}@{tag} is {}", self.name, summary(&info));
+        let mut text = format!("{}@{tag} is {}", self.name, version_summary(&info));
         match &info.warning {
             Some(warning) => eprintln!("warning: {}", output::plain(warning)),
             None => text += &format!("; its bytes are kept in {}", info.kept_in.join(", ")),
@@ -216,21 +224,24 @@ impl History<'_> {
         self.print(&text, &json!(info))
     }
 
+    /// Makes `version` the current version until the rollback is released, and prints the result.
     async fn roll_back(&self, version: &str) -> Result<()> {
         let name = self.name;
         let info = self.change(Method::PUT, "rollback", &[("version", version)]).await?;
-        let text = format!("{name} stays at {} until `fluvial dataset rollback {name} --release`", summary(&info));
+        let text =
+            format!("{name} stays at {} until `fluvial dataset rollback {name} --release`", version_summary(&info));
         self.print(&text, &json!(info))
     }
 
     /// Ends a rollback, so that the dataset follows its sources again.
     async fn release(&self) -> Result<()> {
         let info = self.change(Method::DELETE, "rollback", &[]).await?;
-        self.print(&format!("{} follows its sources, and is at {}", self.name, summary(&info)), &json!(info))
+        self.print(&format!("{} follows its sources, and is at {}", self.name, version_summary(&info)), &json!(info))
     }
 }
 
-fn summary(VersionInfo { version, .. }: &VersionInfo) -> String {
+/// Describes a version in one phrase: its number, time, size and root hash.
+fn version_summary(VersionInfo { version, .. }: &VersionInfo) -> String {
     let files = output::count(version.files, "file", "files");
     let size = output::bytes(version.bytes);
     format!("version {} of {:.0} ({files}, {size}, root {:.12})", version.number, version.time, version.root)
@@ -240,33 +251,41 @@ fn or_dash(text: String) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
+/// The NOTE column for a version: when it became current again, and whether it is current, held by a rollback, in use
+/// or a restore point.
+fn version_notes(info: &VersionInfo) -> String {
+    let version = &info.version;
+    let restore_point = match info.kept_until {
+        Some(expiry) => format!("restore point until {expiry:.0}"),
+        None => "restore point".to_owned(),
+    };
+    let returned = version.gaps.last().map(|gap| format!("again from {:.0}", gap.until)).unwrap_or_default();
+    let states = [
+        (!returned.is_empty(), returned.as_str()),
+        (info.current, "current"),
+        (info.held, "rolled back"),
+        (version.in_use, "in use"),
+        (version.restore_point.is_some(), &restore_point),
+    ];
+    states.iter().filter_map(|(applies, state)| applies.then_some(*state)).collect::<Vec<_>>().join(", ")
+}
+
 /// Formats the hub's list of versions as a table. Also prints the warnings about untagged versions to stderr.
 fn version_table(answer: &Value) -> Result<String> {
     let versions: Vec<VersionInfo> = objects::decode_answer(answer)?;
-    let row = |(at, info): (usize, &VersionInfo)| {
+    let row = |(index, info): (usize, &VersionInfo)| {
         let version = &info.version;
-        let restore_point = match info.kept_until {
-            Some(expiry) => format!("restore point until {expiry:.0}"),
-            None => "restore point".to_owned(),
-        };
-        let returned = version.gaps.last().map(|gap| format!("again from {:.0}", gap.until)).unwrap_or_default();
-        let states = [
-            (!returned.is_empty(), returned.as_str()),
-            (info.current, "current"),
-            (info.held, "rolled back"),
-            (version.in_use, "in use"),
-            (version.restore_point.is_some(), &restore_point),
-        ];
         vec![
             version.number.to_string(),
             format!("{:.0}", version.time),
             format!("{:.12}", version.root),
             version.files.to_string(),
             output::bytes(version.bytes),
-            output::plain(answer[at]["cause"].as_str().unwrap_or(version.cause.as_str())),
+            // Prefer the hub's own word, since a newer hub may report a cause that this release does not know.
+            output::plain(answer[index]["cause"].as_str().unwrap_or(version.cause.as_str())),
             or_dash(version.tags.join(",")),
             copies_of(info),
-            states.iter().filter_map(|(is, state)| is.then_some(*state)).collect::<Vec<_>>().join(", "),
+            version_notes(info),
         ]
     };
     let headings = ["VERSION", "TIME", "ROOT", "FILES", "SIZE", "CAUSE", "TAGS", "COPIES", "NOTE"];
@@ -285,31 +304,37 @@ fn kept_space(by_storage: &Value) -> String {
     if all.is_empty() { String::new() } else { format!("\nrestore points and tagged versions take {}", all.join(", ")) }
 }
 
+/// A table row for one job in a lineage: its name, the versions that it read and wrote, its creator and its time.
+fn lineage_row(Run { job, outputs, inherited_by }: &Run) -> Vec<String> {
+    let shown = |id: &VersionId| format!("{id}{}", if id.deleted { " (deleted)" } else { "" });
+    let marks = [(job.failed, " (failed)"), (job.reported, " (reported)")];
+    let marks: String = marks.iter().filter_map(|(applies, mark)| applies.then_some(*mark)).collect();
+    let inputs: Vec<String> = job.inputs.iter().map(shown).chain(job.other_inputs.iter().cloned()).collect();
+    // If later versions still have files that the job wrote, name the last of them.
+    let written = |id: &VersionId| match inherited_by.iter().rfind(|later| later.uid == id.uid) {
+        Some(later) => format!("{} (still in @{})", shown(id), later.version),
+        None => shown(id),
+    };
+    vec![
+        output::plain(&job.name) + &marks,
+        or_dash(output::plain(&inputs.join(", "))),
+        or_dash(outputs.iter().map(written).collect::<Vec<_>>().join(", ")),
+        or_dash(output::plain(&job.creator)),
+        format!("{:.0}", job.time),
+    ]
+}
+
 /// Formats a lineage as two tables: the jobs that made the dataset, and those that read it.
 fn lineage_text(name: &str, lineage: &Lineage) -> String {
     let subject = lineage.version.map_or_else(|| name.to_owned(), |number| format!("{name}@{number}"));
-    let shown = |id: &VersionId| format!("{id}{}", if id.deleted { " (deleted)" } else { "" });
-    let row = |Run { job, outputs, inherited_by }: &Run| {
-        let marks = [(job.failed, " (failed)"), (job.reported, " (reported)")];
-        let marks: String = marks.iter().filter_map(|(applies, mark)| applies.then_some(*mark)).collect();
-        let inputs: Vec<String> = job.inputs.iter().map(shown).chain(job.other_inputs.iter().cloned()).collect();
-        let written = |id: &VersionId| match inherited_by.iter().rfind(|later| later.uid == id.uid) {
-            Some(later) => format!("{} (still in @{})", shown(id), later.version),
-            None => shown(id),
-        };
-        vec![
-            output::plain(&job.name) + &marks,
-            or_dash(output::plain(&inputs.join(", "))),
-            or_dash(outputs.iter().map(written).collect::<Vec<_>>().join(", ")),
-            or_dash(output::plain(&job.creator)),
-            format!("{:.0}", job.time),
-        ]
-    };
     let section = |title: &str, runs: &[Run]| match runs {
         [] => format!("{title} {subject}: no job is recorded that you may see\n"),
         _ => {
             let headings = ["JOB", "READ", "WROTE", "CREATOR", "TIME"].map(str::to_owned);
-            format!("{title} {subject}:\n{}", output::full_table(&headings, runs.iter().map(row).collect(), &[]))
+            format!(
+                "{title} {subject}:\n{}",
+                output::full_table(&headings, runs.iter().map(lineage_row).collect(), &[])
+            )
         }
     };
     let note = if lineage.truncated { "older jobs have also written files of it; their record is gone\n" } else { "" };

@@ -23,13 +23,13 @@ type Choices = BTreeMap<String, Vec<String>>;
 
 /// Drains the cluster at the API path `path`, and warns of the Placements that find no replacement for it.
 pub(super) async fn run(client: &Client, name: &str, path: &str) -> Result<()> {
-    let before = choices(client).await;
+    let before = chosen_clusters(client).await;
     client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &json!({ "spec": { "drain": true } })))).await?;
     output::print(&format!(
         "cluster \"{name}\" takes no new work, and Placements drop their caches there; copies in its storages stay. \
          To use it again: fluvial cluster drain {name} --undo"
     ))?;
-    match Box::pin(outcome(client, name, before)).await {
+    match Box::pin(await_warnings(client, name, before)).await {
         Ok(lines) => lines.iter().for_each(|line| eprintln!("warning: {}", output::plain(line))),
         Err(error) => eprintln!("warning: it is not known whether other clusters take its caches: {error:#}"),
     }
@@ -37,19 +37,20 @@ pub(super) async fn run(client: &Client, name: &str, path: &str) -> Result<()> {
 }
 
 /// The clusters that each Placement with datasets has currently chosen.
-async fn choices(client: &Client) -> Result<Choices> {
+async fn chosen_clusters(client: &Client) -> Result<Choices> {
     let sql = "select namespace || '/' || name as placement, clusters from placements where datasets > 0";
     let rows: Vec<Value> = serde_json::from_slice(&query::ask(client, sql, query::Form::Json, "linearizable").await?)?;
     let clusters = |row: &Value| serde_json::from_str(row["clusters"].as_str().unwrap_or_default()).unwrap_or_default();
     Ok(rows.iter().map(|row| (output::cell(&row["placement"]), clusters(row))).collect())
 }
 
-/// Waits briefly until no Placement chooses the drained cluster `name`, and returns the warnings about the change.
-async fn outcome(client: &Client, name: &str, before: Result<Choices>) -> Result<Vec<String>> {
+/// Waits briefly until no Placement chooses the drained cluster `name`, and returns warnings about the Placements that
+/// found no replacement. `before` has their clusters before the drain.
+async fn await_warnings(client: &Client, name: &str, before: Result<Choices>) -> Result<Vec<String>> {
     let before = before?;
     let mut after = None;
     let ended = wait::until(TIMEOUT, async |_| {
-        let is_chosen = after.insert(choices(client).await?).values().flatten().any(|cluster| cluster == name);
+        let is_chosen = after.insert(chosen_clusters(client).await?).values().flatten().any(|cluster| cluster == name);
         Ok(if is_chosen { Check::QUIET } else { Check::Done(()) })
     })
     .await?;
@@ -61,11 +62,11 @@ async fn outcome(client: &Client, name: &str, before: Result<Choices>) -> Result
 
 /// Warnings about the Placements that had chosen the drained cluster `name`, and have found no replacement for it.
 fn warnings(name: &str, before: &Choices, after: &Choices) -> Vec<String> {
-    let has_it = |clusters: &[String]| clusters.iter().any(|cluster| cluster == name);
+    let has_drained = |clusters: &[String]| clusters.iter().any(|cluster| cluster == name);
     let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (placement, old) in before.iter().filter(|(_, old)| has_it(old)) {
+    for (placement, old) in before.iter().filter(|(_, old)| has_drained(old)) {
         let what = match after.get(placement) {
-            Some(new) if has_it(new) => "these Placements have not chosen again yet",
+            Some(new) if has_drained(new) => "these Placements have not chosen again yet",
             Some(new) if new.is_empty() => "no other cluster fits these Placements, so they now cache nothing",
             Some(new) if new.len() < old.len() => {
                 "no further cluster fits these Placements, so they have one cache less"

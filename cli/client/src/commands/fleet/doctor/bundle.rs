@@ -51,7 +51,7 @@ pub(super) async fn write(client: Option<&Client>, examination: &Examination, fi
             Err(failure) => missing.push(format!("metrics: {failure}\n")),
         }
         for (table, order) in TABLES {
-            match rows(client, table, order).await {
+            match fetch_table(client, table, order).await {
                 Ok(rows) => {
                     if rows.len() == MAX_ROWS {
                         missing.push(format!("{table}: the rows after the first {MAX_ROWS}\n"));
@@ -63,22 +63,24 @@ pub(super) async fn write(client: Option<&Client>, examination: &Examination, fi
         }
     }
     files.push(("left-out.txt".to_owned(), missing.concat().into_bytes()));
-    let pack = || {
-        let mut archive = tar::Builder::new(std::fs::File::create(file)?);
-        for (name, content) in &files {
-            let mut header = tar::Header::new_gnu();
-            header.set_size(content.len() as u64);
-            header.set_mode(0o644);
-            header.set_mtime(created.as_second().unsigned_abs());
-            archive.append_data(&mut header, format!("fluvial-doctor/{name}"), content.as_slice())?;
-        }
-        archive.into_inner()?.sync_all()
-    };
-    pack().with_context(|| format!("writing {}", file.display()))
+    write_tar(file, &files, created).with_context(|| format!("writing {}", file.display()))
+}
+
+/// Writes a tar archive at `file`. It has each of `files`, a name with its contents, in the folder `fluvial-doctor`.
+fn write_tar(file: &Path, files: &[(String, Vec<u8>)], created: jiff::Timestamp) -> std::io::Result<()> {
+    let mut archive = tar::Builder::new(std::fs::File::create(file)?);
+    for (name, content) in files {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o644);
+        header.set_mtime(created.as_second().unsigned_abs());
+        archive.append_data(&mut header, format!("fluvial-doctor/{name}"), content.as_slice())?;
+    }
+    archive.into_inner()?.sync_all()
 }
 
 /// The first rows of an SQL table, without the columns that hold free text.
-async fn rows(client: &Client, table: &str, order: &str) -> Result<Vec<Value>> {
+async fn fetch_table(client: &Client, table: &str, order: &str) -> Result<Vec<Value>> {
     let sql = format!("select * from {table} order by {order} limit {MAX_ROWS}");
     let answer = query::ask(client, &sql, query::Form::Json, "stale").await?;
     let mut rows: Vec<Value> = serde_json::from_slice(&answer).context("reading the hub's response")?;

@@ -1,4 +1,5 @@
-//! The checks of the data: lost places, work that is held up, and the ages of the last backup, check and hub snapshot.
+//! The checks of the data: unreachable Storages, datasets at risk, stuck work, and the ages of the last backup,
+//! verification and hub snapshot.
 
 use anyhow::Result;
 use fluvial_base::health::{Finding, Severity};
@@ -10,23 +11,24 @@ use serde_json::Value;
 use crate::commands::fleet::risks::{self, LastSuccess, MAX_ROWS, Risk};
 use crate::output::cell;
 
-/// Stale reads, so that a hub without a majority can answer too.
+/// The queries use stale reads of the hub's local replica, so that a hub without a majority can answer too.
 const CONSISTENCY: &str = "stale";
 
-/// The findings about risks to the data, and about the age of the last backup, check and hub snapshot.
+/// The findings about risks to the data, and about the age of the last backup and the last check of a copy. For a user
+/// who may list hubs (`sees_hubs`), also of the last hub snapshot.
 pub(super) async fn findings(client: &Client, sees_hubs: bool) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for risk in risks::lists() {
         let rows = risks::if_known(client, &risk.sql, CONSISTENCY).await?.unwrap_or_default();
-        findings.extend(of_list(&risk, &rows));
+        findings.extend(risk_findings(&risk, &rows));
     }
     let successes = risks::last_successes(client, sees_hubs, CONSISTENCY).await?;
-    findings.extend(successes.iter().filter_map(|last| of_age(last, Timestamp::now())));
+    findings.extend(successes.iter().filter_map(|last| age_finding(last, Timestamp::now())));
     Ok(findings)
 }
 
 /// One warning for each row of a risk's query, and one more if the list was cut short.
-fn of_list(risk: &Risk, rows: &[Value]) -> Vec<Finding> {
+fn risk_findings(risk: &Risk, rows: &[Value]) -> Vec<Finding> {
     let finding =
         |subject, problem, advice| Finding { severity: Severity::Warning, subject, check: risk.key, problem, advice };
     let of_row = |row: &Value| {
@@ -44,10 +46,12 @@ fn of_list(risk: &Risk, rows: &[Value]) -> Vec<Finding> {
     rows.iter().take(MAX_ROWS).map(of_row).chain(more).collect()
 }
 
-/// A finding about the age of the last backup, check or hub snapshot, with the limits of the shipped alert rules. If
-/// there never was one, only the hub snapshot gets a note, because not everybody wants backups.
-fn of_age(last: &LastSuccess, now: Timestamp) -> Option<Finding> {
-    let (days, subject, advice) = match last.key {
+/// A finding that states the age of the last backup, check or hub snapshot. It is a warning once the age exceeds the
+/// limit in the shipped alert rules, and a note before.
+///
+/// If there never was one, only the hub snapshot gets a note, because not everybody wants backups.
+fn age_finding(last: &LastSuccess, now: Timestamp) -> Option<Finding> {
+    let (max_days, subject, advice) = match last.key {
         "backup" => (8, "datasets", "run `fluvial backup` with --schedule"),
         "check" => (35, "datasets", "run `fluvial verify`, or let `fluvial protect` do it"),
         _ => (2, "hubs", "run `fluvial hub snapshot save` on a timer"),
@@ -56,13 +60,13 @@ fn of_age(last: &LastSuccess, now: Timestamp) -> Option<Finding> {
         None if subject == "hubs" => (Severity::Note, "no hub snapshot is on record".to_owned()),
         None => return None,
         Some(time) => {
-            let is_old = now.duration_since(time) > SignedDuration::from_hours(24 * days);
+            let is_old = now.duration_since(time) > SignedDuration::from_hours(24 * max_days);
             let problem = format!("the last {} was {} ago", last.what, age(time, now.max(time)));
             (if is_old { Severity::Warning } else { Severity::Note }, problem)
         }
     };
     let advice = if severity == Severity::Note && last.time.is_some() {
-        format!("it becomes a warning after {days} days")
+        format!("it becomes a warning after {max_days} days")
     } else {
         advice.to_owned()
     };
@@ -78,7 +82,7 @@ mod tests {
     #[test]
     fn a_long_list_ends_with_the_query_for_all() {
         let rows = vec![json!({ "namespace": "team", "name": "photos", "reason": "why" }); MAX_ROWS + 1];
-        let found = of_list(&risks::lists()[1], &rows);
+        let found = risk_findings(&risks::lists()[1], &rows);
         assert_eq!((found.len(), found[0].subject.as_str()), (MAX_ROWS + 1, "dataset team/photos"));
         assert!(found[MAX_ROWS].advice.contains("from datasets where at_risk = 1"));
     }
@@ -88,7 +92,7 @@ mod tests {
         let severity = |key, days: Option<i64>| {
             let now = Timestamp::UNIX_EPOCH;
             let time = days.map(|days| now - SignedDuration::from_hours(24 * days));
-            of_age(&LastSuccess { key, what: key, time }, now).map(|finding| finding.severity)
+            age_finding(&LastSuccess { key, what: key, time }, now).map(|finding| finding.severity)
         };
         let note = Some(Severity::Note);
         let warning = Some(Severity::Warning);

@@ -21,7 +21,7 @@ pub(super) struct Examination {
     version: String,
 }
 
-/// How many machines were measured.
+/// How many hubs, agents and further nodes have answered the check.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Checked {
     pub(super) hubs: u64,
@@ -41,15 +41,21 @@ impl Examination {
         self.add(severity, subject, "reachability", why, advice);
     }
 
-    /// Adds the findings about the hubs in `list`. `now` is this machine's time when the list arrived.
+    /// Adds the findings about the hubs in `list`: their clocks and versions, their majority, and each hub's machine,
+    /// state and lag.
+    ///
+    /// `now` is this machine's time when the list arrived.
     pub(super) fn hubs(&mut self, list: Value, now: Timestamp) {
         let hubs = list["items"].as_array().cloned().unwrap_or_default();
+        // Compare this command's version and clock with those of the hub that answered.
         let mut answering = hubs.iter().filter(|hub| hub["id"] == list["self"]);
         if let Some(own) = answering.find_map(|hub| Machine::deserialize(&hub["machine"]).ok()) {
             self.version.clone_from(&own.version);
             let here = Machine { version: env!("CARGO_PKG_VERSION").to_owned(), time: now, ..Machine::default() };
             self.findings.extend(here.received_at(own.time).findings("this command", &own.version));
         }
+
+        // Check that there is a leader, and that the fleet would survive the loss of a hub.
         let voters = hubs.iter().filter(|hub| hub["role"] == "voter").count();
         if !hubs.iter().any(|hub| hub["leader"] == true) {
             let advice = &format!("start the missing hubs; {}", crate::commands::fleet::hubs::LOST_MAJORITY);
@@ -58,6 +64,8 @@ impl Examination {
             let problem = "with fewer than three hubs, the loss of one stops all changes".to_owned();
             self.add(if voters == 1 { Note } else { Warning }, "hubs", "majority", problem, "run three in production");
         }
+
+        // Check each hub.
         for hub in &hubs {
             let name = cell(&hub["name"]);
             let address = cell(&hub["address"]);
@@ -96,6 +104,7 @@ impl Examination {
     /// checked.
     pub(super) fn cluster(&mut self, name: &str, state: &str, health: Value) {
         let subject = format!("cluster {name}");
+        // Check the machines that answered. Without an answer, the cluster's state decides how grave that is.
         match (Machine::deserialize(&health["machine"]), state) {
             (Ok(agent), _) => {
                 self.checked.agents += 1;

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::output::cell;
 
-/// The routes in a cluster's `health` that are slow or missing.
+/// A finding for each slow or missing route to another cluster that the hub lists in this cluster's `health`.
 pub(super) fn findings(cluster: &str, health: &Value) -> Vec<Finding> {
     let finding = |route: &Value| Finding {
         severity: if route["isFault"] == true { Severity::Warning } else { Severity::Note },

@@ -15,8 +15,8 @@ use crate::client::{self, JSON};
 use crate::output;
 use crate::wait::{self, Check};
 
-/// Parses the name of a shared key.
-fn named() -> impl TypedValueParser<Value = SharedKey> {
+/// A clap parser for the name of a key that all hubs share. It also lists the possible names in `--help`.
+fn shared_key_parser() -> impl TypedValueParser<Value = SharedKey> {
     let names = PossibleValuesParser::new(SharedKey::ALL.map(SharedKey::as_str));
     names.try_map(|name| SharedKey::named(&name).ok_or("no such key is shared between hubs"))
 }
@@ -24,7 +24,7 @@ fn named() -> impl TypedValueParser<Value = SharedKey> {
 #[derive(Debug, Args)]
 pub struct Rotate {
     /// The certificate authority, or the key that encrypts Secrets.
-    #[arg(value_parser = named())]
+    #[arg(value_parser = shared_key_parser())]
     key: SharedKey,
     /// Retire the old authority once its machine certificates have expired. Users need new kubeconfigs first.
     #[arg(long, conflicts_with = "undo")]
@@ -43,7 +43,9 @@ pub struct Rotate {
 /// The rotation stage to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Until {
+    /// The new key is in use, but the old one may still be trusted.
     Used,
+    /// The rotation has ended, and the old key is retired.
     Over,
 }
 
@@ -63,7 +65,7 @@ pub(super) async fn list(client: &Client, form: output::Form) -> Result<()> {
     let mut waiting = Vec::new();
     for key in SharedKey::ALL {
         let state_field = |field: &str| keys.get(key.as_str()).and_then(|state| state.get(field));
-        let cell = |field: &&str| state_field(field).map(|value| short(&output::cell(value))).unwrap_or_default();
+        let cell = |field: &&str| state_field(field).map(|value| shorten_id(&output::cell(value))).unwrap_or_default();
         rows.push(std::iter::once(key.as_str().to_owned()).chain(fields.iter().map(cell)).collect());
         let reasons = state_field("waitingFor").and_then(Value::as_array).into_iter().flatten();
         waiting.extend(reasons.map(|reason| format!("{}: {}", key.as_str(), output::cell(reason))));
@@ -74,7 +76,7 @@ pub(super) async fn list(client: &Client, form: output::Form) -> Result<()> {
 }
 
 /// Shortens a hexadecimal key id to enough digits to tell two keys apart. Other text is returned unchanged.
-fn short(text: &str) -> String {
+fn shorten_id(text: &str) -> String {
     const DIGITS: usize = 16;
     let is_id = text.len() > DIGITS && text.bytes().all(|b| b.is_ascii_hexdigit());
     if is_id { text.chars().take(DIGITS).collect() } else { text.to_owned() }
@@ -90,23 +92,24 @@ pub(super) async fn rotate(client: &Client, arguments: &Rotate) -> Result<()> {
         _ => json!({ "action": "rotate" }),
     };
     client::post(client, &format!("{HUBS}/keys/{name}"), &request).await?;
+    // The old Secrets key retires by itself, but the old CA only after `--finish`.
     let until = if finish || key == SharedKey::Secrets { Until::Over } else { Until::Used };
-    let last = wait(client, key, until, timeout).await?;
+    let last = wait_for_stage(client, key, until, timeout).await?;
     output::print(&match (until, last) {
-        (Until::Over, state) => format!("the {name} key in use is {}; the previous key is retired", in_use(&state)),
-        (Until::Used, state) if is_over(&state) => format!("the {name} key in use is {}", in_use(&state)),
+        (Until::Over, state) => format!("the {name} key in use is {}; the previous key is retired", id_in_use(&state)),
+        (Until::Used, state) if is_over(&state) => format!("the {name} key in use is {}", id_in_use(&state)),
         (Until::Used, state) => format!(
             "the {name} key in use is {}; the former key is trusted until you confirm that no user needs it any \
              more: create new kubeconfigs (`fluvial user kubeconfig NAME`), then run `fluvial hub rotate {name} \
              --finish`",
-            in_use(&state)
+            id_in_use(&state)
         ),
     })
 }
 
 /// The shortened id of the key that is in use.
-fn in_use(state: &Value) -> String {
-    state.get("inUse").map(|id| short(&output::cell(id))).unwrap_or_default()
+fn id_in_use(state: &Value) -> String {
+    state.get("inUse").map(|id| shorten_id(&output::cell(id))).unwrap_or_default()
 }
 
 /// Whether no rotation of the key is under way.
@@ -115,14 +118,15 @@ fn is_over(state: &Value) -> bool {
 }
 
 /// Waits until a rotation reaches the stage `until`, and returns its last state.
-async fn wait(client: &Client, key: SharedKey, until: Until, within: Duration) -> Result<Value> {
+async fn wait_for_stage(client: &Client, key: SharedKey, until: Until, within: Duration) -> Result<Value> {
     let mut last = Value::Null;
     let reached = wait::until(within, async |_| {
         // Ignore errors: a hub may not answer while its certificate is being replaced.
         let Ok(keys) = state(client).await else { return Ok(Check::QUIET) };
         last = keys.get(key.as_str()).cloned().context("the key is missing from the hub's response")?;
-        let used = last.get("settlesAt").is_some_and(|at| !at.is_null());
-        Ok(if is_over(&last) || (until == Until::Used && used) { Check::Done(()) } else { Check::QUIET })
+        // The hub reports `settlesAt` only once the new key is in use.
+        let is_new_key_used = last.get("settlesAt").is_some_and(|at| !at.is_null());
+        Ok(if is_over(&last) || (until == Until::Used && is_new_key_used) { Check::Done(()) } else { Check::QUIET })
     })
     .await?;
     if reached.is_err() {

@@ -9,18 +9,19 @@ use crate::commands::common::copy_state::{BEHIND, in_words, when};
 use crate::commands::fleet::risks::{LastSuccess, MAX_ROWS};
 use crate::output::{self, places};
 
-/// The sections about the data. Rows in these sections, and in those of [`WORK`], are normal and signal no problem.
+/// The keys of the sections about the data. Rows in these sections, and in those of [`WORK`], are normal and signal no
+/// problem.
 const DATA: [&str; 2] = ["copies", "datasets"];
 const WORK: [&str; 2] = ["running", "syncs"];
 const FLEET: [&str; 3] = ["hubs", "clusters", "storages"];
 /// A cache that is fuller than this many per cent is worth a look.
 const NEARLY_FULL: f64 = 90.0;
 
-/// A list of the status, with its key in the JSON output.
+/// One table of `fluvial status`, with its key in the JSON output.
 pub(super) struct Section {
     pub key: &'static str,
     pub title: &'static str,
-    /// One row more than [`MAX_ROWS`] means that there are others.
+    /// The rows. If there are more than [`MAX_ROWS`], the list was cut short, and the extra row is not shown.
     pub rows: Vec<Value>,
     /// What to do about the rows.
     pub advice: String,
@@ -30,6 +31,7 @@ pub(super) struct Section {
 /// the fleet get no table.
 pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
     let rows = |key: &str| sections.iter().find(|section| section.key == key).map_or(&[][..], |section| &section.rows);
+    // Without `-v`, hide the datasets that the copies already show, and the healthy parts of the fleet.
     let is_shown = |section: &&Section| match section.key {
         _ if output::is_verbose() => true,
         "datasets" => {
@@ -51,6 +53,8 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
     let mut shown: Vec<&Section> =
         sections.iter().filter(|section| !section.rows.is_empty()).filter(is_shown).collect();
     shown.sort_by_key(rank);
+
+    // Close with sentences on what needs attention, the last successes, and the fleet.
     let is_running = !rows("running").is_empty();
     // Without `-v`, a section about the fleet is shown only if something in it is wrong.
     let has_problems = shown.iter().any(|section| rank(section) == 2 || (rank(section) == 3 && !output::is_verbose()));
@@ -58,7 +62,7 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
     if DATA.iter().all(|key| rows(key).is_empty()) && rows("unlisted").is_empty() {
         closing.push("There is no data yet. To make a first copy: fluvial sync ./FOLDER --to TARGET".to_owned());
     }
-    let is_behind = rows("copies").iter().any(|row| copy(row)["state"] == BEHIND);
+    let is_behind = rows("copies").iter().any(|row| copy_row(row)["state"] == BEHIND);
     closing.extend(match (is_running, has_problems) {
         (false, false) if is_behind => {
             Some("Nothing is running. To update a copy that is behind, repeat its sync.".to_owned())
@@ -68,7 +72,7 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
         (_, true) => None,
     });
     closing.extend(successes.iter().filter_map(last_success));
-    closing.extend(fleet(rows("hubs"), rows("clusters")));
+    closing.extend(fleet_ready_line(rows("hubs"), rows("clusters")));
     shown.into_iter().map(table).collect::<String>() + &closing.join("\n")
 }
 
@@ -78,8 +82,9 @@ fn last_success(LastSuccess { what, time, .. }: &LastSuccess) -> Option<String> 
     Some(format!("Last {what}: {when}."))
 }
 
-/// One line for a fleet in which everything answers.
-fn fleet(hubs: &[Value], clusters: &[Value]) -> Option<String> {
+/// A sentence such as `The fleet is ready: 3 hubs and the cluster a.` Returns `None` if there is no cluster, or a hub
+/// or cluster is not ready.
+fn fleet_ready_line(hubs: &[Value], clusters: &[Value]) -> Option<String> {
     if clusters.is_empty() || hubs.iter().chain(clusters).any(|row| row["state"] != "Ready") {
         return None;
     }
@@ -94,8 +99,8 @@ fn fleet(hubs: &[Value], clusters: &[Value]) -> Option<String> {
     Some(format!("The fleet is ready: {}{clusters}.", hubs.unwrap_or_default()))
 }
 
-/// Rewords a row of the section `copies` for people.
-fn copy(row: &Value) -> Value {
+/// Converts a row of the query for copies to the columns that people see, with the state and the time in words.
+fn copy_row(row: &Value) -> Value {
     // A sync that finds changes but stops before copying them makes no new version. The copy then still has the current
     // version, although it is out of date.
     let is_outdated = row["is_equal"] == 0 && row["has_failed_since"] == 1;
@@ -113,31 +118,41 @@ fn copy(row: &Value) -> Value {
     json!({ "namespace": namespace, "dataset": dataset, "source": source, "copy": uri, "state": state, "last synced": synced })
 }
 
-/// Formats a section as a table with a title. A column's suffix `_bytes`, `_seconds` or `_percent` chooses its format.
-pub(super) fn table(Section { key, title, rows, advice }: &Section) -> String {
-    let more = if rows.len() > MAX_ROWS { format!(" (the first {MAX_ROWS})") } else { String::new() };
-    let rows: Vec<Value> =
-        rows.iter().take(MAX_ROWS).map(|row| if *key == "copies" { copy(row) } else { row.clone() }).collect();
-    let Some(first) = rows.first().and_then(Value::as_object) else { return String::new() };
-    let is_one_namespace = rows.iter().all(|row| row["namespace"] == "default");
-    let columns: Vec<&String> = first.keys().filter(|column| *column != "namespace" || !is_one_namespace).collect();
-    let cell = |column: &str, value: &Value| match column.split_once('_') {
+/// Formats a value for a table. A column's suffix `_bytes`, `_seconds` or `_percent` chooses the format, and times are
+/// shown as ages.
+fn format_cell(column: &str, value: &Value) -> String {
+    match column.split_once('_') {
         Some((_, "bytes")) => output::bytes(value.as_u64().unwrap_or(0)),
         Some((_, "seconds")) => human_duration(Duration::from_secs(value.as_u64().unwrap_or(0))),
         Some((_, "percent")) => value.as_f64().map_or_else(|| "-".to_owned(), |share| format!("{}%", share.floor())),
-        None if let Some(time) = value.as_str().filter(|_| ["ended", "since"].contains(&column)) => {
+        None if let ("ended" | "since", Some(time)) = (column, value.as_str()) => {
             time.parse().map_or_else(|_| output::plain(time), when)
         }
-        None if let Some(files) = value.as_u64().filter(|_| column == "files") => output::number(files),
+        None if let ("files", Some(files)) = (column, value.as_u64()) => output::number(files),
         _ => places::as_paths(&output::cell(value)),
-    };
-    let heading = |column: &&String| match column.split('_').next().unwrap_or(column) {
+    }
+}
+
+/// The heading of a column: as a rule, the first word of its name in upper case.
+fn heading(column: &str) -> String {
+    match column.split('_').next().unwrap_or(column) {
         "ended" => "LAST TRIED".to_owned(),
         "total" => "SIZE".to_owned(),
         word => word.to_uppercase(),
-    };
-    let headings: Vec<String> = columns.iter().map(heading).collect();
-    let cells = rows.iter().map(|row| columns.iter().map(|column| cell(column, &row[column])).collect());
+    }
+}
+
+/// Formats a section as a table with its title and advice. The namespace column is left out if all rows are in
+/// `default`.
+pub(super) fn table(Section { key, title, rows, advice }: &Section) -> String {
+    let more = if rows.len() > MAX_ROWS { format!(" (the first {MAX_ROWS})") } else { String::new() };
+    let rows: Vec<Value> =
+        rows.iter().take(MAX_ROWS).map(|row| if *key == "copies" { copy_row(row) } else { row.clone() }).collect();
+    let Some(first) = rows.first().and_then(Value::as_object) else { return String::new() };
+    let is_one_namespace = rows.iter().all(|row| row["namespace"] == "default");
+    let columns: Vec<&String> = first.keys().filter(|column| *column != "namespace" || !is_one_namespace).collect();
+    let headings: Vec<String> = columns.iter().map(|column| heading(column)).collect();
+    let cells = rows.iter().map(|row| columns.iter().map(|column| format_cell(column, &row[column])).collect());
     let advice = if advice.is_empty() { String::new() } else { output::sentence(advice) + "\n" };
     format!("{title}{more}:\n{}{advice}\n", output::table(&headings, cells.collect(), &[]))
 }

@@ -36,12 +36,14 @@ pub(super) fn random_secret() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
+/// Builds the local server, with a new session token. `code` holds the current sign-in code, and receives the next one
+/// after each sign-in.
 pub(super) fn router(client: Client, code: watch::Sender<String>) -> Router {
     Router::new().fallback(answer).with_state(Arc::new(Proxy { client, code, token: random_secret() }))
 }
 
-/// Handles every request: signing in and the page's own files need no session token, and all else is forwarded only
-/// with one.
+/// Handles every request of the browser. Signing in and loading the page's own files need no session token. Any other
+/// request is forwarded to the hub only if it has the token.
 async fn answer(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
     let (request, body) = request.into_parts();
     if !is_from_the_page(&request.headers) {
@@ -123,8 +125,10 @@ fn is_from_the_page(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Whether a path names one of the page's own files. The check is strict, because a reverse proxy in front of the hub
-/// may decode and normalise paths.
+/// Whether a path names one of the page's own files, which need no session token.
+///
+/// Only letters, digits and dots are accepted. A reverse proxy in front of the hub might otherwise decode the path into
+/// one of the API.
 fn is_page_file(path: &str) -> bool {
     let is_plain = |name: &str| !name.starts_with('.') && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
     path.strip_prefix("/ui/").is_some_and(is_plain)

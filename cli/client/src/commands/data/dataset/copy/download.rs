@@ -23,7 +23,7 @@ use crate::output;
 
 /// How many files are fetched concurrently. An agent serves only a few reads from the hub at a time.
 const PARALLEL_FILES: usize = 4;
-/// How often the download of a file may begin.
+/// How many times a file is requested at most, if its download keeps being interrupted.
 const MAX_ATTEMPTS: u32 = 4;
 /// The maximum number of symbolic links that are followed in one path, as in Linux.
 const MAX_LINKS: usize = 40;
@@ -48,7 +48,7 @@ pub(super) enum Existing {
     Skip,
 }
 
-/// What has become of an entry.
+/// The result of downloading one file, directory or link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Copied,
@@ -62,8 +62,10 @@ struct Item {
     source: String,
     entry: Value,
     target: PathBuf,
-    /// The entry's depth below the top of the copy or, if links were `followed` to reach it, below the last such link.
+    /// How many path components the entry lies below the top of the copy. The count starts again at 0 where a link was
+    /// replaced by its target.
     depth: usize,
+    /// The paths of the links that were replaced on the way to this entry, for detecting cycles.
     followed: Vec<String>,
 }
 
@@ -80,8 +82,8 @@ struct Found {
     entry: Value,
 }
 
-/// Joins a name from the hub to a local directory. Refuses a name that could lead outside it.
-fn inside(directory: &Path, name: &str) -> Result<PathBuf> {
+/// Joins a file name from the hub's listing to a local directory. Refuses a name that could lead outside the directory.
+fn checked_join(directory: &Path, name: &str) -> Result<PathBuf> {
     ensure!(!matches!(name, "" | "." | "..") && !name.contains('/'), "the hub listed an invalid name: {name:?}");
     Ok(directory.join(name))
 }
@@ -95,8 +97,10 @@ pub(super) fn names_directory(destination: &Path) -> bool {
 /// Writes `data` into a new file at `offset`. Blocks of zeros are skipped, so that they become holes.
 fn write_sparse(file: &fs::File, offset: u64, data: &[u8]) -> std::io::Result<()> {
     const ZEROS: [u8; 4096] = [0; 4096];
+    // Split the data at the file's 4 KiB block boundaries. `head` is the part before the first boundary.
     let to_boundary = usize::try_from(offset.next_multiple_of(ZEROS.len() as u64) - offset).unwrap_or_default();
     let (head, rest) = data.split_at(to_boundary.min(data.len()));
+    // `data[start..end]` is the run of non-zero blocks that has not been written yet. A block of zeros ends the run.
     let mut start = 0;
     let mut end = 0;
     for block in std::iter::once(head).chain(rest.chunks(ZEROS.len())) {
@@ -109,7 +113,7 @@ fn write_sparse(file: &fs::File, offset: u64, data: &[u8]) -> std::io::Result<()
     file.write_all_at(&data[start..], offset + start as u64)
 }
 
-/// Whether the hub has refused a download because no place has the file's contents.
+/// Whether the hub has refused a download (409) because neither the source nor any copy still has the file's contents.
 fn is_lost(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Failure>().is_some_and(|failure| failure.code() == Some(409))
 }
@@ -118,59 +122,66 @@ fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
 
-/// Whether a link that is `depth` directories below the top of a copy points to something in that copy.
+/// Whether a relative link `target` stays inside the copied tree. `depth` is the number of components in the link's own
+/// path below the top of that tree.
 fn stays_inside(target: &str, depth: usize) -> bool {
     let step = |depth: usize, name| match name {
         "" | "." => Some(depth),
         ".." => depth.checked_sub(1),
         _ => Some(depth + 1),
     };
+    // Walk the target from the link's directory. A depth below zero means that it has left the tree.
     depth.checked_sub(1).and_then(|parent| target.split('/').try_fold(parent, step)).is_some()
 }
 
 impl<'a> Download<'a> {
-    /// Starts a download of one version of a dataset. An empty `version` means the current one.
+    /// Prepares a download from the dataset at the API path `dataset`. Resolves `version` (empty for the current one)
+    /// to its root hash, so that all files come from the same version.
     pub(super) async fn open(client: &'a Client, dataset: String, version: &str, existing: Existing) -> Result<Self> {
         let url = client::with_query(&format!("{dataset}/tree"), [("root", version), ("stat", "true")]);
         let root = text(&client::get(client, &url, JSON).await?, "root").to_owned();
         Ok(Self { client, dataset, root, existing, keeps_links: false })
     }
 
-    /// Replaces no link by its target. This is for files that return to their own place, where their links work.
+    /// Makes the download copy every symbolic link as a link, even if it points outside the copied tree. Restores need
+    /// this, because the links work again at their original location.
     pub(super) fn keeping_links(self) -> Self {
         Self { keeps_links: true, ..self }
     }
 
-    /// Downloads the file or directory at `path` in the dataset `name` to `target`.
+    /// Downloads the file or directory at `path` in the dataset `name` to `target`, or into `target` if that is a
+    /// directory. An empty `path` means the whole dataset.
     pub(super) async fn copy(&self, name: &str, path: &str, mut target: PathBuf) -> Result<Copied> {
+        // Look the path up directly. If that fails, it may lead through symbolic links.
         let found = match self.stat(path).await? {
             Some(entry) => Some(Found { source: path.to_owned(), entry }),
             None => self.resolve("", path).await?,
         };
         let Found { source, entry } =
             found.with_context(|| format!("the dataset has no \"{path}\": see `fluvial dataset ls`"))?;
-        // With --force or --skip-existing, a whole dataset updates its earlier copy in the target, instead of going
-        // inside that copy.
+        // As with `cp`, the copy goes inside an existing directory. The exception is a repeated download of a whole
+        // dataset with --force or --skip-existing, which updates its earlier copy.
         let is_repeat = path.is_empty() && self.existing != Existing::Refuse && self.has_copy_in(&target);
         if entry["type"] != "directory" && names_directory(&target) {
             fs::create_dir_all(target.components().as_path())
                 .with_context(|| format!("creating the directory {}", target.display()))?;
         }
         if target.is_dir() && !is_repeat {
-            target = inside(&target, path.rsplit('/').next().filter(|last| !last.is_empty()).unwrap_or(name))?;
+            target = checked_join(&target, path.rsplit('/').next().filter(|last| !last.is_empty()).unwrap_or(name))?;
         }
         let top = Item { source, entry, target: target.clone(), depth: 0, followed: Vec::new() };
         let is_new = !target.exists();
-        let copied = self.tree(top).await;
+        let copied = self.copy_tree(top).await;
         if path.is_empty() && is_new {
-            // Some file systems cannot store the attribute. A repeated copy then goes inside this one, and overwrites
-            // nothing.
+            // Mark the new directory as this dataset's copy. A failure is harmless: on a file system without extended
+            // attributes, a repeated copy goes inside this one and overwrites nothing.
             let _ = xattr::set(&target, COPY_OF, self.dataset.as_bytes());
         }
         copied
     }
 
-    /// Whether an earlier copy of the whole dataset has created this directory.
+    /// Whether `directory` was created by an earlier download of this whole dataset, as its extended attribute
+    /// `COPY_OF` records.
     fn has_copy_in(&self, directory: &Path) -> bool {
         xattr::get_deref(directory, COPY_OF).is_ok_and(|mark| mark.as_deref() == Some(self.dataset.as_bytes()))
     }
@@ -202,9 +213,10 @@ impl<'a> Download<'a> {
 
     /// Resolves `path` relative to `directory`, following symbolic links. `None` if it leads to nothing in the dataset.
     async fn resolve(&self, directory: &str, path: &str) -> Result<Option<Found>> {
-        let names = |path: &str| path.rsplit('/').map(str::to_owned).collect::<Vec<_>>();
+        let reversed_components = |path: &str| path.rsplit('/').map(str::to_owned).collect::<Vec<_>>();
         let mut resolved = directory.to_owned();
-        let mut pending = names(path);
+        // A stack of the path components that are still to be resolved, with the next one on top.
+        let mut pending = reversed_components(path);
         let mut links = 0;
         while let Some(name) = pending.pop() {
             let next = match name.as_str() {
@@ -223,9 +235,10 @@ impl<'a> Download<'a> {
                     return Ok(Some(Found { source: next, entry }));
                 }
                 Some(entry) if entry["type"] != "symlink" => resolved = next,
+                // Replace a relative link by its target's components. An absolute link leads out of the dataset.
                 Some(link) if links < MAX_LINKS && !text(&link, "target").starts_with('/') => {
                     links += 1;
-                    pending.extend(names(text(&link, "target")));
+                    pending.extend(reversed_components(text(&link, "target")));
                 }
                 _ => break,
             }
@@ -233,8 +246,11 @@ impl<'a> Download<'a> {
         Ok(None)
     }
 
-    /// Replaces a symbolic link by its target, if the link points outside the copy and so would not work there.
-    async fn follow(&self, mut item: Item) -> Result<Item> {
+    /// If `item` is a relative link that points outside the copied tree, returns its target in the dataset instead,
+    /// because the link would be broken in the copy.
+    ///
+    /// Any other item is returned unchanged. So is, with a warning, a link that leads to nothing or would form a cycle.
+    async fn replace_outside_link(&self, mut item: Item) -> Result<Item> {
         let target = text(&item.entry, "target");
         // An absolute link means the same wherever the copy is.
         let works = target.starts_with('/') || stays_inside(target, item.depth);
@@ -253,8 +269,9 @@ impl<'a> Download<'a> {
         Ok(item)
     }
 
-    /// Copies an entry and everything below it.
-    async fn tree(&self, top: Item) -> Result<Copied> {
+    /// Downloads the entry `top` and everything below it. Files whose contents are lost are reported, and cause an
+    /// error at the end.
+    async fn copy_tree(&self, top: Item) -> Result<Copied> {
         let top_target = top.target.display().to_string();
         let is_tree = top.entry["type"] == "directory";
         let mut files = 0;
@@ -265,9 +282,11 @@ impl<'a> Download<'a> {
         // Directories that are left to list, each with the name after which its next page begins.
         let mut pending = Vec::new();
         loop {
+            // Write the entries of the current batch concurrently. In a directory tree, a lost file does not stop the
+            // others.
             let copies = futures::stream::iter(std::mem::take(&mut batch)).map(|item| async move {
-                let item = self.follow(item).await?;
-                match self.entry(&item.source, &item.entry, &item.target).await {
+                let item = self.replace_outside_link(item).await?;
+                match self.write_entry(&item.source, &item.entry, &item.target).await {
                     Err(error) if is_tree && is_lost(&error) => {
                         eprintln!("lost: {}", output::plain(&format!("{error:#}")));
                         Ok((item, Outcome::Lost))
@@ -289,6 +308,8 @@ impl<'a> Download<'a> {
                     (_, None) => {}
                 }
             }
+
+            // Finish if no directory is left. Otherwise the next page of a directory becomes the next batch.
             let Some((directory, after)) = pending.pop() else {
                 let count = |files| output::count(files, "file", "files");
                 if skipped > 0 {
@@ -301,7 +322,7 @@ impl<'a> Download<'a> {
             for entry in entries {
                 let name = text(&entry, "name");
                 let source = joined(&directory.source, name);
-                let target = inside(&directory.target, name)?;
+                let target = checked_join(&directory.target, name)?;
                 batch.push(Item {
                     source,
                     entry,
@@ -314,8 +335,11 @@ impl<'a> Download<'a> {
         }
     }
 
-    /// Downloads a file, and returns its length. The hub breaks off a download with the wrong digest. It then serves
-    /// the next attempt from another copy, or refuses it with the cause.
+    /// Downloads `url` into `file`, and returns the number of bytes. After an interrupted response, starts again from
+    /// the beginning.
+    ///
+    /// The hub interrupts a response whose digest turns out to be wrong. It serves the next attempt from another copy,
+    /// or refuses it with the cause.
     async fn fetch(&self, url: &str, file: &fs::File) -> Result<u64> {
         let mut attempts = 1;
         loop {
@@ -341,15 +365,15 @@ impl<'a> Download<'a> {
 
     /// Creates one directory, link or file at `target`. A file is written under a temporary name, and renamed when it
     /// is complete.
-    async fn entry(&self, source: &str, entry: &Value, target: &Path) -> Result<Outcome> {
+    async fn write_entry(&self, source: &str, entry: &Value, target: &Path) -> Result<Outcome> {
         let existing = target.symlink_metadata().ok();
-        let is_merged = entry["type"] == "directory" && existing.as_ref().is_some_and(fs::Metadata::is_dir);
-        if existing.is_some() && !is_merged && self.existing == Existing::Skip {
+        let merges_directories = entry["type"] == "directory" && existing.as_ref().is_some_and(fs::Metadata::is_dir);
+        if existing.is_some() && !merges_directories && self.existing == Existing::Skip {
             return Ok(Outcome::Skipped);
         }
         let mode = u32::from_str_radix(text(entry, "mode"), 8).ok().map(|mode| mode & 0o777);
         if entry["type"] == "directory" {
-            if !is_merged {
+            if !merges_directories {
                 fs::DirBuilder::new().mode(mode.unwrap_or(0o755) | 0o700).create(target)?;
             }
             return Ok(Outcome::Copied);
@@ -365,10 +389,13 @@ impl<'a> Download<'a> {
             std::os::unix::fs::symlink(text(entry, "target"), target)?;
             return Ok(Outcome::Copied);
         }
-        // A version records `FILE_MODE` if the source states no mode, so that value is not applied exactly: an existing
+
+        // Choose the file's mode. `FILE_MODE` is only a placeholder for sources without modes. In that case a replaced
         // file keeps its own mode, and a new file gets `FILE_MODE` less the umask.
         let existing_mode = existing.filter(fs::Metadata::is_file).map(|old| old.permissions().mode() & 0o777);
         let exact_mode = mode.filter(|mode| *mode != FILE_MODE).or(existing_mode);
+
+        // Download into a temporary file, set its mode and time, and rename it.
         let file = tempfile::Builder::new()
             .prefix(".fluvial-cp-")
             .permissions(Permissions::from_mode(if exact_mode.is_some() { 0o600 } else { FILE_MODE }))
@@ -377,6 +404,7 @@ impl<'a> Download<'a> {
             client::with_query(&format!("{}/file", self.dataset), [("path", source), ("root", self.root.as_str())]);
         let length = self.fetch(&url, file.as_file()).await?;
         ensure!(entry["size"] == length, "the hub's response ended early");
+        // Extend the file in case it ends with zeros, which were skipped.
         file.as_file().set_len(length)?;
         if let Some(mode) = exact_mode {
             file.as_file().set_permissions(Permissions::from_mode(mode))?;

@@ -12,9 +12,9 @@ use crate::wait::WaitReason;
 const PATIENCE: Duration = Duration::from_secs(300);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
-/// Paces the attempts of one call.
+/// The retry state of one call during an outage: how long to pause, and when to give up.
 pub(super) struct Outage {
-    /// Set at the first failure.
+    /// When to stop retrying: `PATIENCE` after the first failure. `None` until then.
     deadline: Option<Instant>,
     backoff: Backoff,
     reason: WaitReason,
@@ -25,7 +25,8 @@ impl Outage {
         Self { deadline: None, backoff: BACKOFF, reason: WaitReason::new() }
     }
 
-    /// Pauses before the next attempt, and shows why. Returns `false` if the time is up.
+    /// Shows `failure` as the reason for waiting, pauses, and returns `true` to request another attempt. Returns
+    /// `false` without a pause once the outage has lasted for `PATIENCE`.
     pub(super) async fn wait(&mut self, failure: &Failure) -> bool {
         if Instant::now() >= *self.deadline.get_or_insert_with(|| Instant::now() + PATIENCE) {
             return false;
@@ -36,7 +37,8 @@ impl Outage {
     }
 }
 
-/// Repeats a call for as long as it fails in a way that `is_repeatable` accepts.
+/// Makes `call`, and retries it with growing pauses while it fails in a way that `is_repeatable` accepts. Gives up
+/// after `PATIENCE`.
 pub(super) async fn patiently<T, F: Future<Output = Result<T, Failure>>>(
     is_repeatable: impl Fn(&Failure) -> bool,
     call: impl Fn() -> F,

@@ -24,7 +24,8 @@ use crate::wait::WaitReason;
 const PARALLEL_FILES: usize = 4;
 /// The maximum size of one upload request, and so the most that a retry sends again.
 const PIECE_BYTES: u64 = 8 << 20;
-/// How many times a file is sent at most, if the agent restarts or a cutover switches the dataset's source meanwhile.
+/// The maximum number of times that a file is sent. It is sent again if the agent restarts, or if a cutover switches
+/// the dataset's source during the upload.
 const ATTEMPTS: usize = 3;
 const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -43,12 +44,12 @@ struct Level {
 }
 
 /// The reason in the hub's error status, such as `NotFound`; empty for other errors.
-fn reason(error: &anyhow::Error) -> &str {
+fn refusal_reason(error: &anyhow::Error) -> &str {
     if let Some(Failure::Refused(status)) = error.downcast_ref() { &status.reason } else { "" }
 }
 
 /// The path that `local` gets inside `directory` of the dataset. `DIR/.` stands for the contents of `DIR`.
-fn inside(directory: &str, local: &Path) -> Result<String> {
+fn path_inside(directory: &str, local: &Path) -> Result<String> {
     let means_contents = local.as_os_str().as_encoded_bytes().ends_with(b"/.");
     let name = if means_contents { OsStr::new("") } else { local.file_name().unwrap_or_default() };
     Ok(joined(directory, name.to_str().with_context(|| format!("the name of {local:?} is not UTF-8"))?))
@@ -70,12 +71,18 @@ impl Upload<'_> {
     /// Uploads the file or directory `local` to the path `destination` in the dataset.
     pub(super) async fn copy(&self, local: &Path, destination: &str) -> Result<Copied> {
         let path = destination.split('/').filter(|name| !matches!(*name, "" | ".")).collect::<Vec<_>>().join("/");
+        // As with `cp`, the copy goes inside the destination if that is a directory. For a single file, a missing
+        // destination counts as one if it ends with `/`.
         let is_directory = match self.call(Method::GET, "tree", &[("path", &path), ("stat", "true")], Vec::new()).await
         {
-            Err(error) if reason(&error) == "NotFound" => names_directory(Path::new(destination)) && !local.is_dir(),
+            Err(error) if refusal_reason(&error) == "NotFound" => {
+                names_directory(Path::new(destination)) && !local.is_dir()
+            }
             stat => stat?["items"][0]["type"] == "directory",
         };
-        let top = if is_directory { inside(&path, local)? } else { path };
+        let top = if is_directory { path_inside(&path, local)? } else { path };
+
+        // Walk the local tree depth first. `levels` has the open directories, and `running` the uploads in progress.
         let mut files = 0;
         let mut bytes = 0;
         let mut running = FuturesUnordered::new();
@@ -97,15 +104,16 @@ impl Upload<'_> {
                 files += 1;
                 bytes += stat.len();
             }
-            running.push(self.entry(local, stat, target));
+            running.push(self.upload_entry(local, stat, target));
             if running.len() == PARALLEL_FILES {
                 running.try_next().await?;
             }
+            // Take the next entry of the deepest open directory, and close the directories that are finished.
             while next.is_none()
                 && let Some(level) = levels.last_mut()
             {
                 match level.entries.next().transpose().with_context(|| format!("listing for {:?}", level.target))? {
-                    Some(entry) => next = Some((entry.path(), inside(&level.target, &entry.path())?)),
+                    Some(entry) => next = Some((entry.path(), path_inside(&level.target, &entry.path())?)),
                     None => drop(levels.pop()),
                 }
             }
@@ -114,8 +122,9 @@ impl Upload<'_> {
         Ok(Copied { files, bytes, target: top })
     }
 
-    /// Creates one directory or uploads one file, and starts again after an outage, a lost upload or a cutover.
-    async fn entry(&self, local: PathBuf, metadata: Metadata, target: String) -> Result<()> {
+    /// Creates one directory or uploads one file. Starts again after an outage, after the agent has lost the partial
+    /// upload, or after a cutover has switched the source.
+    async fn upload_entry(&self, local: PathBuf, metadata: Metadata, target: String) -> Result<()> {
         let mut attempt = 1;
         let mut exclusive = !self.force;
         let mut outage = Outage::new();
@@ -124,10 +133,11 @@ impl Upload<'_> {
             let done = if metadata.is_dir() {
                 self.call(Method::PUT, "tree", &[("path", &target)], Vec::new()).await.map(drop)
             } else {
-                self.file(&local, &target, exclusive).await
+                self.upload_file(&local, &target, exclusive).await
             };
             let Err(error) = done else { return Ok(()) };
-            // The outcome is unknown, so the file is sent again from its beginning.
+            // After a timeout or a broken connection, it is unknown what the agent has stored, so the file is sent
+            // again from its beginning. The codes 429 and 503 have been retried by `call` already.
             if let Some(failure) = error.downcast_ref::<Failure>()
                 && metadata.is_file()
                 && failure.is_transient()
@@ -137,7 +147,7 @@ impl Upload<'_> {
                 may_be_stored = true;
                 continue;
             }
-            match reason(&error) {
+            match refusal_reason(&error) {
                 "AlreadyExists" if may_be_stored => bail!(
                     "{target:?} exists, and it is not known whether an attempt during the outage has written it: \
                      overwrite it with --force"
@@ -154,17 +164,19 @@ impl Upload<'_> {
 
     /// Uploads a file piece by piece. With `exclusive`, `target` must not exist yet. Fails if the file changes
     /// meanwhile.
-    async fn file(&self, local: &Path, target: &str, exclusive: bool) -> Result<()> {
+    async fn upload_file(&self, local: &Path, target: &str, exclusive: bool) -> Result<()> {
         let file = File::open(local)?;
         let id = format!("{:032x}", rand::random::<u128>());
         let before = file.metadata()?;
         let upload = [("path", target), ("upload", id.as_str())];
         let size = before.len();
         let mode = format!("{:o}", before.mode() & 0o777);
+        // An empty file is sent as one empty piece.
         for offset in (0..size.max(1)).step_by(PIECE_BYTES as usize) {
             let mut data = vec![0; (size - offset).min(PIECE_BYTES) as usize];
             let read = file.read_exact_at(&mut data, offset);
             let now = file.metadata()?;
+            // Send the piece only if the size and the modification time are still those from the start.
             let sent = if (now.len(), now.modified()?) == (size, before.modified()?) {
                 read?;
                 let [size, at] = [size, offset].map(|number| number.to_string());
@@ -176,7 +188,8 @@ impl Upload<'_> {
                 Err(anyhow!("it changed while it was read"))
             };
             if sent.is_err() && offset > 0 {
-                // If this request fails too, the agent discards the upload after it has been idle for a while.
+                // Discard the pieces that were sent already. If this request fails too, the agent discards them after
+                // the upload has been idle for a while.
                 let path = client::with_query(&format!("{}/upload", self.source), upload);
                 let _ = client::write(self.client, Method::DELETE, &path, None).await;
             }
@@ -185,9 +198,12 @@ impl Upload<'_> {
         Ok(())
     }
 
-    /// Waits for the version that has everything written so far, and returns its number.
+    /// Waits until a scan has produced a version with everything that was uploaded so far, and returns the number of
+    /// that version.
     pub(super) async fn scanned(&self) -> Result<Value> {
         let deadline = Instant::now() + SCAN_TIMEOUT;
+        // The first request waits for all writes so far. The answer names the latest of them, and later requests wait
+        // for that one.
         let mut change = u64::MAX.to_string();
         let mut waiting = WaitReason::new();
         while Instant::now() < deadline {
