@@ -45,7 +45,8 @@ const DATA_LIMIT: Duration = Duration::from_secs(10 * 3600);
 const STEP_LIMIT: Duration = Duration::from_secs(120);
 pub const STEPS: usize = 9;
 
-/// Finishes the step in which [`ONPREM`] and [`CLOUD`] joined, and runs all later ones.
+/// Runs the demo from the point at which the clusters [`ONPREM`] and [`CLOUD`] have joined. The step that shows their
+/// joining is still open in `show`, and is finished first.
 pub fn steps<'a>(
     show: &'a mut Show,
     client: Client,
@@ -74,7 +75,7 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
     if let Some(report) = listed.report.take() {
         show.note(&output::plain(&report.line()))?;
     }
-    show.done(&format!("{}, version {}", dataset::totals(DATASET, &listed), short(listed.root.as_deref())))?;
+    show.done(&format!("{}, version {}", dataset::totals(DATASET, &listed), short_root(listed.root.as_deref())))?;
 
     show.step("a Placement caches it in one cluster that can read it")?;
     show.done(&place_cache(&client).await?)?;
@@ -84,8 +85,8 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
     show.done(&result)?;
 
     show.step("source and target are compared byte by byte, independently of Fluvial")?;
-    let home = home(&client).await?;
-    let folder = endpoint.folder(&home.uri)?;
+    let copy = cloud_copy(&client).await?;
+    let folder = endpoint.folder(&copy.uri)?;
     let from = source.to_owned();
     let same =
         fluvial_runtime::spawn_blocking(move || compare::folders(&from, &folder)).await.context("comparing")??;
@@ -110,8 +111,8 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
     show.done("its cache is emptied and its certificate revoked")?;
 
     show.step("the dataset is still complete in the cloud")?;
-    let home = self::home(&client).await?;
-    show.done(&format!("{} at {}", output::bytes(home.bytes), home.uri))
+    let copy = cloud_copy(&client).await?;
+    show.done(&format!("{} at {}", output::bytes(copy.bytes), copy.uri))
 }
 
 const QUERIES: [&str; 3] = [
@@ -174,16 +175,16 @@ async fn move_to_cloud(client: &Client) -> Result<String> {
 }
 
 /// The dataset's copy in the cloud Storage. Fails unless that copy has the dataset's current version.
-async fn home(client: &Client) -> Result<DatasetCopy> {
+async fn cloud_copy(client: &Client) -> Result<DatasetCopy> {
     let dataset = objects::get::<Dataset>(client, NAMESPACE, DATASET).await?.context("the dataset is gone")?;
     let DatasetStatus { root, homes, .. } = dataset.status.unwrap_or_default();
-    let home =
-        homes.into_iter().find(|home| home.storage == STORE).context("the catalog lists no copy in the cloud")?;
-    ensure!(root.as_ref() == Some(&home.root), "the copy in the cloud does not match the dataset's version");
-    Ok(home)
+    let copy =
+        homes.into_iter().find(|copy| copy.storage == STORE).context("the catalog lists no copy in the cloud")?;
+    ensure!(root.as_ref() == Some(&copy.root), "the copy in the cloud does not match the dataset's version");
+    Ok(copy)
 }
 
 /// The first 12 digits of a manifest root; empty if there is none.
-fn short(root: Option<&str>) -> &str {
+fn short_root(root: Option<&str>) -> &str {
     root.and_then(|root| root.get(..12)).unwrap_or_default()
 }

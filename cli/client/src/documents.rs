@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 
 /// The input size limit: far above the hub's limit per object, to allow files with many objects.
 const MAX_INPUT: u64 = 64 * 1024 * 1024;
-/// The memory that a file's expanded aliases may take: this much, and [`MEMORY_PER_BYTE`] for each byte of the file.
+/// The bytes of memory that a file may take once its YAML aliases are expanded. [`MEMORY_PER_BYTE`] more are allowed
+/// for each byte of the file.
 const ALIAS_MEMORY: usize = 128 * 1024 * 1024;
 const MEMORY_PER_BYTE: usize = 32;
 
@@ -69,7 +70,7 @@ fn read(file: &Path) -> Result<String> {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes.
 fn decode(bytes: Vec<u8>) -> Result<String> {
-    let wide = |unit: fn([u8; 2]) -> u16| {
+    let from_utf16 = |unit: fn([u8; 2]) -> u16| {
         let (units, rest) = bytes.as_chunks::<2>();
         if !rest.is_empty() {
             return None;
@@ -77,12 +78,12 @@ fn decode(bytes: Vec<u8>) -> Result<String> {
         String::from_utf16(&units.iter().copied().map(unit).collect::<Vec<_>>()).ok()
     };
     let text = match bytes[..] {
-        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
+        [0xff, 0xfe, ..] => from_utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => from_utf16(u16::from_be_bytes),
         _ => String::from_utf8(bytes).ok(),
     };
     let text = text.context("it is neither UTF-8 nor UTF-16 with a byte order mark: save it as UTF-8")?;
-    // Concatenated files may have a byte order mark at the start of each part.
+    // Strip byte order marks from every line, since concatenated files may have one at the start of each part.
     Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect())
 }
 
@@ -99,7 +100,8 @@ fn check_duplicates(file: &str, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// The objects in a text. Lists are split into their items, and empty documents are skipped.
+/// Parses the objects in a JSON or YAML text. Lists are split into their items, and empty documents are skipped. `file`
+/// names the text in errors.
 fn documents(file: &str, text: &str) -> Result<Vec<Loaded>> {
     let at = |position: usize| format!("{file}, document {}", position + 1);
     // JSON first: a YAML parser refuses surrogate pairs and concatenated objects.
@@ -114,18 +116,18 @@ fn documents(file: &str, text: &str) -> Result<Vec<Loaded>> {
     check_duplicates(file, text)?;
     let mut found = Vec::new();
     for (position, value) in values.into_iter().enumerate().filter(|(_, value)| !value.is_null()) {
-        let Some(kind) = value["kind"].as_str().and_then(|kind| kind.strip_suffix("List")) else {
+        let Some(item_kind) = value["kind"].as_str().and_then(|kind| kind.strip_suffix("List")) else {
             found.push(Loaded { at: at(position), body: value });
             continue;
         };
         let Some(items) = value["items"].as_array() else { bail!("{}: a List without items", at(position)) };
         for (n, mut item) in items.iter().cloned().enumerate() {
-            // The items of a `DatasetList` need not repeat their kind.
-            if !kind.is_empty()
+            // The items of a typed list, such as a `DatasetList`, may omit their kind and API version, so add them.
+            if !item_kind.is_empty()
                 && let Some(fields) = item.as_object_mut()
             {
                 fields.entry("apiVersion").or_insert_with(|| value["apiVersion"].clone());
-                fields.entry("kind").or_insert_with(|| json!(kind));
+                fields.entry("kind").or_insert_with(|| json!(item_kind));
             }
             found.push(Loaded { at: format!("{}, item {}", at(position), n + 1), body: item });
         }
@@ -145,8 +147,8 @@ fn yaml_documents(text: &str) -> Result<Vec<Value>, InvalidYaml> {
             })
             .collect()
     };
-    // The parser takes minutes on very many unclosed brackets, unless they are inside a string. So first parse growing
-    // prefixes of the text, which fail quickly if the nesting is too deep.
+    // The parser takes minutes on very many unclosed brackets. Counting them is not enough, since those inside strings
+    // are harmless. So first parse growing prefixes of the text, which fail quickly if it is nested too deeply.
     let mut open = MAX_OPEN;
     while let Some(end) = bracket_beyond(text.as_bytes(), open) {
         match parse(&text[..end]) {
@@ -157,7 +159,8 @@ fn yaml_documents(text: &str) -> Result<Vec<Value>, InvalidYaml> {
     parse(text)
 }
 
-/// Fails if aliases would make the text larger than a file may be.
+/// Fails if expanding the YAML aliases (`*name`) would exceed the limits on a file's size or memory. Also fails on a
+/// syntax error that it meets.
 fn check_aliases(text: &str) -> Result<(), InvalidYaml> {
     if !text.contains('*') {
         return Ok(());

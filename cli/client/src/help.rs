@@ -19,7 +19,7 @@ const EXAMPLES: &str = include_str!("help/examples.txt");
 const MAX_EXAMPLES: usize = 5;
 const WIDTH: usize = 80;
 
-/// Command names from other tools, each with the Fluvial commands that the user may mean.
+/// Command names from other tools, separated by spaces, and the Fluvial commands that the user may mean by them.
 const SYNONYMS: &[(&str, &[&str])] = &[
     ("ls list", &["list", "dataset ls", "dataset list"]),
     ("cp copy upload download pull push", &["cp", "sync --no-delete", "dataset cp"]),
@@ -52,7 +52,7 @@ const OPTION_SYNONYMS: [(&str, &str, &str); 6] = [
     ("version tag rev", "root", "NAME@TAG or NAME@NUMBER in place of the dataset's name"),
 ];
 
-/// Groups the commands, and gives each its examples.
+/// Lays out the help of the `root` command: lists its subcommands in groups, and adds examples to every command.
 pub fn arrange(root: Command) -> Command {
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in GROUPS {
@@ -66,8 +66,8 @@ pub fn arrange(root: Command) -> Command {
     with_examples(root.help_template(template), "", &EXAMPLES.lines().collect::<Vec<_>>())
 }
 
-/// Adds to `command` and its subcommands the example `lines` that begin with their names. `parent` is the command line
-/// before `command`'s own name.
+/// Adds an Examples section to the help of `command` and of each subcommand. Each gets the `lines` that invoke it.
+/// `parent` is the words before the name of `command`, such as `fluvial `.
 fn with_examples(command: Command, parent: &str, lines: &[&str]) -> Command {
     let path = format!("{parent}{} ", command.get_name());
     let own: Vec<&str> =
@@ -81,6 +81,7 @@ pub(crate) fn examples(lines: &[&str]) -> String {
     let mut text = format!("{HEADING}Examples:{HEADING:#}");
     for line in lines.iter().take(MAX_EXAMPLES) {
         let mut rest = format!("  {line}");
+        // Break before the last option that begins within the width, but not within the indentation of five spaces.
         while let Some(at) = rest.get(..WIDTH).and_then(|start| start.rfind(" --")).filter(|at| *at > 5) {
             let _ = write!(text, "\n{} \\", &rest[..at]);
             rest = format!("     {}", &rest[at..]);
@@ -100,6 +101,8 @@ pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error 
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(guessed.into_iter().map(Into::into).collect()));
         return error;
     }
+
+    // Find the unknown word, and the command after which it was typed.
     let unknown =
         [ContextKind::InvalidSubcommand, ContextKind::InvalidArg].into_iter().find_map(|kind| error.get(kind));
     let Some(ContextValue::String(word)) = unknown.cloned() else { return error };
@@ -111,16 +114,20 @@ pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error 
             path.extend([command.get_name(), " "]);
         }
     }
+    // The word is an argument, not a subcommand.
     if error.get(ContextKind::InvalidSubcommand).is_none() {
         if error.kind() == ErrorKind::UnknownArgument
-            && let Some(tip) = meant_argument(parent, &word, words)
+            && let Some(tip) = tip_for_unknown_argument(parent, &word, words)
         {
             error.remove(ContextKind::SuggestedArg);
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
         }
         return error;
     }
-    let meant = meant(root, &path, &word);
+
+    // For an unknown subcommand, suggest synonyms. Failing that, keep the parser's suggestions, without hidden
+    // commands.
+    let meant = suggested_commands(root, &path, &word);
     let similar = error.remove(ContextKind::SuggestedSubcommand);
     if !meant.is_empty() {
         let tip = format!("try 'fluvial {}'", meant.join("' or 'fluvial "));
@@ -140,26 +147,33 @@ pub fn tips_for_guess(root: &Command, words: &[OsString]) -> Vec<String> {
     guesses::tips(root, &words.unwrap_or_default())
 }
 
-/// The tip for an argument that a command does not have.
-fn meant_argument(command: &Command, word: &str, words: &[OsString]) -> Option<String> {
-    let has = |long: &str| command.get_arguments().any(|option| option.get_long() == Some(long));
+/// Returns a tip for `word`, an argument that `command` does not accept. `words` is the whole command line.
+///
+/// For an unknown option, the tip names Fluvial's synonym. For a plain word, it suggests `--to` or says that a sync has
+/// one source.
+fn tip_for_unknown_argument(command: &Command, word: &str, words: &[OsString]) -> Option<String> {
+    let has_option = |long: &str| command.get_arguments().any(|option| option.get_long() == Some(long));
     let Some(given) = word.strip_prefix("--") else {
         // If the target is given already, or another word follows, this word is a second source. Suggesting it as the
         // target would get it overwritten.
         let has_target = words.iter().any(|other| other == "--to" || other.as_encoded_bytes().starts_with(b"--to="));
         let mut following = words.iter().skip_while(|other| *other != word).skip(1);
-        if has_target || following.next().is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-")) {
+        let is_second_source =
+            has_target || following.next().is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-"));
+        if is_second_source {
             return (command.get_name() == "sync" && !word.starts_with('-')).then(|| guesses::ONE_SOURCE.to_owned());
         }
-        return (has("to") && !word.starts_with('-')).then(|| format!("a target comes after --to: try '--to {word}'"));
+        return (has_option("to") && !word.starts_with('-'))
+            .then(|| format!("a target comes after --to: try '--to {word}'"));
     };
-    let is_meant = |(words, long, _): &&(&str, &str, &str)| words.split(' ').any(|word| word == given) && has(long);
+    let is_meant =
+        |(words, long, _): &&(&str, &str, &str)| words.split(' ').any(|word| word == given) && has_option(long);
     OPTION_SYNONYMS.iter().find(is_meant).map(|(.., usage)| format!("try {usage}"))
 }
 
 /// The commands that the user may mean by `word` after the command `path`: its synonyms under `path` or, failing that,
 /// a command named `word` elsewhere.
-fn meant(root: &Command, path: &str, word: &str) -> Vec<String> {
+fn suggested_commands(root: &Command, path: &str, word: &str) -> Vec<String> {
     let exists = |line: &String| {
         line == "--version"
             || line

@@ -22,12 +22,12 @@ pub(crate) struct Kind {
     pub namespaced: bool,
 }
 
-/// Everything that the hub serves.
+/// All kinds of objects that the hub serves.
 #[derive(Debug, Clone)]
 pub(crate) struct Kinds(Vec<Kind>);
 
 impl Kinds {
-    /// Runs API discovery.
+    /// Asks the hub which kinds it serves, by Kubernetes API discovery.
     pub(crate) async fn discover(client: &Client) -> Result<Self, Failure> {
         let mut lists = vec![client::get(client, "/api/v1", JSON).await?];
         let groups = client::get(client, "/apis", JSON).await?;
@@ -73,7 +73,7 @@ impl Kinds {
         self.0.iter().map(|kind| kind.plural.clone()).collect()
     }
 
-    /// The kind of a document.
+    /// Finds the kind with a manifest's `apiVersion` and `kind`; `None` if the hub does not serve it.
     pub(crate) fn of(&self, api_version: &str, kind: &str) -> Option<&Kind> {
         self.0.iter().find(|known| known.kind == kind && known.api_version() == api_version)
     }
@@ -102,11 +102,11 @@ impl Kind {
     /// The API path of the collection, in one namespace or in all.
     pub(crate) fn collection(&self, namespace: Option<&str>) -> Result<String> {
         let root = if self.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", self.group) };
-        let space = match namespace {
+        let namespace_part = match namespace {
             Some(namespace) if self.namespaced => format!("/namespaces/{}", in_path("namespace", namespace)?),
             _ => String::new(),
         };
-        Ok(format!("{root}/{}{space}/{}", self.version, self.plural))
+        Ok(format!("{root}/{}{namespace_part}/{}", self.version, self.plural))
     }
 
     /// The API path of one object.
@@ -115,7 +115,7 @@ impl Kind {
         if self.group != RBAC_GROUP {
             return Ok(format!("{collection}/{}", in_path(&self.singular, name)?));
         }
-        // Roles may have any name; many have colons.
+        // The names of roles and their bindings may contain characters such as colons, so they are percent-encoded.
         match NameRule::PathSegment.problem(name) {
             Some(problem) => bail!("{} \"{}\": {problem}", self.singular, printable(name)),
             None => Ok(format!("{collection}/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))),
@@ -123,7 +123,8 @@ impl Kind {
     }
 }
 
-/// Checks that a name is safe to use in a URL path without escaping.
+/// Returns `name` if it is safe to use in a URL path without escaping. `what` is the kind of object, such as `dataset`,
+/// for the error message.
 ///
 /// # Errors
 /// If it is not a valid object name.
@@ -144,7 +145,7 @@ pub fn in_path<'a>(what: &str, name: &'a str) -> Result<&'a str> {
     }
 }
 
-/// The texts at `pointer` in each item of a list.
+/// Finds the array at the JSON pointer `list` in `value`, and returns the string at `pointer` in each of its items.
 fn texts<'a>(value: &'a Value, list: &str, pointer: &'a str) -> impl Iterator<Item = &'a str> {
     let items = value.pointer(list).and_then(Value::as_array).into_iter().flatten();
     items.filter_map(move |item| item.pointer(pointer).and_then(Value::as_str))

@@ -22,8 +22,10 @@ pub(crate) async fn chunk(body: &mut Body, url: &str) -> Result<Option<Vec<u8>>,
     }
 }
 
-/// Makes a POST whose answer may take long. The hub then sends the status 200 early, and newlines until it has the
-/// answer or a failure.
+/// Sends a POST request that may take long, and returns its JSON response.
+///
+/// The hub sends the status 200 early, and then newlines until it has a result. A failure therefore arrives in the
+/// body, as a `Status`.
 pub(crate) async fn post_and_wait(client: &Client, path: &str, request: &Value) -> Result<Value, Failure> {
     let content = Some((JSON, request.to_string().into_bytes()));
     let response = client::open(client, Call { method: Method::POST, path, content, accept: JSON }).await?;
@@ -43,6 +45,8 @@ pub(crate) async fn post_and_wait(client: &Client, path: &str, request: &Value) 
 
 /// Reads a response of JSON lines, and prints the text that `show` returns for each. If the hub cannot finish the
 /// response, its last line is `{"error": …}`, which becomes an error here.
+///
+/// `url` and `what` name the response in errors.
 pub(crate) async fn print(
     mut body: Body,
     url: &str,

@@ -28,18 +28,19 @@ pub(crate) fn parse(text: &str) -> Result<Uri> {
     Ok(Uri::parse(&format!("file://{}", real.to_str().context("the folder's path is not UTF-8")?))?)
 }
 
-/// Refuses text that looks like a mistyped URI or an rclone remote, unless a local folder has that name.
+/// Fails if `text` looks like a mistyped URI, such as `s3:/bucket`, or like an rclone remote. Text that names an
+/// existing local path passes.
 pub(crate) fn refuse_mistyped(text: &str) -> Result<()> {
     let (first, rest) = text.split_at(text.find([':', '/']).unwrap_or(text.len()));
     if first.is_empty() || Path::new(text).exists() {
         return Ok(());
     }
     let shown = redacted(text);
-    let below = redacted(rest.trim_start_matches([':', '/']));
+    let path = redacted(rest.trim_start_matches([':', '/']));
     match backends::find(&first.to_ascii_lowercase()) {
         Some(_) if rest.starts_with(':') || rest.starts_with("//") => {
             let root = if first == "file" { "/" } else { "" };
-            bail!("\"{shown}\" is not a URI: did you mean {}://{root}{below}?", first.to_ascii_lowercase())
+            bail!("\"{shown}\" is not a URI: did you mean {}://{root}{path}?", first.to_ascii_lowercase())
         }
         None if rest.starts_with(':') && !first.starts_with('.') => {
             bail!("\"{shown}\" is not a URI: write a bucket as s3://BUCKET/PREFIX, or a folder as ./NAME")
@@ -48,7 +49,8 @@ pub(crate) fn refuse_mistyped(text: &str) -> Result<()> {
     }
 }
 
-/// Refuses a source folder that does not exist.
+/// Fails if the source `uri` is a folder that does not exist. `text` is what the user typed: if it looks like
+/// `NAMESPACE/NAME`, the error says how to name a dataset.
 pub(crate) fn require_source(text: &str, uri: &Uri) -> Result<()> {
     let is_name = |name: &str| NameRule::Dns1123Label.problem(name).is_none();
     let in_namespace = text.split_once('/').filter(|(namespace, name)| is_name(namespace) && is_name(name));

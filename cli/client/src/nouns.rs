@@ -7,7 +7,7 @@ use clap::{ArgMatches, Command};
 
 use crate::help;
 
-/// Each noun, and the resource that it stands for.
+/// Each command that is named after a kind of object (a noun), and the plural name of that kind in the API.
 const NOUNS: [(&str, &str); 13] = [
     ("cluster", "clusters"),
     ("dataset", "datasets"),
@@ -24,7 +24,7 @@ const NOUNS: [(&str, &str); 13] = [
     ("user", "users"),
 ];
 
-/// Each verb, and the generic command behind it.
+/// Each subcommand that the nouns share (a verb), and the generic command that implements it.
 const VERBS: [(&str, &str); 6] = [
     ("list", "get"),
     ("get", "get"),
@@ -37,7 +37,7 @@ const VERBS: [(&str, &str); 6] = [
 /// The argument by which generic commands take the kind.
 const KIND: &str = "kind";
 
-/// The resource that a noun stands for.
+/// The API resource that a command such as `flow` stands for, such as `dataflows`.
 pub(crate) fn resource(noun: &str) -> Option<&'static str> {
     NOUNS.iter().find(|(name, _)| *name == noun).map(|(_, resource)| *resource)
 }
@@ -51,7 +51,7 @@ struct VerbHelp {
 }
 
 /// The summary and the example of `fluvial NOUN VERB`.
-fn describe(verb: &str, noun: &str) -> VerbHelp {
+fn verb_help(verb: &str, noun: &str) -> VerbHelp {
     let (about, arguments) = match verb {
         "list" => (format!("List the {noun}s"), ""),
         "get" => (format!("Show one {noun}, or all"), " NAME -o yaml"),
@@ -63,8 +63,10 @@ fn describe(verb: &str, noun: &str) -> VerbHelp {
     VerbHelp { about, arguments }
 }
 
-/// Gives each noun the verbs that it does not implement itself.
+/// Adds subcommands such as `list` and `delete` (verbs) to each command such as `storage` (a noun), unless it has its
+/// own. Each is a copy of a generic command with the kind filled in.
 pub fn add_verbs(mut root: Command) -> Command {
+    // These two nouns have only generic verbs, so their commands are created here.
     for (noun, about) in
         [("link", "Manage the bandwidth and price of links between clusters"), ("mounts", "List and inspect mounts")]
     {
@@ -73,10 +75,10 @@ pub fn add_verbs(mut root: Command) -> Command {
     for (verb, name) in VERBS {
         let Some(generic) = root.find_subcommand(name).cloned() else { continue };
         for (noun, resource) in NOUNS {
-            // Only the hub writes join tokens.
+            // Only the hub writes join tokens, so they get neither `edit` nor `label`.
             let applies = noun != "token" || !matches!(verb, "edit" | "label");
             if applies && root.find_subcommand(noun).is_some_and(|noun| noun.find_subcommand(verb).is_none()) {
-                let VerbHelp { about, arguments } = describe(verb, noun.trim_end_matches('s'));
+                let VerbHelp { about, arguments } = verb_help(verb, noun.trim_end_matches('s'));
                 let example = help::examples(&[&format!("fluvial {noun} {verb}{arguments}")]);
                 let command = generic
                     .clone()
@@ -102,7 +104,8 @@ pub fn add_verbs(mut root: Command) -> Command {
     root
 }
 
-/// The generic command and its arguments, if the user called one of the added verbs.
+/// If the user called a verb that `add_verbs` has added, such as `storage delete`, returns the name of the generic
+/// command behind it and its arguments.
 pub(crate) fn generic(matches: &ArgMatches) -> Option<(&'static str, &ArgMatches)> {
     let (verb, arguments) = matches.subcommand()?.1.subcommand()?;
     let (_, generic) = VERBS.iter().find(|(name, _)| *name == verb)?;

@@ -21,12 +21,12 @@ use crate::wait::{self, Check};
 /// The API path of all objects of a kind in a namespace, or of one.
 pub fn path(info: &KindInfo, namespace: &str, name: Option<&str>) -> String {
     let root = if info.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", info.group) };
-    let space = match info.scope {
+    let namespace_part = match info.scope {
         Scope::Namespaced => format!("/namespaces/{namespace}"),
         Scope::Cluster => String::new(),
     };
     let name = name.map(|name| format!("/{name}")).unwrap_or_default();
-    format!("{root}/{}{space}/{}{name}", info.version, info.plural)
+    format!("{root}/{}{namespace_part}/{}{name}", info.version, info.plural)
 }
 
 /// Decodes an object from the hub. A state that only a newer release knows causes a warning, not an error.
@@ -39,7 +39,8 @@ pub fn decode<R: Resource>(object: &Value) -> Result<R> {
     Ok(read)
 }
 
-/// Like [`decode`], for a status or another answer.
+/// Decodes a status or another response that is not a whole object. As in [`decode`], a value from a newer release
+/// causes only a warning.
 ///
 /// # Errors
 /// If anything else does not match the type.
@@ -52,9 +53,9 @@ pub(crate) fn decode_answer<T: DeserializeOwned + JsonSchema>(answer: &Value) ->
 /// Warns of values that this release does not know. Each value is reported once, even if a command polls or lists many
 /// objects.
 fn warn_once(subject: &str, unknown: &[Unknown]) {
-    static NAMED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     for unknown in unknown {
-        if NAMED.locked().insert(unknown.value.clone()) {
+        if REPORTED.locked().insert(unknown.value.clone()) {
             eprintln!("warning: {subject}{unknown}: upgrade fluvial");
         }
     }
@@ -124,10 +125,11 @@ pub async fn require<R: Resource>(client: &Client, namespace: &str, name: &str) 
     if let Some(found) = get(client, namespace, in_path(R::INFO.singular, name)?).await? {
         return Ok(found);
     }
-    let place = if namespace.is_empty() { String::new() } else { format!(" in namespace \"{namespace}\"") };
-    let names = names(client, &path(&R::INFO, namespace, None), 10).await.unwrap_or_default();
+    let in_namespace = if namespace.is_empty() { String::new() } else { format!(" in namespace \"{namespace}\"") };
+    let max_suggestions = 10;
+    let names = names(client, &path(&R::INFO, namespace, None), max_suggestions).await.unwrap_or_default();
     let others = if names.is_empty() { String::new() } else { format!("; there are: {}", names.join(", ")) };
-    bail!("there is no {} \"{name}\"{place}{others}", R::INFO.singular)
+    bail!("there is no {} \"{name}\"{in_namespace}{others}", R::INFO.singular)
 }
 
 /// Fails if an object is known not to exist. Succeeds if the user may not read the object.

@@ -26,7 +26,7 @@ pub(crate) use self::verbosity::{is_quiet, is_verbose};
 /// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Form {
-    // These tables have no further columns, so `wide` is the same.
+    // `-o wide` is accepted as an alias, since the tables of these commands have no further columns.
     #[default]
     #[value(alias = "wide")]
     Table,
@@ -78,7 +78,7 @@ impl CreateOutput {
         })
     }
 
-    /// Like `print`, for a value that is not an API object.
+    /// Prints `line` by default, `name` for `-o name`, and the result of `object` for `-o json` or `-o yaml`.
     pub(crate) fn print_value(self, line: &str, name: &str, object: impl FnOnce() -> Result<Value>) -> Result<()> {
         match self.form {
             None => print(line),
@@ -113,8 +113,8 @@ pub(crate) fn yaml(value: &Value) -> Result<String> {
     Ok(plain_lines(&text.replace(&format!("\\0{marker}"), "").replace(&marker, "\"")))
 }
 
-/// Copies `value`, and marks the strings and keys that must be quoted in YAML, so that the caller can add the quotes
-/// afterwards.
+/// Copies `value`, and puts `marker` around each string or key that YAML 1.1 would misread. The caller replaces the
+/// markers with quotes after serializing.
 fn mark_ambiguous(value: &Value, marker: &str) -> Value {
     let mark = |text: &str| match text {
         _ if is_ambiguous(text) => format!("{marker}{text}{marker}"),
@@ -133,14 +133,15 @@ fn mark_ambiguous(value: &Value, marker: &str) -> Value {
 
 /// Whether YAML 1.1, unlike YAML 1.2, may read the unquoted text as something other than a string.
 fn is_ambiguous(text: &str) -> bool {
-    let word = ["y", "n", "yes", "no", "on", "off", "<<", "="].iter().any(|word| text.eq_ignore_ascii_case(word));
-    let number = text.trim_start_matches(['+', '-', '.']).starts_with(|c: char| c.is_ascii_digit())
+    let is_keyword = ["y", "n", "yes", "no", "on", "off", "<<", "="].iter().any(|word| text.eq_ignore_ascii_case(word));
+    // YAML 1.1 allows underscores in numbers, and colons for base 60, as in `1_000` and `1:30`.
+    let may_be_number = text.trim_start_matches(['+', '-', '.']).starts_with(|c: char| c.is_ascii_digit())
         && text.contains(['_', ':'])
         && text.chars().all(|c| c.is_ascii_hexdigit() || "xo_:.+-".contains(c));
-    word || number
+    is_keyword || may_be_number
 }
 
-/// A cell of any type as text.
+/// Formats a JSON value for a table cell: null is empty, and a string has no quotes and its control characters escaped.
 pub fn cell(value: &Value) -> String {
     match value {
         Value::Null => String::new(),

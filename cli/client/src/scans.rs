@@ -7,7 +7,8 @@ use kube::Client;
 
 use crate::objects;
 
-/// Why a dataset's sources have not been listed, if known. Mounts and operations wait for that listing.
+/// Returns why a dataset's sources have not been scanned, which mounts and operations wait for. `None` if no problem is
+/// reported or the dataset cannot be read.
 pub(crate) async fn scan_problem(client: &Client, namespace: &str, dataset: &str) -> Option<String> {
     let status = objects::get::<Dataset>(client, namespace, dataset).await.ok()??.status?;
     let scanned = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)?;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::client::{self, Call, Failure, JSON};
 use crate::output;
 
-/// Short waits print nothing, and long ones at most one line in this time.
+/// The time before a wait prints its first reason, and the least time between two such lines.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two checks starts at this value, so that short waits end quickly, and doubles up to
 /// `LONGEST_PAUSE`.
@@ -52,8 +52,8 @@ impl fmt::Display for TimedOut {
     }
 }
 
-/// Repeats `check` until it is done or `limit` has passed. It checks at least once, and a transient failure of the hub
-/// counts as one more reason to wait.
+/// Repeats `check` until it is done, or returns `Ok(Err(TimedOut))` once `limit` has passed. It checks at least once,
+/// and a transient failure of the hub counts as one more reason to wait.
 ///
 /// # Errors
 /// Any other error of `check`.
@@ -105,13 +105,14 @@ impl WaitReason {
         Self { current, changed_at: now, printed, printed_at: now, silence: LINE_INTERVAL, interval: LINE_INTERVAL }
     }
 
-    /// For work that shows its own progress: a reason is printed only after ten seconds, and then as rarely as a log's
-    /// progress lines.
+    /// Creates a `WaitReason` for work that shows its own progress. It prints the first reason only after 10 seconds,
+    /// and later ones at most every 30 seconds.
     pub(crate) fn patient() -> Self {
         Self { silence: Duration::from_secs(10), interval: Duration::from_secs(30), ..Self::new() }
     }
 
-    /// Records the current reason, and prints it if it is new and the last line is long enough ago.
+    /// Records the current reason. Prints it if it differs from the last printed one and enough time has passed since
+    /// that line.
     pub(crate) fn update(&mut self, reason: &str) {
         if self.current != reason {
             reason.clone_into(&mut self.current);
@@ -126,7 +127,8 @@ impl WaitReason {
     }
 }
 
-/// The line that gives a reason for waiting. Many reasons from the hub already begin with that verb.
+/// Formats a reason as a line that begins with "waiting". If the reason begins with "waits" or "waiting", that word is
+/// not repeated.
 fn waiting_line(reason: &str) -> String {
     let reason = output::plain(reason);
     match reason.split_once(' ') {
@@ -138,8 +140,8 @@ fn waiting_line(reason: &str) -> String {
 /// A running wait, as its checks see it.
 pub struct Wait {
     reason: WaitReason,
-    /// A change of the watched object ends a pause early. This is only an optimization: if the user may not watch, or
-    /// the watch breaks, every pause has its full length.
+    /// Yields when the watched object changes, which ends a pause early. This is only an optimization: if the user may
+    /// not watch, or the watch breaks, every pause has its full length.
     changes: Option<BoxStream<'static, ()>>,
 }
 
@@ -159,6 +161,7 @@ impl Wait {
         let query = [("watch", "true"), ("resourceVersion", version), ("fieldSelector", selector.as_str())];
         let client = client.clone();
         let path = client::with_query(collection, query);
+        // Any data from the watch counts as a change. The stream ends if the request fails or breaks off.
         let events = async move {
             let answer = client::open(&client, Call { method: Method::GET, path: &path, content: None, accept: JSON });
             stream::unfold(answer.await.ok(), |answer| async move {
@@ -167,6 +170,7 @@ impl Wait {
                 Some(((), Some(answer)))
             })
         };
+        // After the watch has ended, stay pending, so that later pauses have their full length.
         self.changes = Some(stream::once(events).flatten().chain(stream::pending()).boxed());
     }
 

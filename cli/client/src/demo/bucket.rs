@@ -79,22 +79,22 @@ impl Bucket {
     }
 
     fn index(&self) -> MutexGuard<'_, Index> {
-        // No update is left half done by a panic: each is one insertion or removal.
+        // A poisoned lock is safe to use: each update is one insertion or removal, so a panic leaves none half done.
         self.index.locked()
     }
 
     /// Fails with `NoSuchBucket` unless `bucket` is this bucket's name.
-    fn is_here(&self, bucket: &str) -> S3Result {
+    fn check_bucket(&self, bucket: &str) -> S3Result {
         if bucket == self.name { Ok(()) } else { Err(s3_error!(NoSuchBucket)) }
     }
 
     fn object(&self, bucket: &str, key: &str) -> S3Result<Object> {
-        self.is_here(bucket)?;
+        self.check_bucket(bucket)?;
         self.index().objects.get(key).cloned().ok_or_else(|| s3_error!(NoSuchKey))
     }
 
     /// A number that has not been used before, for a file name, an ETag or an upload id.
-    fn number(&self) -> u64 {
+    fn next_number(&self) -> u64 {
         let mut index = self.index();
         index.next += 1;
         index.next
@@ -102,13 +102,14 @@ impl Bucket {
 
     /// Creates an empty staging file.
     async fn new_file(&self) -> S3Result<(File, Content)> {
-        let number = self.number();
+        let number = self.next_number();
         let file = self.incoming.join(number.to_string());
         let opened = File::create_new(&file).await.map_err(internal)?;
         Ok((opened, Content { file, length: 0, etag: format!("demo-{number}") }))
     }
 
-    /// Writes a body into a file.
+    /// Writes a request body into a new staging file. Fails if the body is missing, breaks off, or differs from the
+    /// declared `length`.
     async fn receive(&self, body: Option<StreamingBlob>, length: Option<i64>) -> S3Result<Content> {
         let (mut file, mut content) = self.new_file().await?;
         let mut body = body.ok_or_else(|| s3_error!(IncompleteBody))?;
@@ -124,7 +125,7 @@ impl Bucket {
         Ok(content)
     }
 
-    /// Atomically publishes staged content as an object.
+    /// Atomically publishes staged content as the object `key`, and returns its ETag.
     async fn publish(&self, key: String, mut content: Content, metadata: Option<Metadata>) -> S3Result<String> {
         if let Some(path) = self.path(&key) {
             if let Some(parent) = path.parent() {
@@ -141,8 +142,8 @@ impl Bucket {
     /// The file path for a key; `None` if the key is not a valid file name, such as a directory marker. Such objects
     /// stay in the staging directory.
     fn path(&self, key: &str) -> Option<PathBuf> {
-        let good = key.split('/').all(|name| !["", ".", ".."].contains(&name) && !name.contains('\0'));
-        good.then(|| self.objects.join(key))
+        let is_valid = key.split('/').all(|name| !["", ".", ".."].contains(&name) && !name.contains('\0'));
+        is_valid.then(|| self.objects.join(key))
     }
 }
 
@@ -151,12 +152,12 @@ fn internal(error: std::io::Error) -> s3s::S3Error {
 }
 
 /// A size in the signed form that S3 responses use.
-fn length(bytes: u64) -> Option<i64> {
+fn signed_length(bytes: u64) -> Option<i64> {
     i64::try_from(bytes).ok()
 }
 
 /// URL-encodes a key for a listing, since keys may contain characters that XML does not allow.
-fn encoded(key: &str) -> String {
+fn url_encoded(key: &str) -> String {
     let mut out = String::with_capacity(key.len());
     for byte in key.bytes() {
         if byte.is_ascii_alphanumeric() || b"-_.~/".contains(&byte) {
@@ -170,16 +171,18 @@ fn encoded(key: &str) -> String {
 
 #[async_trait::async_trait]
 impl S3 for Bucket {
+    /// Returns one page of the keys that have the prefix. The continuation token is the last key of the previous page.
+    /// Listings with a delimiter are not supported.
     async fn list_objects_v2(&self, req: S3Request<ListObjectsV2Input>) -> S3Result<S3Response<ListObjectsV2Output>> {
         let input = req.input;
-        self.is_here(&input.bucket)?;
+        self.check_bucket(&input.bucket)?;
         if input.delimiter.is_some() {
             return Err(s3_error!(NotImplemented));
         }
         let prefix = input.prefix.clone().unwrap_or_default();
         let after = input.continuation_token.clone().or_else(|| input.start_after.clone());
         let max = usize::try_from(input.max_keys.unwrap_or(PAGE).clamp(0, PAGE)).unwrap_or_default();
-        let in_url = input.encoding_type.as_ref().is_some_and(|kind| kind.as_str() == EncodingType::URL);
+        let is_url_encoded = input.encoding_type.as_ref().is_some_and(|kind| kind.as_str() == EncodingType::URL);
         let index = self.index();
         let from = match &after {
             Some(after) if *after >= prefix => Bound::Excluded(after.clone()),
@@ -191,8 +194,8 @@ impl S3 for Bucket {
         for (key, object) in found.by_ref().take(max) {
             last = Some(key.clone());
             contents.push(s3s::dto::Object {
-                key: Some(if in_url { encoded(key) } else { key.clone() }),
-                size: length(object.content.length),
+                key: Some(if is_url_encoded { url_encoded(key) } else { key.clone() }),
+                size: signed_length(object.content.length),
                 e_tag: Some(ETag::Strong(object.content.etag.clone())),
                 last_modified: Some(Timestamp::from(object.modified)),
                 ..Default::default()
@@ -217,7 +220,7 @@ impl S3 for Bucket {
     async fn head_object(&self, req: S3Request<HeadObjectInput>) -> S3Result<S3Response<HeadObjectOutput>> {
         let object = self.object(&req.input.bucket, &req.input.key)?;
         Ok(S3Response::new(HeadObjectOutput {
-            content_length: length(object.content.length),
+            content_length: signed_length(object.content.length),
             e_tag: Some(ETag::Strong(object.content.etag)),
             last_modified: Some(Timestamp::from(object.modified)),
             metadata: object.metadata,
@@ -234,16 +237,16 @@ impl S3 for Bucket {
         {
             return Err(s3_error!(PreconditionFailed));
         }
-        let whole = object.content.length;
-        let range = input.range.map_or(Ok(0..whole), |range| range.check(whole))?;
+        let size = object.content.length;
+        let range = input.range.map_or(Ok(0..size), |range| range.check(size))?;
         let mut file = File::open(&object.content.file).await.map_err(internal)?;
         file.seek(std::io::SeekFrom::Start(range.start)).await.map_err(internal)?;
         let bytes = range.end.saturating_sub(range.start);
         let last = range.end.saturating_sub(1);
         Ok(S3Response::new(GetObjectOutput {
             body: Some(StreamingBlob::wrap(ReaderStream::with_capacity(file.take(bytes), CHUNK))),
-            content_length: length(bytes),
-            content_range: input.range.map(|_| format!("bytes {}-{last}/{whole}", range.start)),
+            content_length: signed_length(bytes),
+            content_range: input.range.map(|_| format!("bytes {}-{last}/{size}", range.start)),
             e_tag: Some(etag),
             last_modified: Some(Timestamp::from(object.modified)),
             metadata: object.metadata,
@@ -253,14 +256,14 @@ impl S3 for Bucket {
 
     async fn put_object(&self, req: S3Request<PutObjectInput>) -> S3Result<S3Response<PutObjectOutput>> {
         let input = req.input;
-        self.is_here(&input.bucket)?;
+        self.check_bucket(&input.bucket)?;
         let content = self.receive(input.body, input.content_length).await?;
         let etag = self.publish(input.key, content, input.metadata).await?;
         Ok(S3Response::new(PutObjectOutput { e_tag: Some(ETag::Strong(etag)), ..Default::default() }))
     }
 
     async fn delete_object(&self, req: S3Request<DeleteObjectInput>) -> S3Result<S3Response<DeleteObjectOutput>> {
-        self.is_here(&req.input.bucket)?;
+        self.check_bucket(&req.input.bucket)?;
         let removed = self.index().objects.remove(&req.input.key);
         if let Some(object) = removed {
             tokio::fs::remove_file(&object.content.file).await.map_err(internal)?;
@@ -273,8 +276,8 @@ impl S3 for Bucket {
         req: S3Request<CreateMultipartUploadInput>,
     ) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
         let CreateMultipartUploadInput { bucket, key, metadata, .. } = req.input;
-        self.is_here(&bucket)?;
-        let id = format!("upload-{}", self.number());
+        self.check_bucket(&bucket)?;
+        let id = format!("upload-{}", self.next_number());
         let upload = Upload { key: key.clone(), metadata, parts: BTreeMap::new() };
         self.index().uploads.insert(id.clone(), upload);
         Ok(S3Response::new(CreateMultipartUploadOutput {
@@ -287,7 +290,7 @@ impl S3 for Bucket {
 
     async fn upload_part(&self, req: S3Request<UploadPartInput>) -> S3Result<S3Response<UploadPartOutput>> {
         let input = req.input;
-        self.is_here(&input.bucket)?;
+        self.check_bucket(&input.bucket)?;
         if !self.index().uploads.contains_key(&input.upload_id) {
             return Err(s3_error!(NoSuchUpload));
         }
@@ -302,12 +305,12 @@ impl S3 for Bucket {
 
     async fn list_parts(&self, req: S3Request<ListPartsInput>) -> S3Result<S3Response<ListPartsOutput>> {
         let input = req.input;
-        self.is_here(&input.bucket)?;
+        self.check_bucket(&input.bucket)?;
         let index = self.index();
         let upload = index.uploads.get(&input.upload_id).ok_or_else(|| s3_error!(NoSuchUpload))?;
         let part = |(number, content): (&i32, &Content)| s3s::dto::Part {
             part_number: Some(*number),
-            size: length(content.length),
+            size: signed_length(content.length),
             e_tag: Some(ETag::Strong(content.etag.clone())),
             ..Default::default()
         };
@@ -321,12 +324,15 @@ impl S3 for Bucket {
         }))
     }
 
+    /// Concatenates the parts that the request lists, publishes the result as the object, and removes all uploaded
+    /// parts.
     async fn complete_multipart_upload(
         &self,
         req: S3Request<CompleteMultipartUploadInput>,
     ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
         let input = req.input;
-        self.is_here(&input.bucket)?;
+        self.check_bucket(&input.bucket)?;
+        // Look up each listed part. One that is missing or has another ETag makes the request invalid.
         let parts = {
             let index = self.index();
             let upload = index.uploads.get(&input.upload_id).ok_or_else(|| s3_error!(NoSuchUpload))?;
@@ -361,7 +367,7 @@ impl S3 for Bucket {
         &self,
         req: S3Request<AbortMultipartUploadInput>,
     ) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
-        self.is_here(&req.input.bucket)?;
+        self.check_bucket(&req.input.bucket)?;
         let removed = self.index().uploads.remove(&req.input.upload_id);
         for part in removed.ok_or_else(|| s3_error!(NoSuchUpload))?.parts.values() {
             tokio::fs::remove_file(&part.file).await.map_err(internal)?;

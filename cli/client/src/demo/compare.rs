@@ -35,13 +35,13 @@ pub(super) fn folders(one: &Path, other: &Path) -> Result<Same> {
     }
     let mut same = Same::default();
     for path in &ours {
-        same.bytes += file(&one.join(path), &other.join(path))?;
+        same.bytes += compare_files(&one.join(path), &other.join(path))?;
         same.files += 1;
     }
     Ok(same)
 }
 
-/// Paths of all regular files below `root`, relative and sorted.
+/// The sorted, relative paths of all regular files below `root`. Paths that are not UTF-8 are skipped.
 fn files(root: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut folders = vec![PathBuf::new()];
@@ -67,23 +67,23 @@ fn files(root: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Checks that two files are equal, and returns their size.
-fn file(one: &Path, other: &Path) -> Result<u64> {
+fn compare_files(one: &Path, other: &Path) -> Result<u64> {
     let open = |path: &Path| File::open(path).with_context(|| format!("opening {}", path.display()));
     let mut left = BufReader::with_capacity(CHUNK, open(one)?);
     let mut right = open(other)?;
-    let mut a = vec![0; CHUNK];
-    let mut b = vec![0; CHUNK];
+    let mut left_chunk = vec![0; CHUNK];
+    let mut right_chunk = vec![0; CHUNK];
     let mut length = 0;
     loop {
-        let read = left.read(&mut a).with_context(|| format!("reading {}", one.display()))?;
+        let read = left.read(&mut left_chunk).with_context(|| format!("reading {}", one.display()))?;
         if read == 0 {
-            let more = right.read(&mut b).with_context(|| format!("reading {}", other.display()))?;
+            let more = right.read(&mut right_chunk).with_context(|| format!("reading {}", other.display()))?;
             ensure!(more == 0, "{} is longer than {}", other.display(), one.display());
             return Ok(length);
         }
-        let filled = b.get_mut(..read).context("a read is never longer than its buffer")?;
+        let filled = right_chunk.get_mut(..read).context("a read is never longer than its buffer")?;
         right.read_exact(filled).with_context(|| format!("reading {}", other.display()))?;
-        ensure!(a.get(..read) == Some(&*filled), "{} and {} differ", one.display(), other.display());
+        ensure!(left_chunk.get(..read) == Some(&*filled), "{} and {} differ", one.display(), other.display());
         length += read as u64;
     }
 }

@@ -30,7 +30,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Creates `root` and serves it as one bucket.
+    /// Starts an S3 server with random keys on a free loopback port. It serves one empty bucket, stored below `root`.
     pub fn start(root: &Path, bucket: &str) -> Result<Self> {
         let bucket = Bucket::new(root, bucket).with_context(|| format!("making {}", root.display()))?;
         let access_key = random_text();
@@ -43,6 +43,7 @@ impl Endpoint {
         let stop = CancellationToken::new();
         let mut serving = JoinSet::new();
         let ended = stop.clone();
+        // Accept connections until the endpoint is stopped, and serve each in a task of its own.
         serving.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
@@ -53,7 +54,7 @@ impl Endpoint {
                             let service = service.clone();
                             connections.spawn(async move {
                                 let server = Builder::new(TokioExecutor::new());
-                                // Connection errors are reported by the client.
+                                // Ignore a connection error: the client reports it.
                                 let _ = server.serve_connection(TokioIo::new(socket), service).await;
                             });
                         }

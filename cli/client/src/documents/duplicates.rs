@@ -26,6 +26,7 @@ pub(super) fn find(text: &str) -> Vec<Duplicate> {
         let found = Cell::new(None);
         // The parser reveals its position only in errors, so the visitor fails on purpose at a repeated key.
         let Err(error) = (Walk { found: &found, is_top: true }).deserialize(document) else { continue };
+        // An error without a recorded key is a real syntax error, which ends the search.
         let Some((RepeatedKey { key, begins_object }, position)) = found.take().zip(error.location()) else { break };
         all.push(Duplicate { key, line: position.line(), begins_object });
     }
@@ -102,6 +103,8 @@ impl Visitor<'_> for Key<'_> {
         formatter.write_str("a key")
     }
 
+    /// Accepts a key that is new in its mapping. Records a repeated key and fails, so that the parser reports its
+    /// position.
     fn visit_str<E: Error>(self, key: &str) -> Result<(), E> {
         let Self(walk, seen) = self;
         if seen.insert(key.to_owned()) {

@@ -7,7 +7,8 @@
 use fluvial_kinds::kinds::KINDS;
 use serde_json::Value;
 
-/// Converts such scalars in an object, if it is of one of the hub's kinds.
+/// Converts YAML 1.1 scalars such as `yes` and `0644` wherever the object's schema expects a boolean or a number. An
+/// object of an unknown kind is left as it is.
 pub(super) fn convert(object: &mut Value) {
     // Building the schema takes longer than reading most manifests, so skip it if there is nothing to convert.
     if let Some(kind) = KINDS.iter().find(|kind| object["kind"] == kind.info.kind)
@@ -15,11 +16,11 @@ pub(super) fn convert(object: &mut Value) {
     {
         let mut schema = (kind.schema)().to_value();
         fluvial_kinds::schema::openapi(&mut schema);
-        follow(&schema, object);
+        convert_by_schema(&schema, object);
     }
 }
 
-/// Whether `value` contains any scalar that might have to be converted.
+/// Whether `value` contains a scalar that YAML 1.1 reads as a boolean or an integer, such as `yes` or `0644`.
 fn has_candidate(value: &Value) -> bool {
     match value {
         Value::Object(fields) => fields.values().any(has_candidate),
@@ -29,14 +30,14 @@ fn has_candidate(value: &Value) -> bool {
 }
 
 /// Walks `value` along with its `schema`, and converts each scalar to the type that the schema declares.
-fn follow(schema: &Value, value: &mut Value) {
+fn convert_by_schema(schema: &Value, value: &mut Value) {
     match value {
         Value::Object(fields) => {
             for (key, field) in fields {
-                follow(schema["properties"].get(key).unwrap_or(&schema["additionalProperties"]), field);
+                convert_by_schema(schema["properties"].get(key).unwrap_or(&schema["additionalProperties"]), field);
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| follow(&schema["items"], item)),
+        Value::Array(items) => items.iter_mut().for_each(|item| convert_by_schema(&schema["items"], item)),
         _ => {
             let converted = match schema["type"].as_str() {
                 Some("boolean") => boolean(value),
@@ -62,7 +63,7 @@ fn boolean(value: &Value) -> Option<Value> {
     }
 }
 
-/// Converts an integer that is written like `1.0`, `1e12`, `1_000` or `0644`.
+/// Converts an integer that is written like `1.0`, `1e12`, `1_000` or, in octal, `0644`. `None` for any other value.
 fn integer(value: &Value) -> Option<Value> {
     let number: i64 = match value {
         Value::Number(number) if number.is_f64() => number.as_f64()?.to_string().parse().ok()?,

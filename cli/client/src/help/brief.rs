@@ -19,14 +19,17 @@ fn screen_lines() -> usize {
     stated.or_else(measured).unwrap_or(0).max(USUAL_LINES) - 1
 }
 
-/// The shortened help of the command that `words` name, which is also the answer to no words at all. `None` if they do
-/// not ask for it, or if the whole help fits.
+/// Returns shortened help if the command line `words` has `-h` or no arguments at all. `None` if it asks for no help,
+/// or if the whole help fits on the screen.
 pub fn brief(root: Command, words: &[OsString]) -> Option<StyledStr> {
-    let asked = words.iter().position(|word| word == "-h").or((words.len() == 1).then_some(1))?;
+    // The words before this position name the command.
+    let help_position = words.iter().position(|word| word == "-h").or((words.len() == 1).then_some(1))?;
     let mut root = root;
     root.build();
-    let command = words[1..asked].iter().fold(&root, |command, word| command.find_subcommand(word).unwrap_or(command));
-    shorten(command, screen_lines(), std::ptr::eq(command, &root))
+    let command =
+        words[1..help_position].iter().fold(&root, |command, word| command.find_subcommand(word).unwrap_or(command));
+    let is_root = std::ptr::eq(command, &root);
+    shorten(command, screen_lines(), is_root)
 }
 
 /// Shortens the help of `command` to `lines` by hiding its last options or subcommands. `None` if the full help fits.
@@ -48,9 +51,10 @@ fn shorten(command: &Command, lines: usize, is_root: bool) -> Option<StyledStr> 
     let is_optional = |option: &&Arg| !option.is_positional() && !option.is_required_set() && !option.is_hide_set();
     let mut options: Vec<&Arg> = command.get_arguments().filter(is_optional).collect();
     options.sort_by_key(|option| (option.get_help_heading().is_some(), option.get_display_order()));
+    // Hide one more option each time, until the help fits. If it never does, the shortest form is returned.
     let mut help = None;
     for shown in (0..=options.len()).rev() {
-        let is_hidden = |option: &Arg| options[shown..].iter().any(|shown| shown.get_id() == option.get_id());
+        let is_hidden = |option: &Arg| options[shown..].iter().any(|hidden| hidden.get_id() == option.get_id());
         let mut shorter = command
             .clone()
             .after_help(ending.clone())
@@ -72,7 +76,8 @@ fn with_first_subcommands(command: &Command, shown: usize, ending: &str) -> Styl
     command.clone().mut_subcommands(shorten).after_help(more + ending).render_help()
 }
 
-/// The heading of the examples, and the first of them with its continued lines.
+/// Cuts an Examples section down to its heading and its first example, including the lines that continue it after a
+/// backslash.
 fn first_example(examples: &str) -> String {
     let lines: Vec<&str> = examples.lines().collect();
     let last = lines.iter().skip(1).position(|line| !line.ends_with('\\')).map_or(0, |at| at + 1);

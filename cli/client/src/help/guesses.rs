@@ -11,13 +11,16 @@ use crate::location::is_location;
 
 pub(super) const ONE_SOURCE: &str = "a sync has one source: run 'fluvial sync SOURCE --to TARGET --no-delete' for each";
 
-/// Returns tips for the command line `words`, which excludes the program's name. There are none unless it looks like a
-/// command on folders or URIs.
+/// Returns tips that translate a command line for rclone, rsync or the AWS CLI into a Fluvial command. `words` excludes
+/// the name of the program.
+///
+/// There are no tips unless the line looks like a command on folders or URIs.
 pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
+    // Skip the leading words that name a tool or a noun, and look up the verb.
     let is_prefix = |word: &&&str| matches!(**word, "rclone" | "aws" | "s3" | "dataset");
     let (prefix, rest) = words.split_at(words.iter().take_while(is_prefix).count());
     let Some((name, arguments)) = rest.split_first() else { return Vec::new() };
-    let Some(verb) = VERBS.iter().find(|verb| has(verb.names, name)) else { return Vec::new() };
+    let Some(verb) = VERBS.iter().find(|verb| list_contains(verb.names, name)) else { return Vec::new() };
     let has_location =
         arguments.iter().any(|word| is_location(word)) || arguments.first().is_some_and(|word| is_folder(word));
     // Whether the user typed one of Fluvial's own commands, rather than one of another tool.
@@ -34,6 +37,8 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
         let may_mean_objects = matches!(*name, "rm" | "remove" | "cat") && !has_location;
         return if may_mean_objects { Vec::new() } else { vec![verb.remark.to_owned()] };
     };
+
+    // Translate the arguments. An option without a counterpart is an obstacle: then no command is proposed.
     let is_same_command = is_own && command.get_name() == *name;
     let mut guess = Guess::read(command, arguments, is_same_command);
     let is_sync = command.get_name() == "sync";
@@ -43,8 +48,12 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
         return Vec::new();
     }
     let has_option = |name: &str| guess.options.iter().any(|option| option.starts_with(name));
-    if prefix.contains(&"s3") && has_option("--include ") && has_option("--exclude ") && !has_option("--exclude \"*\"")
-    {
+    // In the AWS CLI, an --include can undo part of an --exclude. That translates only if everything was excluded.
+    let has_include_as_exception = prefix.contains(&"s3")
+        && has_option("--include ")
+        && has_option("--exclude ")
+        && !has_option("--exclude \"*\"");
+    if has_include_as_exception {
         guess.obstacles.push(INCLUDE_AFTER_EXCLUDE.to_owned());
     }
     if !guess.obstacles.is_empty() {
@@ -53,17 +62,21 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     // The other tools take the target as a second operand, where Fluvial needs --to.
     let lacks_to = is_sync && guess.operands.len() == 2 && guess.targets.is_empty();
     let has_remote = guess.operands.iter().chain(&guess.targets).any(|operand| remote_path(operand).is_some());
-    if is_sync && !guess.has_unknown && !lacks_to && guess.operands.len() > 1 {
+    let has_several_sources = is_sync && !lacks_to && guess.operands.len() > 1;
+    if has_several_sources && !guess.has_unknown {
         return vec![ONE_SOURCE.to_owned()];
     }
+    let needs_translation = !is_same_command || guess.is_translated || lacks_to || has_remote;
     // Leave the error to the parser if the line cannot be translated, or if translating it would change nothing.
-    if guess.has_unknown || !is_complete || is_same_command && !(guess.is_translated || lacks_to || has_remote) {
+    if guess.has_unknown || !is_complete || !needs_translation {
         return Vec::new();
     }
+
+    // Build the proposed command.
     if lacks_to {
         guess.targets.extend(guess.operands.pop());
     }
-    // `aws s3 sync` and rsync delete only on request.
+    // `aws s3 sync` and rsync delete only on request, while `fluvial sync` deletes by default.
     if (*name == "rsync" || *name == "sync" && prefix.contains(&"s3")) && !arguments.contains(&"--delete") {
         proposal.push("--no-delete".to_owned());
     }
@@ -71,12 +84,17 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     let mut implied = proposal.split_off(1);
     implied.retain(|option| !guess.options.contains(option));
     let may_be_name = |operand: &str| is_same_command && !is_folder(operand);
-    proposal.extend(guess.operands.iter().map(|operand| location(operand, may_be_name(operand))));
+    proposal.extend(guess.operands.iter().map(|operand| operand_for_fluvial(operand, may_be_name(operand))));
     // A target that was given as a second operand is a folder, even if it does not exist yet.
     proposal.extend(
-        guess.targets.iter().flat_map(|target| ["--to".to_owned(), location(target, may_be_name(target) && !lacks_to)]),
+        guess
+            .targets
+            .iter()
+            .flat_map(|target| ["--to".to_owned(), operand_for_fluvial(target, may_be_name(target) && !lacks_to)]),
     );
     proposal.extend(implied.into_iter().chain(guess.options));
+
+    // The proposal is the first tip, and remarks on it follow.
     let mut tips = vec![format!("try 'fluvial {}'", proposal.join(" "))];
     tips.extend(guess.remarks);
     if is_sync && guess.operands.iter().any(|operand| std::path::Path::new(operand).is_file()) {
@@ -98,9 +116,9 @@ struct Guess<'a> {
     targets: Vec<&'a str>,
     options: Vec<String>,
     remarks: Vec<String>,
-    /// Why no command does what was asked.
+    /// The reasons why no Fluvial command can do what the user asked for.
     obstacles: Vec<String>,
-    /// Whether it has an option of another tool.
+    /// Whether the arguments include an option of another tool.
     is_translated: bool,
     /// Whether the arguments include what may be a misspelt Fluvial option. The parser's own tip is better then.
     has_unknown: bool,
@@ -120,10 +138,12 @@ impl<'a> Guess<'a> {
             let (name, attached) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
             let is_name_next = words.peek().is_some_and(|next| !next.starts_with('-') && !is_location(next));
             // Fluvial's -n takes a namespace, and that of rclone and rsync means a dry run.
-            let own = option(command, name).filter(|_| name != "-n" || is_same_command && is_name_next);
+            let may_be_namespace = is_same_command && is_name_next;
+            let means_dry_run = name == "-n" && !may_be_namespace;
+            let own = if means_dry_run { None } else { find_option(command, name) };
             let mut value = || attached.or_else(|| words.next_if(|next| !next.starts_with("--"))).unwrap_or("VALUE");
             let find = |table: &[(&str, Meaning)]| {
-                table.iter().find(|(names, _)| has(names, name)).map(|(_, meaning)| *meaning)
+                table.iter().find(|(names, _)| list_contains(names, name)).map(|(_, meaning)| *meaning)
             };
             if name == "--to" && own.is_some() {
                 guess.targets.push(value());
@@ -134,6 +154,7 @@ impl<'a> Guess<'a> {
             } else if let Some(meaning) = find(SWITCHES) {
                 guess.translate(command, name, meaning, "");
             } else if let Some(meaning) = find(VALUED) {
+                // The AWS CLI allows `--sse` without a value, which means AES256.
                 let is_bare = name == "--sse" && attached.is_none() && !arguments.iter().any(|word| is_cipher(word));
                 guess.translate(command, name, meaning, if is_bare { "AES256" } else { value() });
             } else if is_same_command {
@@ -149,7 +170,7 @@ impl<'a> Guess<'a> {
     fn translate(&mut self, command: &Command, name: &str, meaning: Meaning, value: &str) {
         self.is_translated = true;
         match meaning {
-            Meaning::Is(words) if words.split(' ').next().and_then(|own| option(command, own)).is_none() => {
+            Meaning::Is(words) if words.split(' ').next().and_then(|own| find_option(command, own)).is_none() => {
                 self.refuse(command, name);
             }
             Meaning::Is(words) if value.is_empty() => self.options.push(words.to_owned()),
@@ -167,7 +188,7 @@ impl<'a> Guess<'a> {
 }
 
 /// Whether the space-separated list `names` contains `name`.
-fn has(names: &str, name: &str) -> bool {
+fn list_contains(names: &str, name: &str) -> bool {
     names.split(' ').any(|known| known == name)
 }
 
@@ -180,8 +201,8 @@ fn is_cipher(word: &str) -> bool {
     word == "AES256" || word.starts_with("aws:kms")
 }
 
-/// The command's option that is written as `name`, with its hyphens.
-fn option<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
+/// Finds the option of `command` that is written as `name`, such as `--to` or `-n`. Aliases count too.
+fn find_option<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
     command.get_arguments().find(|option| match name.strip_prefix("--") {
         Some(long) => option.get_long() == Some(long) || option.get_all_aliases().unwrap_or_default().contains(&long),
         None => option
@@ -206,14 +227,16 @@ fn without_secret(name: &str, value: &str) -> String {
     }
 }
 
-/// The path of rclone's `REMOTE:PATH`.
+/// The `PATH` of an operand in rclone's form `REMOTE:PATH`. `None` for any other operand, such as a URI or a local
+/// path.
 fn remote_path(operand: &str) -> Option<&str> {
     let (remote, path) = operand.split_once(':')?;
     (!remote.contains(['/', '@']) && !path.starts_with("//")).then_some(path)
 }
 
-/// An operand as Fluvial takes it. For the other tools, a bare name is a folder.
-fn location(operand: &str, may_be_name: bool) -> String {
+/// Rewrites and quotes an operand for a tip. `REMOTE:PATH` becomes `SCHEME://PATH`. A bare name becomes the folder
+/// `./NAME`, unless `may_be_name` says that it may name a dataset or Storage.
+fn operand_for_fluvial(operand: &str, may_be_name: bool) -> String {
     quoted(&match remote_path(operand) {
         Some(path) => format!("SCHEME://{}", path.trim_start_matches('/')),
         None if may_be_name || is_location(operand) => operand.to_owned(),

@@ -59,7 +59,7 @@ pub(super) const INCLUDE_AFTER_EXCLUDE: &str = "--include does not undo an --exc
 pub(super) enum Meaning {
     /// The option is replaced by these words. Its value follows them, without a space if they end in `=`.
     Is(&'static str),
-    /// It can be left out, for this reason.
+    /// The option is not needed in Fluvial, for the given reason.
     Needless(&'static str),
     /// Fluvial cannot do this, so no command is proposed.
     Missing(&'static str),
@@ -67,7 +67,7 @@ pub(super) enum Meaning {
 
 use Meaning::{Is, Missing, Needless};
 
-/// The options without a value, by their names.
+/// Other tools' options that take no value: their spellings, separated by spaces, and what they become in Fluvial.
 pub(super) const SWITCHES: &[(&str, Meaning)] = &[
     ("-n --dryrun", Is("--dry-run")),
     ("--s3-requester-pays", Is("--option enable_request_payer=true")),
@@ -98,7 +98,7 @@ pub(super) const SWITCHES: &[(&str, Meaning)] = &[
     ("-i --interactive", Missing("look at the plan with --dry-run first")),
 ];
 
-/// The options with a value, by their names.
+/// Other tools' options that take a value: their spellings, separated by spaces, and what they become in Fluvial.
 pub(super) const VALUED: &[(&str, Meaning)] = &[
     ("--transfers", Is("--parallelism")),
     ("--endpoint --s3-endpoint", Is("--endpoint-url")),

@@ -16,7 +16,8 @@ use super::verbosity::is_quiet;
 /// The words that begin a line on standard error, each with its colour.
 const LABELS: [(&str, Tone); 3] = [("error:", Tone::Bad), ("warning:", Tone::Warning), ("note:", Tone::Faint)];
 
-/// In a pipe or a file, longer prose gets a line for each clause. Paths and URIs do not count.
+/// In a pipe or a file, a line with more characters than this is broken at its semicolons. Paths and URIs do not count
+/// towards the length.
 const LONGEST_LINE: usize = 160;
 
 /// How many notes and warnings this command has printed to standard error.
@@ -111,7 +112,7 @@ impl Screen {
     }
 }
 
-/// Writes raw bytes to stdout.
+/// Writes raw bytes to stdout. If the pipe is closed, as by `| head`, ends the process with success.
 ///
 /// # Errors
 /// If writing fails for a reason other than a closed pipe.
@@ -151,12 +152,13 @@ pub fn styled(text: &StyledStr) -> Result<()> {
 /// Prints a warning, a note or a reason for waiting to standard error, unless the command is to be quiet.
 pub fn aside(text: &str) {
     if !is_quiet() {
-        REMARKS.fetch_add(LABELS.iter().any(|(label, _)| text.starts_with(label)).into(), Ordering::Relaxed);
+        let is_remark = LABELS.iter().any(|(label, _)| text.starts_with(label));
+        REMARKS.fetch_add(usize::from(is_remark), Ordering::Relaxed);
         to_standard_error(text);
     }
 }
 
-/// How many notes and warnings [`aside`] has printed. They leave less room for a result.
+/// How many notes and warnings [`aside`] has printed. The more there were, the fewer lines are left for the result.
 pub(crate) fn remarks_printed() -> usize {
     REMARKS.load(Ordering::Relaxed)
 }
@@ -172,7 +174,8 @@ fn to_standard_error(text: &str) {
     let _ = stderr().write_all(text.as_bytes());
 }
 
-/// Breaks a line between words. A command in backquotes stays whole, so that it can be copied.
+/// Breaks a line between words to fit `width`, and indents the later lines by four more spaces. A command in backquotes
+/// stays whole, so that it can be copied.
 pub(super) fn wrap(line: &str, width: usize) -> String {
     if line.width() <= width {
         return line.to_owned();
@@ -197,10 +200,10 @@ pub(super) fn wrap(line: &str, width: usize) -> String {
     wrapped
 }
 
-/// Breaks a line that is too long between its clauses.
+/// Puts each clause on a line of its own if the line is longer than `LONGEST_LINE`, not counting its paths and URIs.
 fn by_clauses(line: &str) -> String {
-    let is_place = |word: &&str| word.starts_with('/') || word.contains("://");
-    let width = line.width() - line.split(' ').filter(is_place).map(|word| word.width()).sum::<usize>();
+    let is_path_or_uri = |word: &&str| word.starts_with('/') || word.contains("://");
+    let width = line.width() - line.split(' ').filter(is_path_or_uri).map(|word| word.width()).sum::<usize>();
     if width <= LONGEST_LINE {
         return line.to_owned();
     }
@@ -208,7 +211,7 @@ fn by_clauses(line: &str) -> String {
     format!("{margin}{}", clauses(line).join(&format!(";\n    {margin}")))
 }
 
-/// The clauses of one of the hub's messages, which semicolons separate outside quotes and brackets.
+/// Splits a message into clauses at its semicolons, except at those inside quotes or parentheses.
 pub(crate) fn clauses(message: &str) -> Vec<&str> {
     let mut depth = 0_usize;
     let mut quote = None;

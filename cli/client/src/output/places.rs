@@ -1,4 +1,5 @@
-//! Writes folders as people do. The hub knows a folder only by its `file://` URI with the real path.
+//! Shows folders in messages as paths, the way the user typed them. The hub knows a folder only by its `file://` URI
+//! with the real path.
 
 use std::sync::Mutex;
 
@@ -9,11 +10,12 @@ const FOLDER: &str = "file://";
 /// The URIs of the folders on the command line, each with the user's spelling. The longest URI comes first.
 static TYPED: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
 
-/// Remembers how the user has written a folder.
+/// Records that the user typed the folder `uri` as `typed`, so that later messages can show that spelling. Other URIs
+/// are ignored.
 pub(crate) fn remember(uri: &str, typed: &str) {
     let typed = typed.trim_end_matches('/');
     if uri.starts_with(FOLDER) && !typed.is_empty() {
-        // Without its slash, a bare name would look like that of a dataset.
+        // Put `./` before a bare name, which would otherwise look like the name of a dataset.
         let typed = if typed.contains('/') || typed.starts_with('.') { typed.to_owned() } else { format!("./{typed}") };
         let mut all = TYPED.locked();
         all.push((uri.to_owned(), typed));
@@ -21,7 +23,7 @@ pub(crate) fn remember(uri: &str, typed: &str) {
     }
 }
 
-/// `text` with the folders of the command line as the user has written them.
+/// Replaces the `file://` URI of each folder from the command line with the spelling that the user typed.
 pub fn as_typed(text: &str) -> String {
     let all = TYPED.locked();
     all.iter().fold(text.to_owned(), |text, (uri, typed)| replace_path(&text, uri, typed))
@@ -36,7 +38,8 @@ pub fn as_paths(text: &str) -> String {
     text.replace("file:///", "/")
 }
 
-/// Replaces a folder's URI, also at the start of a longer path, but not at the start of a longer name.
+/// Replaces a folder's `uri` in `text` with `short`. For `file:///a`, that includes the start of `file:///a/b`, but not
+/// of `file:///ab`.
 fn replace_path(text: &str, uri: &str, short: &str) -> String {
     let mut parts = text.split(uri);
     let mut replaced = parts.next().unwrap_or_default().to_owned();

@@ -44,7 +44,8 @@ fn lines(headings: &[String], rows: Vec<Vec<String>>, right: &[usize], gap: u16)
     table.lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
-/// Like [`table`], for a list that is only for people: its last column is cut too, and also in a pipe or a file.
+/// Like [`table`], for a list that only people read. It is also cut to fit in a pipe or a file, where the width is
+/// `PIPE_WIDTH`.
 pub(crate) fn narrow_table(headings: &[String], rows: Vec<Vec<String>>) -> String {
     let limit = terminal_size::terminal_size_of(std::io::stdout()).map_or(PIPE_WIDTH, |(width, _)| width.0.into());
     fitted(headings.to_vec(), rows, &[], limit)
@@ -63,12 +64,16 @@ fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize]
     if total(&widths, GAP) <= limit {
         return full_table(&headings, rows, right);
     }
-    // One text for each line of the table. The first is empty, because it follows the headings.
+
+    // Move a last column of explanations below its rows. There is one text for each line of the table, and the one
+    // after the headings is empty.
     let mut explanations = vec![String::new()];
     if headings.pop_if(|last| EXPLANATIONS.contains(&last.as_str())).is_some() {
         widths.pop();
         explanations.extend(rows.iter_mut().map(|row| wrapped(&row.pop().unwrap_or_default(), limit)));
     }
+
+    // Narrow the widest column by one character at a time. When none can shrink, drop the last column.
     let mut dropped = Vec::new();
     while total(&widths, NARROW_GAP) > limit {
         let may_shrink =
@@ -83,6 +88,8 @@ fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize]
             None => break,
         }
     }
+
+    // Cut the cells, and lay out the rows with their explanations.
     for (cell, width) in rows.iter_mut().chain([&mut headings]).flat_map(|row| row.iter_mut().zip(&widths)) {
         *cell = cut(cell, *width);
     }
@@ -95,17 +102,19 @@ fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize]
     text
 }
 
-/// Shortens a cell to a width. A place loses its middle, because places differ most at their ends.
+/// Shortens a cell to `width`, with an ellipsis. Other text loses its end, but a path or URI loses its middle, because
+/// paths differ most at their ends.
 fn cut(cell: &str, width: usize) -> String {
     if cell.width() <= width {
         return cell.to_owned();
     }
+    // Takes letters while their display widths fit into `room`.
     let take = |letters: &mut dyn Iterator<Item = char>, mut room: usize| -> Vec<char> {
         let fits = |letter: &char| room.checked_sub(letter.width().unwrap_or(0)).map(|left| room = left).is_some();
         letters.take_while(fits).collect()
     };
-    let is_place = cell.split(' ').next().is_some_and(|start| start.contains('/'));
-    let tail_width = if is_place { width * 2 / 3 } else { 0 };
+    let is_path = cell.split(' ').next().is_some_and(|start| start.contains('/'));
+    let tail_width = if is_path { width * 2 / 3 } else { 0 };
     let start = take(&mut cell.chars(), width - tail_width - 1);
     start.into_iter().chain(['…']).chain(take(&mut cell.chars().rev(), tail_width).into_iter().rev()).collect()
 }

@@ -25,7 +25,7 @@ use crate::kinds::{Kind, Kinds};
 use crate::output;
 use crate::status::Status;
 
-/// Maximum attempts when racing with another writer.
+/// How many times an object is tried while another client keeps creating or deleting it.
 const ROUNDS: usize = 4;
 
 #[derive(Debug, Args)]
@@ -84,13 +84,13 @@ pub(crate) fn load(files: &[PathBuf], verb: &str) -> Result<Vec<Loaded>> {
     Ok(found)
 }
 
-/// Warns of each document whose own namespace overrides the one on the command line.
+/// Warns of each document whose `metadata.namespace` overrides `namespace`, the one on the command line.
 fn warn_of_other_namespaces(found: &[Loaded], namespace: &str) {
     for Loaded { at, body } in found {
-        let has_namespace =
+        let is_namespaced =
             KINDS.iter().any(|kind| body["kind"] == kind.info.kind && kind.info.scope == Scope::Namespaced);
         let own = body["metadata"]["namespace"].as_str().unwrap_or_default();
-        if has_namespace && !own.is_empty() && own != namespace {
+        if is_namespaced && !own.is_empty() && own != namespace {
             let own = output::plain(own);
             eprintln!(
                 "warning: {at}: its namespace \"{own}\" does not match --namespace {namespace}, and it goes to \"{own}\": \
@@ -100,7 +100,9 @@ fn warn_of_other_namespaces(found: &[Loaded], namespace: &str) {
     }
 }
 
-/// Applies documents, each given with its position for errors, and reports one line for each.
+/// Creates or updates the object of each document, and passes one line of outcome for each to `report`.
+///
+/// All documents pass a dry run before the first is written. With `dry_run`, nothing is written.
 pub(crate) async fn apply(
     client: &Client,
     namespace: &Namespace,
@@ -153,6 +155,8 @@ pub(crate) fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, loaded: Load
             output::plain(&kind)
         )
     })?;
+
+    // The document's own namespace takes precedence over `namespace`.
     let own = text("/metadata/namespace");
     let namespace = if own.is_empty() { namespace.to_owned() } else { own };
     let metadata = body.pointer_mut("/metadata").and_then(Value::as_object_mut);
@@ -170,6 +174,9 @@ pub(crate) fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, loaded: Load
     if let Some(fields) = body.as_object_mut() {
         fields.remove("status");
     }
+
+    // Record the document in an annotation, from which the next apply sees which fields were removed. A Secret is not
+    // recorded, since the annotation would reveal its values.
     if !kind.is_secret() {
         let mut last_applied = body.clone();
         if let Some(annotations) = last_applied.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
@@ -203,10 +210,11 @@ async fn dry_run_document(
                 Failure::Refused(status) => Some(status.as_ref()),
                 _ => None,
             });
-            if status.is_some_and(|status| waits_for(status, document, earlier)) {
+            if status.is_some_and(|status| lacks_only_objects_of(status, document, earlier)) {
                 return Ok(Done::Created);
             }
-            if status.is_some_and(|status| waits_for(status, document, all))
+            // A later document creates the missing object, so ask whether the hub accepts this one without it.
+            if status.is_some_and(|status| lacks_only_objects_of(status, document, all))
                 && let Ok(done) = create_or_patch(client, document, &[DRY_RUN]).await
             {
                 return Ok(done);
@@ -217,10 +225,11 @@ async fn dry_run_document(
     }
 }
 
-/// Whether the error is only about missing objects that earlier documents will create.
-fn waits_for(status: &Status, document: &Document<'_>, earlier: &[Document<'_>]) -> bool {
-    let created =
-        |kind: &str, name: &str| earlier.iter().any(|e| e.kind.kind.eq_ignore_ascii_case(kind) && e.name == name);
+/// Whether the hub refused `document` only because it refers to missing objects that the documents `others` create.
+fn lacks_only_objects_of(status: &Status, document: &Document<'_>, others: &[Document<'_>]) -> bool {
+    let created = |kind: &str, name: &str| {
+        others.iter().any(|other| other.kind.kind.eq_ignore_ascii_case(kind) && other.name == name)
+    };
     let details = &status.details;
     if status.code == 404 {
         return details.kind == "namespaces" && created("Namespace", &document.namespace);
@@ -229,11 +238,11 @@ fn waits_for(status: &Status, document: &Document<'_>, earlier: &[Document<'_>])
     !details.causes.is_empty() && missing.all(|object| object.is_some_and(|(kind, name)| created(kind, name)))
 }
 
-/// Creates or patches the object.
+/// Creates the document's object, or patches it if it exists. `query` holds the URL parameters of the write.
 async fn create_or_patch(client: &Client, document: &Document<'_>, query: &[(&str, &str)]) -> Result<Done> {
-    let one = document.kind.one(&document.namespace, &document.name)?;
+    let object_path = document.kind.one(&document.namespace, &document.name)?;
     for _ in 0..ROUNDS {
-        let live = match client::get(client, &one, JSON).await {
+        let live = match client::get(client, &object_path, JSON).await {
             Ok(live) => live,
             Err(failure) if failure.is_not_found() => {
                 let path =
@@ -251,9 +260,10 @@ async fn create_or_patch(client: &Client, document: &Document<'_>, query: &[(&st
         if patch.as_object().is_some_and(Map::is_empty) {
             return Ok(Done::Unchanged);
         }
-        let path = client::with_query(&one, query.iter().copied());
+        let path = client::with_query(&object_path, query.iter().copied());
         match client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await {
             Ok(_) => return Ok(Done::Configured),
+            // Another writer deleted the object; the next round creates it.
             Err(failure) if failure.is_not_found() => {}
             Err(failure) => return Err(failure.into()),
         }
@@ -266,7 +276,7 @@ async fn create_or_patch(client: &Client, document: &Document<'_>, query: &[(&st
 fn patch(kind: &Kind, live: &Value, desired: &Value) -> Value {
     let mut desired = desired.clone();
     let before = if kind.is_secret() {
-        plain_into_data(&mut desired);
+        encode_string_data(&mut desired);
         json!({ "data": live.get("data") })
     } else {
         let saved = live.pointer("/metadata/annotations").and_then(|a| a.get(LAST_APPLIED)).and_then(Value::as_str);
@@ -278,7 +288,7 @@ fn patch(kind: &Kind, live: &Value, desired: &Value) -> Value {
 }
 
 /// Moves a Secret's `stringData` into base64 `data`, so that it can be compared with the stored object.
-fn plain_into_data(secret: &mut Value) {
+fn encode_string_data(secret: &mut Value) {
     use base64::Engine as _;
     let Some(fields) = secret.as_object_mut() else { return };
     let Some(Value::Object(plain)) = fields.remove("stringData") else { return };
@@ -306,7 +316,7 @@ pub(crate) fn differences(before: &Value, live: &Value, desired: &Value, patch: 
                     patch.insert(key.clone(), Value::Object(inner));
                 }
             }
-            // The hub omits empty fields.
+            // The hub omits empty maps and lists, so an empty one does not differ from a missing one.
             (None, Value::Object(map)) if map.is_empty() => {}
             (None, Value::Array(items)) if items.is_empty() => {}
             (Some(live_value), value) if live_value == value => {}

@@ -81,7 +81,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     Ok(())
 }
 
-/// Deletes one object after dealing with its copies, and prints the outcome.
+/// Deletes one object and prints the outcome. If the user asks for it, first removes the dataset copies that the
+/// deletion would leave in Storages.
 async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: &str, name: &str) -> Result<()> {
     let shown = kind.object(name);
     let path = kind.one(namespace, name)?;
@@ -105,19 +106,23 @@ async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: 
             output::print(&format!("{shown} would be deleted (dry run)"))
         }
         Ok(None) => output::print(&format!("{shown} deleted")),
-        Ok(Some(left)) if arguments.wait => {
-            gone(client, &path, &left, arguments.timeout).await?;
+        // The object still exists, because finalizers delay its deletion.
+        Ok(Some(terminating)) if arguments.wait => {
+            gone(client, &path, &terminating, arguments.timeout).await?;
             output::print(&format!("{shown} deleted"))
         }
-        Ok(Some(left)) => output::print(&format!("{shown} is being deleted: waiting for {}", finalizers(&left))),
+        Ok(Some(terminating)) => {
+            output::print(&format!("{shown} is being deleted: waiting for {}", finalizers(&terminating)))
+        }
     }
 }
 
 /// Deletes the object at a path and prints the hub's warnings. Returns the object if finalizers delay its deletion.
 pub(crate) async fn remove(client: &Client, path: &str) -> Result<Option<Value>> {
     let answer = client::write(client, Method::DELETE, path, None).await?;
-    let done = answer.get("kind").and_then(Value::as_str) == Some("Status");
-    Ok((!done).then_some(answer))
+    // The hub returns a `Status` if the object is gone, and otherwise the object.
+    let is_gone = answer.get("kind").and_then(Value::as_str) == Some("Status");
+    Ok((!is_gone).then_some(answer))
 }
 
 /// Returns `outcome`, the result of waiting for a new object. If that is an [`Unusable`] error, first deletes the

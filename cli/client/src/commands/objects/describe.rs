@@ -51,6 +51,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 }
 
 /// Prints an object and its events.
+///
+/// As a table, that is a summary of the object, then its caches and events. As JSON or YAML, it is only the object.
 pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &str, form: output::Form) -> Result<()> {
     let kinds = Kinds::discover(client).await?;
     let kind = kinds.named(kind)?;
@@ -70,31 +72,32 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
     }
     let summary = match kind.kind.as_str() {
         "Dataset" => {
-            // A hub of an earlier release has no front page, and the rest of the summary is still of use.
+            // A hub of an earlier release serves no front page for a dataset, so ignore an error and show the rest of
+            // the summary.
             let about = Box::pin(front_page::get(client, namespace, name, &[front_page::WAIT])).await.ok();
             Some(dataset::summary(&objects::decode(&object)?, about.as_deref(), &flag))
         }
-        "Cluster" | "Storage" => Some(columns(client, kind, &object).await?),
+        "Cluster" | "Storage" => Some(summary_from_columns(client, kind, &object).await?),
         name if OPERATIONS.iter().any(|info| info.kind == name) => {
             Some(operation::summary(&object, client.default_namespace())?)
         }
         _ => None,
     };
     match summary {
-        Some(summary) => output::say(&[summary, lifecycle(&object)].concat())?,
-        None => output::print(&text(&object)?)?,
+        Some(summary) => output::say(&[summary, label_and_deletion_lines(&object)].concat())?,
+        None => output::print(&full_description(&object)?)?,
     }
-    let events = match events(client, &kinds, &object).await {
+    let events = match event_lines(client, &kinds, &object).await {
         Err(error) if client::is_forbidden(&error) => vec![Line::plain("Events: you may not list them")],
         events => events?,
     };
     // A user who may read the object may still lack the right to query its caches.
-    let caches = Box::pin(caches(client, namespace, &object)).await.unwrap_or_default();
+    let caches = Box::pin(cache_lines(client, namespace, &object)).await.unwrap_or_default();
     output::say(&[caches, events].concat())
 }
 
 /// Summarises an object by the columns that `fluvial get` shows for it, followed by its unmet conditions.
-async fn columns(client: &Client, kind: &Kind, object: &Value) -> Result<Vec<Line>> {
+async fn summary_from_columns(client: &Client, kind: &Kind, object: &Value) -> Result<Vec<Line>> {
     let which = ObjectFilter { name: object["metadata"]["name"].as_str(), ..ObjectFilter::default() };
     let cells = get::cells(client, kind, which).await?;
     let fact =
@@ -111,8 +114,8 @@ async fn columns(client: &Client, kind: &Kind, object: &Value) -> Result<Vec<Lin
     Ok(lines)
 }
 
-/// The labels that people have given to an object, and whether it is being deleted.
-fn lifecycle(object: &Value) -> Vec<Line> {
+/// Summary lines with an object's labels, except Fluvial's own, and with the time at which its deletion began.
+fn label_and_deletion_lines(object: &Value) -> Vec<Line> {
     let metadata = &object["metadata"];
     let labels =
         metadata["labels"].as_object().into_iter().flatten().filter(|(key, _)| !key.starts_with("fluvial.io/"));
@@ -122,8 +125,9 @@ fn lifecycle(object: &Value) -> Vec<Line> {
     lines
 }
 
-/// The first caches of a dataset, or of the datasets that a Placement names, and how they get their files.
-async fn caches(client: &Client, namespace: &str, object: &Value) -> Result<Vec<Line>> {
+/// One line for each cache of a Dataset, or of the datasets that a Placement names, up to `MAX_CACHES`. Other kinds
+/// have no lines.
+async fn cache_lines(client: &Client, namespace: &str, object: &Value) -> Result<Vec<Line>> {
     let datasets = match object["kind"].as_str() {
         Some("Dataset") => std::slice::from_ref(&object["metadata"]["name"]),
         Some("Placement") => object["spec"]["datasets"]["names"].as_array().map_or(&[][..], Vec::as_slice),
@@ -151,7 +155,7 @@ async fn caches(client: &Client, namespace: &str, object: &Value) -> Result<Vec<
 }
 
 /// An object's events, the oldest first.
-async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Vec<Line>> {
+async fn event_lines(client: &Client, kinds: &Kinds, object: &Value) -> Result<Vec<Line>> {
     let Ok(kind) = kinds.named("events") else { return Ok(Vec::new()) };
     let meta = |field: &str| {
         object.get("metadata").and_then(|meta| meta.get(field)).and_then(Value::as_str).unwrap_or_default().to_owned()
@@ -182,7 +186,7 @@ async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Vec<Li
 }
 
 /// Formats an object's metadata, spec, status and conditions.
-fn text(object: &Value) -> Result<String> {
+fn full_description(object: &Value) -> Result<String> {
     let empty = Map::new();
     let fields = object.as_object().unwrap_or(&empty);
     let metadata = fields.get("metadata").and_then(Value::as_object).unwrap_or(&empty);
@@ -203,11 +207,13 @@ fn text(object: &Value) -> Result<String> {
     for (label, field) in [("Labels", "labels"), ("Annotations", "annotations"), ("Finalizers", "finalizers")] {
         let mut value = metadata.get(field).cloned().unwrap_or(Value::Null);
         if let Some(map) = value.as_object_mut() {
-            // This annotation only repeats the spec.
+            // Hide the last applied configuration, which only repeats the spec.
             map.remove(LAST_APPLIED);
         }
-        section(&mut out, label, &value)?;
+        append_section(&mut out, label, &value)?;
     }
+
+    // Every other top-level field becomes a section. The conditions are taken out of the status for a table.
     let mut conditions = Value::Null;
     for (field, value) in fields {
         if ["apiVersion", "kind", "metadata"].contains(&field.as_str()) {
@@ -219,7 +225,7 @@ fn text(object: &Value) -> Result<String> {
         {
             conditions = status.remove("conditions").unwrap_or(Value::Null);
         }
-        section(&mut out, &capitalised(field), &value)?;
+        append_section(&mut out, &capitalised(field), &value)?;
     }
     if let Some(list) = conditions.as_array().filter(|list| !list.is_empty()) {
         let headings = ["TYPE", "STATUS", "REASON", "SINCE", "MESSAGE"].map(str::to_owned);
@@ -232,7 +238,7 @@ fn text(object: &Value) -> Result<String> {
 }
 
 /// Appends `value` as indented YAML below a heading, unless it is empty.
-fn section(out: &mut String, label: &str, value: &Value) -> Result<()> {
+fn append_section(out: &mut String, label: &str, value: &Value) -> Result<()> {
     let empty = match value {
         Value::Null => true,
         Value::Object(map) => map.is_empty(),
@@ -271,7 +277,7 @@ mod tests {
             ] },
         });
         assert_eq!(
-            text(&object).unwrap(),
+            full_description(&object).unwrap(),
             "Name:         s\nKind:         Storage\nAPI version:  fluvial.io/v1alpha1\nUID:          u\nGeneration:   2\n\
              Labels:\n  a: b\nSpec:\n  uri: s3://bucket\n  options: {}\nStatus:\n  homes: 0\n\
              Conditions:\nTYPE    STATUS   REASON   SINCE   MESSAGE\nReady   False    Away     T       gone\n"

@@ -19,7 +19,7 @@ use crate::documents::{self, Loaded};
 use crate::kinds::Kinds;
 use crate::output;
 
-/// How many times a save is tried. It conflicts whenever the hub writes the object's status at the same time.
+/// How many times a save is tried. A save conflicts whenever the hub writes the object's status at the same time.
 const ATTEMPTS: usize = 8;
 
 #[derive(Debug, Args)]
@@ -76,7 +76,7 @@ pub(crate) async fn edit(client: &Client, kind: &str, namespace: &str, name: &st
     std::fs::write(&file, output::yaml(&original)?).context("writing a temporary file")?;
     let editor = ["VISUAL", "EDITOR"].iter().find_map(|name| std::env::var(name).ok().filter(|text| !text.is_empty()));
     let editor = editor.unwrap_or_else(|| "vi".to_owned());
-    // The variable may hold arguments, as in `code --wait`.
+    // Run the editor through a shell, since `$VISUAL` or `$EDITOR` may hold arguments, as in `code --wait`.
     let ended =
         tokio::process::Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh"]).arg(&file).status().await;
     let ended = ended.context("starting the editor")?;

@@ -85,10 +85,12 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
             let mut shown = Vec::new();
             for kind in kinds {
                 let table = fetch_table(client, kind, which).await?;
-                match text(&table, kind, which, form == Form::Wide, kinds.len() > 1) {
+                let is_wide = form == Form::Wide;
+                let has_several_kinds = kinds.len() > 1;
+                match text(&table, kind, which, is_wide, has_several_kinds) {
                     Some(text) => shown.push(text),
-                    None if kinds.len() > 1 => {}
-                    None => eprintln!("no {} found{}", kind.plural, place(kind, which)),
+                    None if has_several_kinds => {}
+                    None => eprintln!("no {} found{}", kind.plural, namespace_suffix(kind, which)),
                 }
             }
             output::print(&shown.join("\n"))
@@ -100,8 +102,9 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
                 let mut found = fetch_visible(client, kind, which, JSON, Ok).await?;
                 if kind.is_secret() {
                     output::hide_secrets(&mut found);
-                    each(&mut found, output::hide_secrets);
+                    for_each_item(&mut found, output::hide_secrets);
                 }
+                // A single kind is printed as the hub returned it. Several kinds are merged into one `List`.
                 if let [_] = kinds {
                     return output::value(&found, form);
                 }
@@ -137,8 +140,10 @@ async fn fetch_table(client: &Client, kind: &Kind, which: ObjectFilter<'_>) -> R
 /// The cells of one object's row, each with its heading.
 pub(crate) async fn cells(client: &Client, kind: &Kind, which: ObjectFilter<'_>) -> Result<Vec<(String, String)>> {
     let table = fetch_table(client, kind, which).await?;
-    let cell = |column: &Column<'_>| (column.name.to_owned(), cell(&table, &table["rows"][0], column.index, false));
-    Ok(columns(&table, false).iter().map(cell).collect())
+    let wide = false;
+    let with_heading =
+        |column: &Column<'_>| (column.name.to_owned(), cell(&table, &table["rows"][0], column.index, wide));
+    Ok(columns(&table, wide).iter().map(with_heading).collect())
 }
 
 /// The text of a cell. With `-o wide` it is exact, and otherwise written for people.
@@ -154,7 +159,7 @@ fn cell(table: &Value, row: &Value, index: usize, wide: bool) -> String {
 }
 
 /// The suffix ` in namespace NAME` for a message; empty if no single namespace applies.
-fn place(kind: &Kind, which: ObjectFilter<'_>) -> String {
+fn namespace_suffix(kind: &Kind, which: ObjectFilter<'_>) -> String {
     match which.namespace {
         Some(namespace) if kind.namespaced => format!(" in namespace {namespace}"),
         _ => String::new(),
@@ -162,7 +167,7 @@ fn place(kind: &Kind, which: ObjectFilter<'_>) -> String {
 }
 
 /// Calls `edit` on each item of a list.
-fn each(list: &mut Value, mut edit: impl FnMut(&mut Value)) {
+fn for_each_item(list: &mut Value, mut edit: impl FnMut(&mut Value)) {
     for item in list.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
         edit(item);
     }
@@ -177,7 +182,8 @@ fn meta<'a>(row: &'a Value, field: &str) -> &'a str {
     row.pointer("/object/metadata").and_then(|meta| meta.get(field)).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// Like [`fetch_as`], but a user who may not list datasets gets the datasets that they may read.
+/// Fetches objects like [`fetch_as`]. If the user is forbidden to list datasets, returns the datasets that are shared
+/// with them instead.
 async fn fetch_visible(
     client: &Client,
     kind: &Kind,
@@ -214,7 +220,8 @@ pub(crate) async fn fetch(
     fetch_as(client, kind, which, accept, Ok).await
 }
 
-/// Like [`fetch`], but converts each page before the next one is read.
+/// Fetches one object, or all pages of a list merged into one. Each response passes through `convert` before the next
+/// page is requested.
 async fn fetch_as(
     client: &Client,
     kind: &Kind,
@@ -229,7 +236,8 @@ async fn fetch_as(
     }
     let path = kind.collection(which.namespace)?;
     let mut query = vec![("limit", PAGE)];
-    // For datasets, `fetch_visible` asks the catalog instead, which also knows the individually shared ones.
+    // Ask for only the objects that the user may see, except for datasets. For those, `fetch_visible` queries the
+    // catalog, which also knows the individually shared ones.
     if kind.kind != Dataset::INFO.kind {
         query.push(client::VISIBLE);
     }
@@ -257,35 +265,43 @@ async fn fetch_as(
     Ok(all)
 }
 
-/// Renders the hub's table; `None` if it has no rows. `full` prefixes names with their kind.
-pub(crate) fn text(table: &Value, kind: &Kind, which: ObjectFilter<'_>, wide: bool, full: bool) -> Option<String> {
+/// Renders the hub's table as aligned text; `None` if it has no rows. `wide` shows every column uncut, and `with_kind`
+/// prefixes each name with its kind.
+pub(crate) fn text(table: &Value, kind: &Kind, which: ObjectFilter<'_>, wide: bool, with_kind: bool) -> Option<String> {
     let columns = columns(table, wide);
-    let everywhere = kind.namespaced && which.namespace.is_none();
+    let has_namespace_column = kind.namespaced && which.namespace.is_none();
     let mut lines = Vec::new();
     for row in rows(table) {
-        let mut line = if everywhere { vec![output::plain(meta(row, "namespace"))] } else { Vec::new() };
+        let mut line = if has_namespace_column { vec![output::plain(meta(row, "namespace"))] } else { Vec::new() };
         line.extend(columns.iter().map(|Column { index, .. }| {
             let text = cell(table, row, *index, wide);
-            if full && *index == 0 { kind.object(&text) } else { text }
+            if with_kind && *index == 0 { kind.object(&text) } else { text }
         }));
         lines.push(line);
     }
     if lines.is_empty() {
         return None;
     }
-    let shift = usize::from(everywhere);
-    let right: Vec<usize> = columns
+    let shift = usize::from(has_namespace_column);
+    let right_aligned: Vec<usize> = columns
         .iter()
         .enumerate()
         .filter(|(_, column)| column.is_number)
         .map(|(position, _)| position + shift)
         .collect();
-    let mut headings = if everywhere { vec!["NAMESPACE".to_owned()] } else { Vec::new() };
+    let mut headings = if has_namespace_column { vec!["NAMESPACE".to_owned()] } else { Vec::new() };
     headings.extend(columns.iter().map(|column| column.name.to_uppercase()));
-    Some(if wide { output::full_table(&headings, lines, &right) } else { output::table(&headings, lines, &right) })
+    Some(if wide {
+        output::full_table(&headings, lines, &right_aligned)
+    } else {
+        output::table(&headings, lines, &right_aligned)
+    })
 }
 
-/// The suffix for a column that counts bytes. A column's description names its field, such as `status.usedBytes`.
+/// The suffix for the sizes in a column: `/s` for a rate, empty for plain bytes, and `None` if the column counts no
+/// bytes.
+///
+/// This is told from the column's description, which names its field, such as `status.usedBytes`.
 fn byte_unit(column: &Value) -> Option<&'static str> {
     let field = column["description"].as_str()?.to_ascii_lowercase();
     if !field.contains("bytes") {

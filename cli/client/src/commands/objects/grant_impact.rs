@@ -13,6 +13,7 @@ use serde::Deserialize;
 use crate::client::{self, Failure, JSON};
 use crate::{objects, output};
 
+/// The work in one namespace that would stop without a grant.
 #[derive(Deserialize)]
 struct Impact {
     namespace: String,
@@ -45,7 +46,8 @@ pub(crate) async fn print(client: &Client, grant: &str) -> Result<()> {
     lines.iter().try_for_each(|line| output::print(&output::plain(line)))
 }
 
-/// A note for each namespace that relies on the AccessGrant `open`. A user who may not delete that grant gets no notes.
+/// Returns a note of `fluvial doctor` for each namespace that relies on the AccessGrant named `open`. Returns none if
+/// that grant does not exist or the user may not delete it.
 pub(crate) async fn findings(client: &Client) -> Result<Vec<Finding>> {
     let note = |Impact { namespace, command, .. }| Finding {
         severity: Severity::Note,

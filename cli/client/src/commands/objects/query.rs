@@ -93,15 +93,15 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
     let sql = (!arguments.schema).then(|| arguments.sql()).transpose()?;
     let client = client::connect(kubeconfig).await?;
-    let Some(sql) = sql else { return schema(&client, form).await };
+    let Some(sql) = sql else { return print_schema(&client, form).await };
     let consistency = match arguments.consistency {
         Consistency::Linearizable => "linearizable",
         Consistency::Stale => "stale",
     };
-    // Ask for PostgreSQL's semantics only on a terminal, so that scripts keep those of SQLite. An older hub ignores
-    // `rules`, and only warns if the results would differ.
+    // Ask for PostgreSQL's semantics only on a terminal, so that scripts keep those of SQLite. An older hub ignores the
+    // parameter `rules`, and only warns if the two semantics give different results.
     let path = format!("{QUERY}?compare=true{}", if terminal { "&rules=postgresql" } else { "" });
-    let response = client::open(&client, call(&path, &sql, form, consistency)).await?;
+    let response = client::open(&client, query_request(&path, &sql, form, consistency)).await?;
     client::print_warnings(response.headers());
     let answer = client::collect(QUERY, response).await?;
     match form {
@@ -116,10 +116,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 
 /// Runs one query and returns the raw response in the format `form`.
 pub(crate) async fn ask(client: &Client, sql: &str, form: Form, consistency: &str) -> Result<Vec<u8>> {
-    Ok(client::bytes(client, call(QUERY, sql, form, consistency)).await?)
+    Ok(client::bytes(client, query_request(QUERY, sql, form, consistency)).await?)
 }
 
-fn call<'a>(path: &'a str, sql: &str, form: Form, consistency: &str) -> Call<'a> {
+/// Builds the POST request that runs `sql` and asks for the result in the format `form`.
+fn query_request<'a>(path: &'a str, sql: &str, form: Form, consistency: &str) -> Call<'a> {
     let format = match form {
         Form::Table => "table",
         Form::Json => "json",
@@ -130,7 +131,7 @@ fn call<'a>(path: &'a str, sql: &str, form: Form, consistency: &str) -> Call<'a>
     Call { method: Method::POST, path, content: Some((JSON, body)), accept: "*/*" }
 }
 
-/// Formats a response of the form `table`, `{"columns": [{name, type}], "rows": [[…]]}`, as aligned text.
+/// Formats a query result as aligned text. `answer` has the form `{"columns": [{name, type}], "rows": [[…]]}`.
 pub(crate) fn table(answer: &Value) -> String {
     let list = |field: &str| answer.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let text = |column: &Value, field: &str| column.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -152,7 +153,7 @@ pub(crate) fn table(answer: &Value) -> String {
 }
 
 /// Prints the catalog's tables and columns.
-async fn schema(client: &Client, form: Form) -> Result<()> {
+async fn print_schema(client: &Client, form: Form) -> Result<()> {
     let schema = client::get(client, SCHEMA, JSON).await?;
     let rows = columns(&schema);
     match form {
@@ -171,7 +172,7 @@ async fn schema(client: &Client, form: Form) -> Result<()> {
     }
 }
 
-/// Table, column, type and description of every column.
+/// Flattens the hub's schema into one row for each column: its table, name, type and description.
 fn columns(schema: &Value) -> Vec<Vec<String>> {
     let list = |value: &Value, field: &str| value.get(field).and_then(Value::as_array).cloned().unwrap_or_default();
     let text = |value: &Value, field: &str| value.get(field).map(output::cell).unwrap_or_default();

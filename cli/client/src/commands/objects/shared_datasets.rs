@@ -52,6 +52,7 @@ pub(crate) async fn list(
     };
     let found: Vec<Option<Value>> = futures::stream::iter(names).map(get).buffered(PARALLEL).try_collect().await?;
     let found = found.iter().flatten();
+    // Merge the responses, each of which is a table with one row or a single object.
     Ok(if accept == TABLE {
         let columns = found.clone().next().map(|table| &table["columnDefinitions"]);
         let rows: Vec<_> = found.map(|table| &table["rows"][0]).filter(|row| is_selected(&row["object"])).collect();

@@ -22,8 +22,10 @@ use crate::client::{self, Call, Failure, JSON};
 use crate::kinds::{Kind, Kinds};
 use crate::output;
 
-/// The initial and maximum reconnect backoff.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+/// The delay before the first attempt to reconnect.
+const FIRST_BACKOFF: Duration = Duration::from_millis(250);
+/// The longest delay between attempts to reconnect.
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// An idle watch receives a bookmark every 10 s, so this much silence means that the connection is dead.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -83,11 +85,13 @@ struct Watch<'a> {
     kind: &'a Kind,
     which: ObjectFilter<'a>,
     form: Form,
-    /// The version of each object as it was shown last, by namespace and name.
+    /// Each object as it was last shown, by namespace and name.
     seen: BTreeMap<(String, String), Value>,
+    /// The resource version from which the next watch request resumes. Empty if the objects must be listed first.
     version: String,
 }
 
+/// A text field of the metadata of an object or list; empty if it is missing.
 fn meta<'a>(object: &'a Value, field: &str) -> &'a str {
     object.get("metadata").and_then(|meta| meta.get(field)).and_then(Value::as_str).unwrap_or_default()
 }
@@ -101,13 +105,13 @@ impl Watch<'_> {
     /// lasting error.
     async fn follow(&mut self) -> Result<()> {
         self.list().await?;
-        let mut backoff = Backoff::new(PAUSES.0, PAUSES.1);
+        let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         loop {
             let started = Instant::now();
             // Without a resource version, a watch would miss the objects that were deleted meanwhile. So repeat the
             // listing, which yields a version, until it succeeds.
             let ended = if self.version.is_empty() { self.list().await } else { self.stream().await };
-            if started.elapsed() > PAUSES.1 {
+            if started.elapsed() > MAX_BACKOFF {
                 backoff.reset();
             }
             match ended {
@@ -117,6 +121,7 @@ impl Watch<'_> {
                     // 410 means that the version was compacted, so the next round relists.
                     Some(failure) if failure.code() == Some(410) => self.version.clear(),
                     Some(failure) if failure.is_transient() => {}
+                    // The response broke off or could not be parsed, so reconnect.
                     Some(Failure::Answer { .. }) => {}
                     _ => return Err(error),
                 },
@@ -131,9 +136,10 @@ impl Watch<'_> {
         meta(&list, "resourceVersion").clone_into(&mut self.version);
         let items = list.get_mut("items").map(Value::take);
         let Some(Value::Array(items)) = items else { return Ok(()) };
+        // The objects that remain in this map after the loop have been deleted.
         let mut gone = std::mem::take(&mut self.seen);
         for mut object in items {
-            // Items of a list do not repeat their kind.
+            // The items of a list omit their `apiVersion` and `kind`, so add them.
             if let Some(fields) = object.as_object_mut() {
                 fields.entry("apiVersion").or_insert_with(|| json!(self.kind.api_version()));
                 fields.entry("kind").or_insert_with(|| json!(self.kind.kind));
@@ -198,7 +204,7 @@ impl Watch<'_> {
         }
         match self.form {
             Form::Json => output::print(&json!({ "type": what, "object": object }).to_string())?,
-            Form::Table => output::print(&line(what, self.kind, self.which.namespace.is_none(), &object))?,
+            Form::Table => output::print(&event_line(what, self.kind, self.which.namespace.is_none(), &object))?,
         }
         if what == "DELETED" {
             self.seen.remove(&key(&object));
@@ -218,9 +224,9 @@ impl Watch<'_> {
 }
 
 /// Formats one event, such as `MODIFIED   dataset.data.fluid.io/d   generation=2 phase=Bound`.
-fn line(what: &str, kind: &Kind, everywhere: bool, object: &Value) -> String {
+fn event_line(what: &str, kind: &Kind, all_namespaces: bool, object: &Value) -> String {
     let name = kind.object(&output::plain(meta(object, "name")));
-    let place = if everywhere && kind.namespaced {
+    let namespace_prefix = if all_namespaces && kind.namespaced {
         format!("{}/", output::plain(meta(object, "namespace")))
     } else {
         String::new()
@@ -238,7 +244,7 @@ fn line(what: &str, kind: &Kind, everywhere: bool, object: &Value) -> String {
     });
     let deleting = (!meta(object, "deletionTimestamp").is_empty()).then(|| "deleting".to_owned());
     let fields: Vec<String> = fields.chain(deleting).collect();
-    format!("{what:<8}   {place}{name}   {}", fields.join(" ")).trim_end().to_owned()
+    format!("{what:<8}   {namespace_prefix}{name}   {}", fields.join(" ")).trim_end().to_owned()
 }
 
 #[cfg(test)]
@@ -260,11 +266,11 @@ mod tests {
             "metadata": { "name": "a", "generation": 2, "deletionTimestamp": "T" }, "status": { "state": "Leaving" },
         });
         assert_eq!(
-            line("MODIFIED", &kind, true, &object),
+            event_line("MODIFIED", &kind, true, &object),
             "MODIFIED   cluster.fluvial.io/a   generation=2 state=Leaving deleting"
         );
         assert_eq!(
-            line("ADDED", &kind, false, &json!({ "metadata": { "name": "b" } })),
+            event_line("ADDED", &kind, false, &json!({ "metadata": { "name": "b" } })),
             "ADDED      cluster.fluvial.io/b"
         );
     }

@@ -58,6 +58,7 @@ pub enum Command {
     },
 }
 
+/// Runs a subcommand of `fluvial flow`: starts the flow in a file, shows its steps, or retries its failed steps.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     match command {
@@ -65,21 +66,23 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let FlowFile { mut flow, others } = read(&file)?;
             let namespace = in_path("namespace", namespace_of(&flow, &start.namespace, &client))?.to_owned();
             for (name, value) in parameters {
-                let Some(known) = flow.spec.parameters.get_mut(&name) else {
+                let Some(parameter) = flow.spec.parameters.get_mut(&name) else {
                     let known: Vec<&str> = flow.spec.parameters.keys().map(String::as_str).collect();
                     bail!("the flow has no parameter \"{name}\"; available parameters: {}", known.join(", "));
                 };
-                *known = value;
+                *parameter = value;
             }
             flow.spec.common.dry_run |= dry_run;
             if !others.is_empty() {
-                // Stdout is kept for the flow, which may be printed as JSON.
+                // Report the other objects on stderr, since stdout is reserved for the flow, which may be printed as
+                // JSON.
                 let report = |line: &str| {
                     eprintln!("{line}");
                     Ok(())
                 };
                 apply::apply(&client, &start.namespace, others, flow.spec.common.dry_run, report).await?;
             }
+            // The options of the command override the file's priority, namespace and name.
             flow.spec.common.priority = start.priority.or(flow.spec.common.priority);
             flow.metadata.namespace.clone_from(&namespace);
             if let Some(name) = &start.name {
@@ -95,6 +98,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Retry { name, namespace, wait, timeout } => {
             let namespace = namespace.of(&client);
             let flow = find(&client, namespace, &name).await?;
+            // A higher attempt number makes the hub rerun the failed steps.
             let patch = json!({ "spec": { "attempt": flow.spec.attempt + 1 } });
             let path = operation::path(&DataFlow::INFO, namespace, &name)?;
             client::write(&client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
@@ -164,12 +168,18 @@ async fn show(client: &Client, namespace: &str, name: &str, form: output::Form) 
         return output::value(&flow, form);
     }
     let DataFlowStatus { operation, steps, .. } = objects::decode::<DataFlow>(&flow)?.status.unwrap_or_default();
+    // Read the phases from the raw JSON, which has them as the hub wrote them.
     let phase = |status: &Value| output::plain(status["phase"].as_str().unwrap_or("Pending"));
     let headings = ["STEP", "PHASE", "OPERATION", "RUNS", "MESSAGE"].map(str::to_owned);
     let line = |(number, step): (usize, StepStatus)| {
         let phase = phase(&flow["status"]["steps"][number]);
         vec![step.name, phase, step.operation, step.runs.to_string(), output::plain(&step.message)]
     };
-    output::print(&output::table(&headings, steps.into_iter().enumerate().map(line).collect(), &[3]))?;
+    let right_aligned_columns = [3];
+    output::print(&output::table(
+        &headings,
+        steps.into_iter().enumerate().map(line).collect(),
+        &right_aligned_columns,
+    ))?;
     output::print(&format!("{}: {}", phase(&flow["status"]), operation.message))
 }

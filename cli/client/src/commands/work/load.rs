@@ -63,20 +63,21 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     crate::commands::common::times::explain_time(&client, &namespace, name_and_version(&arguments.dataset, None)?)
         .await;
     let operation::Made { name, stored: created } = operation::make(&client, &load).await?;
-    // A user who may not create the Placement gets no warning here: the load's status says that a cache is missing.
+    // Before waiting, make sure that there is a cache to load into. A user who may not create its Placement gets no
+    // warning, because the status of the load already says that a cache is missing.
     if arguments.start.wait
         && let Err(error) = Box::pin(ensure_cache(&client, &load)).await
         && !client::is_forbidden(&error)
     {
         eprintln!("warning: {error:#}");
     }
-    let named = (&DataLoad::INFO, namespace.as_str(), name.as_str());
+    let operation_ref = (&DataLoad::INFO, namespace.as_str(), name.as_str());
     if arguments.dry_run {
-        let planned = operation::plan(&client, named, arguments.start.timeout).await?;
+        let planned = operation::plan(&client, operation_ref, arguments.start.timeout).await?;
         let status = objects::decode_answer(&planned)?;
         return show_plan(&status, arguments.start.output);
     }
-    operation::report_created(&client, named, &created, &arguments.start).await
+    operation::report_created(&client, operation_ref, &created, &arguments.start).await
 }
 
 /// Creates a Placement if nothing caches the wanted version in the wanted cluster, since the load would otherwise wait
@@ -87,27 +88,31 @@ async fn ensure_cache(client: &Client, load: &DataLoad) -> Result<()> {
     let dataset = objects::require::<Dataset>(client, namespace, &spec.dataset.name).await?;
     let meta = &dataset.metadata;
     let status = dataset.status.clone().unwrap_or_default();
-    // The clusters that cache the wanted version. A Placement that has chosen none yet has an empty name here.
-    let mut holders: Vec<String> = Vec::new();
+    // Collect the clusters that cache the wanted version: by the dataset's label or engines, for a read-only mount, or
+    // for a Placement. An empty name stands for a Placement that has not chosen its clusters yet.
+    let mut caching_clusters: Vec<String> = Vec::new();
     if spec.version.is_empty() {
-        holders.extend(meta.labels.get(CLUSTER_LABEL).cloned());
-        holders.extend(status.engines.iter().map(|engine| engine.cluster.clone()));
+        caching_clusters.extend(meta.labels.get(CLUSTER_LABEL).cloned());
+        caching_clusters.extend(status.engines.iter().map(|engine| engine.cluster.clone()));
     }
     for DatasetMount { spec: mount, status, .. } in objects::list(client, namespace).await? {
         let is_writable = status.is_some_and(|status| status.mode == "read-write");
         if mount.dataset == meta.name && mount.version == spec.version && !is_writable {
-            holders.push(mount.cluster);
+            caching_clusters.push(mount.cluster);
         }
     }
     for Placement { spec: placement, status, .. } in objects::list(client, namespace).await? {
         if placement.datasets.includes(meta) && placement.version == spec.version {
             let chosen = status.map(|status| status.clusters).filter(|clusters| !clusters.is_empty());
-            holders.extend(chosen.unwrap_or_else(|| [placement.clusters.names, vec![String::new()]].concat()));
+            caching_clusters.extend(chosen.unwrap_or_else(|| [placement.clusters.names, vec![String::new()]].concat()));
         }
     }
+
+    // Add a cache in the requested cluster if it has none. Otherwise add one in the source's cluster if no cluster has
+    // any.
     let cluster = match status.source_cluster {
-        _ if !spec.cluster.is_empty() && !holders.contains(&spec.cluster) => spec.cluster.clone(),
-        Some(cluster) if holders.is_empty() => cluster,
+        _ if !spec.cluster.is_empty() && !caching_clusters.contains(&spec.cluster) => spec.cluster.clone(),
+        Some(cluster) if caching_clusters.is_empty() => cluster,
         _ => return Ok(()),
     };
     let placement = json!({
@@ -125,6 +130,7 @@ async fn ensure_cache(client: &Client, load: &DataLoad) -> Result<()> {
     Ok(())
 }
 
+/// Builds the `DataLoad` that the arguments describe. Without `--name`, the hub generates its name.
 fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataLoad> {
     let (dataset, version) = name_and_version(&arguments.dataset, None)?;
     let target = |path: &String| LoadTarget { path: path.clone(), replicas: None };
@@ -176,5 +182,6 @@ fn show_plan(status: &DataLoadStatus, form: output::Form) -> Result<()> {
             output::plain(&load.message),
         ]
     };
-    output::print(&output::table(&headings, status.clusters.iter().map(line).collect(), &[1, 2]))
+    let right_aligned_columns = [1, 2];
+    output::print(&output::table(&headings, status.clusters.iter().map(line).collect(), &right_aligned_columns))
 }

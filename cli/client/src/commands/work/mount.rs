@@ -32,10 +32,12 @@ use crate::{objects, output};
 
 /// The poll interval for checking that a mount still exists.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// An agent retries a mount forever. The command gives up when the same problem has lasted this long.
+/// How long the same problem may last before the command gives up. The agent itself would retry the mount forever.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(15);
 /// How many digits of a hash a mount's name has: enough to tell the mounts of one dataset apart.
 const NAME_DIGITS: usize = 8;
+/// In place of the uid of a `DatasetMount`, matches every Fluvial mount.
+const ANY_UID: &str = "";
 
 #[derive(Debug, Args)]
 pub struct Mount {
@@ -81,18 +83,20 @@ pub struct Unmount {
     timeout: Duration,
 }
 
-/// Parses `USER[:GROUP]` with this machine's accounts. The group defaults to the user's own.
+/// Parses `USER[:GROUP]`, each a numeric id or a name that this machine knows. The group defaults to the user's primary
+/// group, or to the user id if the user is unknown here.
 fn owner(text: &str) -> Result<Owner, String> {
     let (user, group) = text.split_once(':').unwrap_or((text, ""));
-    let number = |text: &str| text.parse().ok().filter(|id| *id != u32::MAX);
+    // `u32::MAX` is -1 in system calls, where it means no owner.
+    let parse_id = |text: &str| text.parse().ok().filter(|id| *id != u32::MAX);
     let account =
-        number(user).map_or_else(|| User::from_name(user), |uid| User::from_uid(Uid::from_raw(uid))).ok().flatten();
-    let uid = number(user).or(account.as_ref().map(|account| account.uid.as_raw()));
+        parse_id(user).map_or_else(|| User::from_name(user), |uid| User::from_uid(Uid::from_raw(uid))).ok().flatten();
+    let uid = parse_id(user).or(account.as_ref().map(|account| account.uid.as_raw()));
     let uid = uid.ok_or_else(|| format!("this machine has no user {user:?}: give a name, or ids as in 1000:1000"))?;
     if group.is_empty() {
         return Ok(Owner { uid, gid: account.map_or(uid, |account| account.gid.as_raw()) });
     }
-    let gid = number(group).or_else(|| Some(Group::from_name(group).ok()??.gid.as_raw()));
+    let gid = parse_id(group).or_else(|| Some(Group::from_name(group).ok()??.gid.as_raw()));
     Ok(Owner { uid, gid: gid.ok_or_else(|| format!("this machine has no group {group:?}"))? })
 }
 
@@ -104,10 +108,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
     let directory = std::path::absolute(&arguments.directory).context("reading the directory")?;
-    let Some(shown) = directory.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
+    let Some(directory_text) = directory.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
     let (dataset, version) = name_and_version(&arguments.dataset, None)?;
     objects::check_exists::<Dataset>(&client, &namespace, dataset).await?;
     crate::commands::common::times::explain_time(&client, &namespace, (dataset, version)).await;
+
+    // Choose the cluster that mounts: the one given, or else the best of those whose agents run on this machine.
     let here = match local_clusters(&client, &namespace, dataset, States::Ready).await {
         // With --cluster, the local clusters are needed only for the early check of the directory below.
         Err(_) if arguments.cluster.is_some() => Vec::new(),
@@ -116,7 +122,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     let cluster = match arguments.cluster {
         Some(cluster) => objects::check_exists::<Cluster>(&client, "", &cluster).await.map(|()| cluster)?,
         None => {
-            let granted = with_folder(&client, &namespace, dataset, shown, &here).await;
+            let granted = clusters_allowing_directory(&client, &namespace, dataset, directory_text, &here).await;
             best_cluster(&client, &namespace, dataset, granted).await?
         }
     };
@@ -129,16 +135,18 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     {
         eprintln!("dataset \"{}\": {}", arguments.dataset, output::plain(&problem));
     }
+
+    // Create the DatasetMount, and wait until the agent has mounted it.
     let spec = DatasetMountSpec {
         dataset: dataset.to_owned(),
         version: version.unwrap_or_default().to_owned(),
         cluster,
-        directory: shown.to_owned(),
+        directory: directory_text.to_owned(),
         node: arguments.node.unwrap_or_default(),
         read_only: arguments.read_only || version.is_some(),
         owner: arguments.owner,
     };
-    let name = name_of(&spec);
+    let name = mount_name(&spec);
     let is_forced_read_only = match create(&client, &namespace, &name, &spec).await {
         // A user with whom the dataset is only shared may not write to it, so try again read-only.
         Err(error) if client::is_forbidden(&error) && !spec.read_only => {
@@ -153,7 +161,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     };
     let status = match mounted {
         Ok(status) => status,
-        // The agent would otherwise keep trying to mount after this command has failed.
+        // Delete the DatasetMount, or the agent would keep trying to mount after this command has failed.
         Err(error) => {
             delete(&client, &namespace, &name).await?;
             return Err(error);
@@ -168,15 +176,15 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
         tokio::select! {
             () = &mut stop => {
                 delete(&client, &namespace, &name).await?;
-                until_gone(&directory, "", arguments.timeout).await?;
+                until_gone(&directory, ANY_UID, arguments.timeout).await?;
                 let mount = DatasetMount { status: Some(status), ..DatasetMount::new(&namespace, &name, spec) };
-                until_readable(&client, &mount, arguments.timeout).await;
+                wait_for_writes_in_version(&client, &mount, arguments.timeout).await;
                 return Ok(());
             }
             () = tokio::time::sleep(POLL_INTERVAL) => {
                 // Ignore errors: the mount keeps working while the hub is unavailable.
                 if let Ok(None) = objects::get::<DatasetMount>(&client, &namespace, &name).await {
-                    output::print(&format!("{} was unmounted from {shown}", spec.dataset))?;
+                    output::print(&format!("{} was unmounted from {directory_text}", spec.dataset))?;
                     return Ok(());
                 }
             }
@@ -214,42 +222,44 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
     let directory = std::path::absolute(&arguments.what).context("reading the directory")?;
     let mounts = match objects::list::<DatasetMount>(&client, &namespace).await {
         Err(error) if client::is_forbidden(&error) => {
-            own_mounts(&client, &namespace, &arguments.what, &directory).await?
+            find_mounts_without_listing(&client, &namespace, &arguments.what, &directory).await?
         }
         mounts => mounts?,
     };
+
+    // Find the mount with this name, or the one at this directory on this machine.
     let mut found = None;
     for mount in mounts {
-        let named = mount.metadata.name == arguments.what;
-        if !named && Path::new(&mount.spec.directory) != directory {
+        let has_name = mount.metadata.name == arguments.what;
+        if !has_name && Path::new(&mount.spec.directory) != directory {
             continue;
         }
         let here = local_clusters(&client, &namespace, &mount.spec.dataset, States::Any).await?;
-        let local = here.contains(&mount.spec.cluster);
+        let is_local = here.contains(&mount.spec.cluster);
         // If several DatasetMounts name this directory, choose the one that is actually mounted there.
-        if named || (local && (found.is_none() || is_occupied(&directory, &mount.metadata.uid)?)) {
-            found = Some((mount, local));
+        if has_name || (is_local && (found.is_none() || is_occupied(&directory, &mount.metadata.uid)?)) {
+            found = Some((mount, is_local));
         }
     }
-    let Some((mount, local)) = found else {
+    let Some((mount, is_local)) = found else {
         bail!(
             "nothing is mounted at \"{}\", and no DatasetMount of namespace {namespace} has this name",
             arguments.what
         )
     };
     delete(&client, &namespace, &mount.metadata.name).await?;
-    if local {
+    if is_local {
         until_gone(Path::new(&mount.spec.directory), &mount.metadata.uid, arguments.timeout).await?;
     }
     if !arguments.no_wait {
-        until_readable(&client, &mount, arguments.timeout).await;
+        wait_for_writes_in_version(&client, &mount, arguments.timeout).await;
     }
     output::print(&format!("{} is unmounted from {}", mount.spec.dataset, mount.spec.directory))
 }
 
 /// Waits until the writes of an unmounted mount are in a version of the dataset. A failure is only a warning, since the
 /// unmount itself has succeeded.
-async fn until_readable(client: &Client, mount: &DatasetMount, limit: Duration) {
+async fn wait_for_writes_in_version(client: &Client, mount: &DatasetMount, limit: Duration) {
     let could_write = |status: &DatasetMountStatus| {
         status.phase == DatasetMountPhase::Mounted && status.mode == "read-write" && status.read_only_reason.is_empty()
     };
@@ -263,8 +273,8 @@ async fn until_readable(client: &Client, mount: &DatasetMount, limit: Duration) 
 /// Requests a scan and waits for it, because the mount's last writes may never have been reported to the hub.
 async fn scan_writes(client: &Client, namespace: &str, dataset: &str, limit: Duration) -> Result<()> {
     let status = objects::get::<Dataset>(client, namespace, dataset).await?.and_then(|dataset| dataset.status);
-    // Skip the scan if the dataset's version does not come from a scan, as after a restore, and no change was reported
-    // since: a scan would replace that version.
+    // A scan would replace a version that came from elsewhere, such as a restore. So skip the scan for such a version,
+    // unless a change to the sources has been reported since.
     if status
         .is_none_or(|status| status.scanned_root.is_none() && status.scan.source_changes == status.scan.listed_changes)
     {
@@ -283,7 +293,7 @@ async fn scan_writes(client: &Client, namespace: &str, dataset: &str, limit: Dur
 }
 
 /// A deterministic name for a dataset's mount at one directory of one machine.
-fn name_of(spec: &DatasetMountSpec) -> String {
+fn mount_name(spec: &DatasetMountSpec) -> String {
     let node = if spec.node.is_empty() { String::new() } else { format!("\0{}", spec.node) };
     let text = format!("{}\0{}{node}", spec.cluster, spec.directory);
     let hash = Digest::of(text.as_bytes()).to_string();
@@ -292,18 +302,24 @@ fn name_of(spec: &DatasetMountSpec) -> String {
 
 /// Finds mounts by name or directory, for a user who may not list DatasetMounts. For a directory, the kernel's mount
 /// table names the dataset, from which the mount's name is derived.
-async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Path) -> Result<Vec<DatasetMount>> {
+async fn find_mounts_without_listing(
+    client: &Client,
+    namespace: &str,
+    what: &str,
+    directory: &Path,
+) -> Result<Vec<DatasetMount>> {
     let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
     let line = mounted_at(&resolved).context("reading the mount table")?.filter(is_ours);
     let mut names = Vec::new();
     // In the mount table, the source of a mount is `NAMESPACE/DATASET@UID`.
     if let Some(dataset) = line.as_ref().and_then(|line| line.source.split(['/', '@']).nth(1)) {
+        // The name depends on whether the user wrote the directory with a trailing slash, so try both.
         let plain = directory.to_string_lossy().trim_end_matches('/').to_owned();
         for cluster in local_clusters(client, namespace, dataset, States::Any).await? {
             let spec = DatasetMountSpec { dataset: dataset.to_owned(), cluster, ..DatasetMountSpec::default() };
             names.extend(
                 [plain.clone(), format!("{plain}/")]
-                    .map(|directory| name_of(&DatasetMountSpec { directory, ..spec.clone() })),
+                    .map(|directory| mount_name(&DatasetMountSpec { directory, ..spec.clone() })),
             );
         }
     } else if in_path("mount", what).is_ok() {
@@ -316,7 +332,8 @@ async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Pa
     Ok(found)
 }
 
-/// Fails early for a directory that this machine's agent would reject.
+/// Fails if `directory` is a file or is not empty, which this machine's agent would reject later. A missing directory
+/// or an existing Fluvial mount passes.
 fn check_directory(directory: &Path) -> Result<()> {
     let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
     if mounted_at(&resolved).context("reading the mount table")?.is_some_and(|line| line.fs_type == FS_TYPE) {
@@ -339,7 +356,8 @@ enum States {
     Any,
 }
 
-/// The clusters whose agents see the same mounts as this process.
+/// The names of the clusters whose agents run on this machine and see the same mounts as this process. `namespace` and
+/// `dataset` serve only for a user who may not list clusters.
 async fn local_clusters(client: &Client, namespace: &str, dataset: &str, states: States) -> Result<Vec<String>> {
     let machine = machine::id();
     let any_state = states == States::Any;
@@ -361,7 +379,7 @@ async fn local_clusters(client: &Client, namespace: &str, dataset: &str, states:
 
 /// Narrows `clusters` to those on which the user may mount in `directory`, by dry runs. If none allows it, returns all,
 /// so that the real request reports the refusal.
-async fn with_folder(
+async fn clusters_allowing_directory(
     client: &Client,
     namespace: &str,
     dataset: &str,
@@ -378,7 +396,7 @@ async fn with_folder(
         let directory = directory.to_owned();
         let spec =
             DatasetMountSpec { dataset, cluster: cluster.clone(), directory, read_only: true, ..Default::default() };
-        let trial = serde_json::json!(DatasetMount::new(namespace, &name_of(&spec), spec));
+        let trial = serde_json::json!(DatasetMount::new(namespace, &mount_name(&spec), spec));
         if !client::post(client, &path, &trial).await.is_err_and(|error| client::is_forbidden(&error)) {
             granted.push(cluster.clone());
         }
@@ -386,7 +404,8 @@ async fn with_folder(
     if granted.is_empty() { clusters.to_vec() } else { granted }
 }
 
-/// Of the clusters that can mount here, the one that has most of the dataset cached, or else the first by name.
+/// Returns the cluster among `names` that has cached the most bytes of the dataset. A tie goes to the first by name.
+/// Fails if `names` is empty.
 async fn best_cluster(client: &Client, namespace: &str, dataset: &str, mut names: Vec<String>) -> Result<String> {
     names.sort();
     let mut best: Option<(u64, String)> = None;
@@ -413,8 +432,8 @@ async fn best_cluster(client: &Client, namespace: &str, dataset: &str, mut names
 async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMountSpec) -> Result<()> {
     if let Some(existing) = objects::get::<DatasetMount>(client, namespace, name).await? {
         // This annotation marks the mount of a guest, who may only mount a shared dataset read-only.
-        let shared = existing.metadata.annotations.contains_key("fluvial.io/mounted-by");
-        let spec = DatasetMountSpec { read_only: spec.read_only || shared, ..spec.clone() };
+        let is_guest_mount = existing.metadata.annotations.contains_key("fluvial.io/mounted-by");
+        let spec = DatasetMountSpec { read_only: spec.read_only || is_guest_mount, ..spec.clone() };
         if existing.spec == spec && existing.metadata.deletion_timestamp.is_none() {
             return Ok(());
         }
@@ -427,6 +446,7 @@ async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMoun
     Ok(())
 }
 
+/// Deletes the `DatasetMount`. One that is already gone counts as success.
 async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
     let path = objects::path(&DatasetMount::INFO, namespace, Some(name));
     match client::write(client, Method::DELETE, &path, None).await {
@@ -436,33 +456,35 @@ async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
 }
 
 /// Waits until the mount is ready, and returns its status.
+///
+/// Fails if the mount fails or is deleted, if one problem lasts longer than `GIVE_UP_AFTER`, or after `limit`.
 async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Duration) -> Result<DatasetMountStatus> {
-    let mut last = String::new();
+    let mut last_message = String::new();
     let waited = wait::until(limit, async |wait| {
         let Some(mount) = objects::get::<DatasetMount>(client, namespace, name).await? else {
             bail!("DatasetMount {name} was deleted")
         };
         let status = mount.status.unwrap_or_default();
-        last.clone_from(&status.message);
+        last_message.clone_from(&status.message);
         match status.phase {
             DatasetMountPhase::Mounted => Ok(Check::Done(status)),
-            DatasetMountPhase::Failed => bail!("{}", std::mem::take(&mut last)),
+            DatasetMountPhase::Failed => bail!("{}", std::mem::take(&mut last_message)),
             phase => {
                 // An engine can take minutes to start. That counts as a failure only once one of its components has
                 // exited.
-                let is_starting = last.is_empty()
-                    || (status.effective_reason() == Reason::EngineNotReady && !last.contains(" exited"));
-                if phase == DatasetMountPhase::Mounting && !is_starting && wait.lasted(&last) > GIVE_UP_AFTER {
+                let is_starting = last_message.is_empty()
+                    || (status.effective_reason() == Reason::EngineNotReady && !last_message.contains(" exited"));
+                if phase == DatasetMountPhase::Mounting && !is_starting && wait.lasted(&last_message) > GIVE_UP_AFTER {
                     bail!("it has been failing for {GIVE_UP_AFTER:?}");
                 }
-                Ok(Check::Waiting(last.clone()))
+                Ok(Check::Waiting(last_message.clone()))
             }
         }
     })
     .await;
     let timed_out = |_| anyhow!("the mount is not done after {limit:?}, and is given up; --timeout allows more time");
     let waited = waited.and_then(|ended| ended.map_err(timed_out));
-    if last.is_empty() { waited } else { waited.with_context(|| format!("mounting: {last}")) }
+    if last_message.is_empty() { waited } else { waited.with_context(|| format!("mounting: {last_message}")) }
 }
 
 /// Whether an entry of the mount table is a Fluvial mount or its placeholder.
@@ -477,7 +499,7 @@ fn is_occupied(directory: &Path, uid: &str) -> Result<bool> {
     Ok(lines.iter().any(|line| line.directory == resolved && is_ours(line) && line.source.ends_with(uid)))
 }
 
-/// Waits until the directory is no longer [occupied](is_occupied).
+/// Waits until the mount table no longer shows the mount with this `uid` at `directory`. Fails after `limit`.
 async fn until_gone(directory: &Path, uid: &str, limit: Duration) -> Result<()> {
     let gone =
         wait::until(limit, async |_| Ok(if is_occupied(directory, uid)? { Check::QUIET } else { Check::Done(()) }));

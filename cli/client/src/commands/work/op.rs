@@ -102,6 +102,7 @@ pub struct Target {
     namespace: Namespace,
 }
 
+/// Runs a subcommand of `fluvial op`. Operations are given by name alone, so most subcommands first look up their kind.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     match command {
@@ -145,19 +146,19 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Logs { name, follow, namespace } => process::logs(&client, namespace.of(&client), &name, follow).await,
         Command::Pause { name, namespace } => {
             let namespace = namespace.of(&client);
-            change(&client, namespace, &name, "pause", true).await?;
+            set_spec_flag(&client, namespace, &name, "pause", true).await?;
             let flag = namespace_flag(namespace, client.default_namespace());
             output::print(&format!(
                 "operation \"{name}\" is being paused; to continue it: fluvial op resume {name}{flag}"
             ))
         }
         Command::Resume { name, namespace } => {
-            change(&client, namespace.of(&client), &name, "pause", false).await?;
+            set_spec_flag(&client, namespace.of(&client), &name, "pause", false).await?;
             output::print(&format!("operation \"{name}\" is being resumed"))
         }
         Command::Cancel { name, namespace } => {
             let namespace = namespace.of(&client);
-            let cancelled = change(&client, namespace, &name, "cancel", true).await?;
+            let cancelled = set_spec_flag(&client, namespace, &name, "cancel", true).await?;
             let what = match outcome::work_of(&cancelled).as_str() {
                 "load" => "data already loaded stays cached",
                 "process" => "its process is stopped",
@@ -170,13 +171,14 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
-/// The API paths of the operations whose reports make up the report of `name`: the operation itself, the last run of a
-/// schedule, or the steps of a flow. Only migrations, backups and restores have reports; other kinds handle all files
-/// or fail.
+/// Returns the operations whose file reports make up the report of the operation `name`.
+///
+/// These are the operation itself, the last run of a schedule, the steps of a flow, or the parts of a sync to several
+/// targets. Only migrations, backups and restores have reports; other kinds handle all files or fail.
 async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<report::Reporter>> {
     let info = operation::find(client, namespace, name).await?;
     let mut object = client::get(client, &operation::path(info, namespace, name)?, JSON).await?;
-    // A schedule stands for its run that ended last.
+    // For a schedule, report on the run that ended last.
     if !object["status"]["runs"].is_null() {
         let all = client::get(client, &objects::path(info, namespace, None), JSON).await?;
         let is_run = |run: &&Value| run["metadata"]["ownerReferences"][0]["uid"] == object["metadata"]["uid"];
@@ -192,12 +194,13 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<r
         let declared = steps("spec").find(|declared| declared["name"] == step["name"])?;
         Some((declared["kind"].as_str()?, step["operation"].as_str()?))
     });
-    let path = |(kind, name)| {
+    // `None` for a kind that has no report.
+    let to_reporter = |(kind, name)| {
         let info =
             [&DataMigrate::INFO, &DataBackup::INFO, &DataRestore::INFO].into_iter().find(|info| info.kind == kind)?;
         Some(operation::path(info, namespace, name).map(Into::into))
     };
-    let mut reporters = started.chain([(info.kind, name)]).filter_map(path).collect::<Result<Vec<_>>>()?;
+    let mut reporters = started.chain([(info.kind, name)]).filter_map(to_reporter).collect::<Result<Vec<_>>>()?;
     // A sync to several targets has one operation for each. With `--follow`, those are deleted after each pass.
     let targets = object["status"]["targets"].as_array().into_iter().flatten();
     for part in targets.filter_map(|target| target["operation"].as_str()) {
@@ -215,7 +218,7 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<r
 }
 
 /// Sets a boolean field in an operation's spec, and returns the updated operation.
-async fn change(client: &Client, namespace: &str, name: &str, field: &str, requested: bool) -> Result<Value> {
+async fn set_spec_flag(client: &Client, namespace: &str, name: &str, field: &str, requested: bool) -> Result<Value> {
     let patch = json!({ "spec": { field: requested } });
     let info = operation::find(client, namespace, name).await?;
     client::write(client, Method::PATCH, &operation::path(info, namespace, name)?, Some((MERGE_PATCH, &patch)))

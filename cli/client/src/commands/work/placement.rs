@@ -24,7 +24,8 @@ use crate::scans::scan_problem;
 use crate::wait::{self, Check, interruptible};
 use crate::{objects, output};
 
-/// How long a cache must stay failed before the wait fails, because its status may be older than the placement.
+/// How long a cache must stay failed before `--wait` reports the failure. At first, the cache's status may still be
+/// from before the placement.
 const FAILURE_GRACE: Duration = Duration::from_secs(3);
 
 /// A placement whose caches are all ready.
@@ -105,8 +106,10 @@ fn future_time(text: &str) -> Result<Timestamp, String> {
     let now = Timestamp::now();
     // A duration needs a unit here, because a bare number could be meant as a year.
     let from_now = if text.ends_with(char::is_alphabetic) { duration(text).ok() } else { None };
+    // Count from the next whole second.
     let from_now =
         from_now.and_then(|duration| Timestamp::from_second(now.as_second() + 1).ok()?.checked_add(duration).ok());
+    // A date alone means midnight UTC.
     match from_now.or_else(|| text.parse().ok()).or_else(|| format!("{text}T00:00:00Z").parse().ok()) {
         Some(time) if time > now => Ok(time),
         Some(time) => Err(format!("{time} has already passed")),
@@ -137,18 +140,20 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         expire_after_idle: arguments.expire_after_idle,
         pinned: arguments.pinned,
     };
-    // Without --wait a placement may be meant for datasets and clusters that come later.
+    // A missing dataset or cluster is an error only with --wait. Without it, the placement may be meant for ones that
+    // come later.
     match check_matches(&client, &namespace, &spec).await {
         Err(error) if client::is_forbidden(&error) => {}
         Err(error) if !arguments.wait => eprintln!("warning: {error:#}"),
         checked => checked.context("the placement was not created")?,
     }
     check_version(&client, &namespace, &spec).await.context("the placement was not created")?;
-    let named = format!("{} -n {namespace}", arguments.name);
+    let name_and_namespace = format!("{} -n {namespace}", arguments.name);
     let advice = format!(
-        "see its caches with `fluvial describe placement {named}`, or change it with `fluvial placement edit {named}`"
+        "see its caches with `fluvial describe placement {name_and_namespace}`, or change it with \
+         `fluvial placement edit {name_and_namespace}`"
     );
-    let (made, what) = match create(&client, &namespace, &arguments.name, spec.clone()).await {
+    let (made, outcome) = match create(&client, &namespace, &arguments.name, spec.clone()).await {
         Ok(made) => (made, "created"),
         Err(error) => {
             if !error.downcast_ref().is_some_and(client::Failure::is_already_exists) {
@@ -161,15 +166,17 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             (same.ok_or_else(|| client::advise_if_exists(error, &advice))?, "unchanged")
         }
     };
-    let created = format!("placement.fluvial.io/{} {what}", made.metadata.name);
+    let created = format!("placement.fluvial.io/{} {outcome}", made.metadata.name);
     if !arguments.wait {
         return arguments.print.print(&created, &made);
     }
     if !arguments.print.is_object() {
         output::print(&created)?;
     }
+
+    // Wait until the caches are filled, and print them or the object.
     let filling = Box::pin(filled(&client, &namespace, &arguments.name, arguments.timeout));
-    let Filled { status, locations } = interruptible(&format!("placement {named}"), filling).await?;
+    let Filled { status, locations } = interruptible(&format!("placement {name_and_namespace}"), filling).await?;
     if arguments.print.is_object() {
         return arguments.print.print("", &Placement { status: Some(status), ..made });
     }
@@ -179,9 +186,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 /// Prints why the clusters were chosen, and what each cache holds.
 fn print_filled(spec: &PlacementSpec, status: &PlacementStatus, locations: Vec<CacheLocation>) -> Result<()> {
     // If the user named the clusters, only the reasons why one of them was left out are worth showing.
-    let is_choice = spec.clusters.names.is_empty() || spec.clusters.count.is_some() || output::is_verbose();
-    let is_worth_showing =
-        |cluster: &String| is_choice || (spec.clusters.names.contains(cluster) && !status.clusters.contains(cluster));
+    let shows_all_reasons = spec.clusters.names.is_empty() || spec.clusters.count.is_some() || output::is_verbose();
+    let is_worth_showing = |cluster: &String| {
+        shows_all_reasons || (spec.clusters.names.contains(cluster) && !status.clusters.contains(cluster))
+    };
     for (cluster, reason) in status.reasons.iter().filter(|(cluster, _)| is_worth_showing(cluster)) {
         output::print(&format!("  {cluster}: {reason}"))?;
     }
@@ -205,7 +213,8 @@ fn print_filled(spec: &PlacementSpec, status: &PlacementStatus, locations: Vec<C
     Ok(())
 }
 
-/// The names in `NAME[@REF]` arguments, and the reference that they share.
+/// Splits `NAME[@REF]` arguments into their names and their common version, which is empty if none is given. Fails if
+/// the versions differ.
 fn names_and_version(datasets: &[String]) -> Result<(Vec<String>, String)> {
     let split: Vec<_> = datasets.iter().map(|text| name_and_version(text, None)).collect::<Result<_>>()?;
     let version = split.first().and_then(|(_, version)| *version);
@@ -215,7 +224,8 @@ fn names_and_version(datasets: &[String]) -> Result<(Vec<String>, String)> {
     Ok((split.into_iter().map(|(name, _)| name.to_owned()).collect(), version.unwrap_or_default().to_owned()))
 }
 
-/// Fails if a scanned dataset lacks the placement's version.
+/// Fails if a dataset that the placement names has versions, but not the one that the placement asks for. Datasets that
+/// cannot be read are skipped.
 async fn check_version(client: &Client, namespace: &str, spec: &PlacementSpec) -> Result<()> {
     if spec.version.is_empty() {
         return Ok(());
@@ -237,7 +247,7 @@ async fn check_matches(client: &Client, namespace: &str, spec: &PlacementSpec) -
     for dataset in &spec.datasets.names {
         objects::check_exists::<Dataset>(client, namespace, dataset).await?;
     }
-    if spec.datasets.names.is_empty() && chosen(client, namespace, &spec.datasets).await?.is_empty() {
+    if spec.datasets.names.is_empty() && selected_datasets(client, namespace, &spec.datasets).await?.is_empty() {
         bail!("no dataset matches the selector: label one with `fluvial dataset label NAME KEY=VALUE`");
     }
     for cluster in &spec.clusters.names {
@@ -281,6 +291,9 @@ pub(crate) async fn filled(client: &Client, namespace: &str, name: &str, within:
 }
 
 /// Returns the placement's caches if all are filled, and otherwise the reason why the placement is incomplete.
+///
+/// The outer error means that a request failed or that the placement has expired. `path` is the API path of the
+/// placement.
 async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<Result<Filled, Incomplete>> {
     let placement = objects::decode::<Placement>(&client::get(client, path, JSON).await?)?;
     let status = placement.status.clone().unwrap_or_default();
@@ -296,7 +309,7 @@ async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<
         return Ok(Err(Incomplete::Waiting([vec![what.to_owned()], reasons].concat().join("; "))));
     }
     let all = objects::list::<CacheLocation>(client, namespace).await?;
-    let chosen = chosen(client, namespace, &placement.spec.datasets).await?;
+    let chosen = selected_datasets(client, namespace, &placement.spec.datasets).await?;
     // The placement needs a cache of each dataset in each cluster. An entry stays `None` until its cache reports.
     let mut wanted: BTreeMap<(String, String), Option<CacheLocation>> = BTreeMap::new();
     for dataset in &chosen {
@@ -327,12 +340,14 @@ async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<
             return Ok(Err(Incomplete::Failed(why)));
         }
     }
-    let enough = if placement.spec.is_on_demand() { CachePhase::OnDemand } else { CachePhase::Ready };
+
+    // Every cache must have reached the required phase. The first one that has not is the reason to wait.
+    let required_phase = if placement.spec.is_on_demand() { CachePhase::OnDemand } else { CachePhase::Ready };
     let mut ready = Vec::new();
     for ((dataset, cluster), location) in wanted {
         let status = location.as_ref().and_then(|location| location.status.clone()).unwrap_or_default();
         match location {
-            Some(location) if CachePhase::parse(&status.phase) >= Some(enough) => {
+            Some(location) if CachePhase::parse(&status.phase) >= Some(required_phase) => {
                 match status.claim_problem(&placement) {
                     Some(problem) => return Ok(Err(Incomplete::Waiting(problem.describe(&dataset, &cluster)))),
                     None => ready.push(location),
@@ -352,7 +367,7 @@ async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<
 }
 
 /// The names of the datasets in the namespace that `choice` selects.
-async fn chosen(client: &Client, namespace: &str, choice: &DatasetChoice) -> Result<Vec<String>> {
+async fn selected_datasets(client: &Client, namespace: &str, choice: &DatasetChoice) -> Result<Vec<String>> {
     let all = objects::list::<Dataset>(client, namespace).await?;
     let chosen = all.into_iter().filter(|dataset| choice.includes(&dataset.metadata));
     Ok(chosen.map(|dataset| dataset.metadata.name).collect())

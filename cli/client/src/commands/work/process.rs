@@ -79,15 +79,18 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
     let (dataset, version) = name_and_version(&arguments.dataset, arguments.root.as_deref())?;
-    let (owner, dataset) = split_namespace(dataset)?;
-    crate::commands::common::times::explain_time(&client, owner.unwrap_or(&namespace), (dataset, version)).await;
+    let (dataset_namespace, dataset) = split_namespace(dataset)?;
+    crate::commands::common::times::explain_time(&client, dataset_namespace.unwrap_or(&namespace), (dataset, version))
+        .await;
     let operation::Made { name, stored: created } =
         operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
-    let named = (&DataProcess::INFO, namespace.as_str(), name.as_str());
+    let operation_ref = (&DataProcess::INFO, namespace.as_str(), name.as_str());
     if !arguments.dry_run {
-        return operation::report_created(&client, named, &created, &arguments.start).await;
+        return operation::report_created(&client, operation_ref, &created, &arguments.start).await;
     }
-    let planned = operation::plan(&client, named, arguments.start.timeout).await?;
+
+    // For a dry run, wait for the plan and print it.
+    let planned = operation::plan(&client, operation_ref, arguments.start.timeout).await?;
     let value_of = |field: &str| planned.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     if value_of("phase") != "Complete" {
         bail!("the process cannot be run: {}: {}", value_of("reason"), value_of("message"));
@@ -112,7 +115,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
     let environment: Vec<Value> =
         arguments.environment.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
     let (name, version) = name_and_version(&arguments.dataset, arguments.root.as_deref())?;
-    let (owner, name) = split_namespace(name)?;
+    let (dataset_namespace, name) = split_namespace(name)?;
     let (volumes, mounts) = volumes(namespace, &arguments.volumes)?;
     // A DataProcess runs either a script or a pod, so a plain command becomes a pod with one container.
     let processor = match &arguments.script {
@@ -141,12 +144,14 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
             Processor { job: Some(JobProcessor { pod_spec: pod }), ..Processor::default() }
         }
     };
+
+    // Combine the processor with the dataset and the options that all operations have.
     let operation::ScheduleFields { policy, schedule, trigger } = arguments.schedule.fields();
     let seconds = |limit: Duration| u32::try_from(limit.as_secs()).unwrap_or(u32::MAX);
     let spec = DataProcessSpec {
         dataset: MountedDataset {
             name: name.to_owned(),
-            namespace: owner.map(str::to_owned),
+            namespace: dataset_namespace.map(str::to_owned),
             version: version.map(str::to_owned),
             mount_path: arguments.mount_path.clone(),
             sub_path: arguments.sub_path.clone(),
@@ -173,14 +178,15 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
     Ok(operation)
 }
 
-/// The claims and mounts for `--volume`.
+/// Converts the `DATASET=PATH` pairs of `--volume` to a pod's volumes and their mounts. Each volume is a
+/// PersistentVolumeClaim that is named after its dataset.
 fn volumes(namespace: &str, pairs: &[(String, String)]) -> Result<(Vec<Volume>, Vec<VolumeMount>)> {
     let volume = |(number, (dataset, path)): (usize, &(String, String))| {
         if !path.starts_with('/') {
             bail!("--volume {dataset}={path}: expected a dataset and an absolute path, such as results=/out");
         }
         let name = format!("volume-{number}");
-        // Pods know the datasets of the job's own namespace only by their bare names.
+        // Strip the job's own namespace, because a pod refers to the datasets there by their bare names.
         let dataset =
             dataset.strip_prefix(&format!("{namespace}/")).filter(|rest| !rest.contains('/')).unwrap_or(dataset);
         let claim = json!({ "name": name, "persistentVolumeClaim": { "claimName": dataset } });
@@ -208,6 +214,7 @@ pub(crate) async fn logs(client: &Client, namespace: &str, name: &str, follow: b
 /// such as a schedule; the hub then refuses the log and says why.
 async fn until_begun(client: &Client, namespace: &str, name: &str) -> Result<()> {
     let mut reason = WaitReason::new();
+    // `Some(())` ends the wait, and `None` continues it. A process has begun once it has an executor.
     let has_begun = |process: Option<DataProcess>| {
         let Some(process) = process.filter(|process| process.repetition().is_none()) else { return Ok(Some(())) };
         let status = process.status.unwrap_or_default().operation;
@@ -220,8 +227,9 @@ async fn until_begun(client: &Client, namespace: &str, name: &str) -> Result<()>
     objects::until(client, namespace, name, QUEUE_TIMEOUT, "the process", has_begun).await
 }
 
-/// Removes the byte order mark and the line ends of a Windows editor, which a shell takes for parts of commands. If the
-/// first line ends as on Unix, later carriage returns are intended, and stay.
+/// Removes a byte order mark and converts Windows line ends, which a shell would read as parts of commands.
+///
+/// If the first line ends as on Unix, later carriage returns are taken to be intended, and stay.
 fn as_unix_text(script: &str) -> String {
     let script = script.trim_start_matches('\u{feff}');
     let is_from_windows = script.split_once('\n').is_some_and(|(first, _)| first.ends_with('\r'));

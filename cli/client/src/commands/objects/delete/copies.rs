@@ -54,6 +54,7 @@ pub(crate) struct Target<'a> {
     pub path: &'a str,
 }
 
+/// One copy of a dataset, as a row of the SQL table `homes`.
 #[derive(Debug, Deserialize)]
 struct Row {
     namespace: String,
@@ -62,13 +63,15 @@ struct Row {
     bytes: u64,
 }
 
+/// The hub's response to a request for removal, with the URIs of the copies that it agrees to remove.
 #[derive(Deserialize)]
 struct Accepted {
     removing: Vec<String>,
 }
 
 impl Target<'_> {
-    /// The SQL query that lists the object's copies; `None` for a kind that has no copies.
+    /// The SQL query that lists the object's copies from `homes`, the table of dataset copies. `None` for a kind that
+    /// has no copies.
     fn sql(&self) -> Option<String> {
         let equals = |column: &str, value: &str| format!("{column} = {}", sql_literal(value));
         let condition = match self.kind {
@@ -81,12 +84,14 @@ impl Target<'_> {
 }
 
 impl CopyOptions {
-    /// The path of a deletion that the hub refuses if a version would be lost without the user's consent.
+    /// Adds the parameter `allowLoss` to the `path` of a DELETE request. When it is false, the hub refuses a deletion
+    /// that would lose the last copy of a version.
     pub(crate) fn guarded(self, path: &str) -> String {
         client::with_query(path, [("allowLoss", if self.allow_loss { "true" } else { "false" })])
     }
 
-    /// Removes the target's copies if requested, and waits up to `timeout` until they are gone.
+    /// Removes the dataset copies of `target` if the user asks for that by flag or at the prompt, and waits up to
+    /// `timeout` until they are gone.
     ///
     /// # Errors
     /// If the user cancels, the hub refuses, or the time is up. The target must not be deleted then.
@@ -98,7 +103,8 @@ impl CopyOptions {
             return Ok(());
         };
         let interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-        if self.keep_copies || !(self.remove_copies || interactive) {
+        let may_remove = self.remove_copies || interactive;
+        if self.keep_copies || !may_remove {
             return Ok(());
         }
         let copies = list(client, &sql).await?;
@@ -115,10 +121,8 @@ impl CopyOptions {
         }
         let not_deleted = || format!("{} \"{}\" is not deleted", target.kind, target.name);
         let filter = matches!(target.kind, "storage" | "cluster").then_some((target.kind, target.name));
-        remove(client, &copies, &sql, (filter, self.allow_loss.then_some(true)), timeout)
-            .await
-            .with_context(not_deleted)
-            .map(drop)
+        let allow_loss = self.allow_loss.then_some(true);
+        remove(client, &copies, &sql, (filter, allow_loss), timeout).await.with_context(not_deleted).map(drop)
     }
 }
 
@@ -131,8 +135,8 @@ pub(crate) async fn remove_from(
     allow_loss: bool,
     timeout: Duration,
 ) -> Result<()> {
-    let homes = objects::require::<Dataset>(client, namespace, dataset).await?.status.unwrap_or_default().homes;
-    let storages: BTreeSet<&str> = homes.iter().map(|copy| copy.storage.as_str()).collect();
+    let copies = objects::require::<Dataset>(client, namespace, dataset).await?.status.unwrap_or_default().homes;
+    let storages: BTreeSet<&str> = copies.iter().map(|copy| copy.storage.as_str()).collect();
     if !storages.contains(storage) {
         let others = if storages.is_empty() { "none".to_owned() } else { Vec::from_iter(storages).join(", ") };
         bail!("dataset \"{dataset}\" has no copy in Storage \"{}\"; those with one: {others}", output::plain(storage));
@@ -142,13 +146,17 @@ pub(crate) async fn remove_from(
          storage = '{storage}' order by uri"
     );
     let options = (Some(("storage", storage)), Some(allow_loss));
-    if remove(client, &list(client, &sql).await?, &sql, options, timeout).await? == 0 {
+    let removed_count = remove(client, &list(client, &sql).await?, &sql, options, timeout).await?;
+    if removed_count == 0 {
         bail!("the copy in Storage \"{storage}\" is the source of dataset \"{dataset}\" since a cutover, so it stays");
     }
     Ok(())
 }
 
 /// Removes `copies`, prints each removed one, and returns their number. `sql` lists the copies that are still there.
+///
+/// `filter` is the kind and name of the Storage or cluster that the removal is limited to. `allow_loss` is sent as the
+/// parameter `allowLoss`; `None` leaves it out.
 async fn remove(
     client: &Client,
     copies: &[Row],
@@ -197,7 +205,7 @@ async fn confirm_removal(copies: &[Row]) -> Result<bool> {
 enum Stage {
     /// The hub only says whether it would accept the request.
     DryRun,
-    /// Sources are scanned and agents check the places, but nothing is removed yet.
+    /// Sources are scanned and agents check the copies' locations, but nothing is removed yet.
     Check,
     Remove,
 }
@@ -278,7 +286,8 @@ impl Removal<'_> {
             // A user who may remove copies may still lack the right to read the dataset.
             let found = objects::require::<Dataset>(self.client, namespace, name).await.ok();
             let status = found.and_then(|found| found.status).unwrap_or_default();
-            // A copy also leaves the list when the hub stops tracking it but keeps its files, because they are in use.
+            // None of the dataset's copies is listed any more. They were removed, unless the hub has only stopped
+            // tracking one and has kept its files because they are in use.
             let Some(row) = row else {
                 return match status.untracked_copies().first() {
                     Some(copy) if copy.reason == Reason::InUse && self.removing.contains(&copy.uri) => {
@@ -289,6 +298,7 @@ impl Removal<'_> {
             };
             uri = output::plain(&row.uri);
             match status.removal.as_deref() {
+                // The hub refuses the removal: verify a copy that will stay, then ask again.
                 Some(removal @ dataset::Removal { refusal: Some(why), .. }) => {
                     let kept = format!("{uri} of dataset {name} is kept: {}", output::plain(why));
                     let mut to_verify: Vec<&String> = removal.verify.iter().collect();
@@ -310,6 +320,7 @@ impl Removal<'_> {
                     self.request((namespace, name), stage).await.context(kept)?;
                     Ok(Check::Done(Waited::Verified))
                 }
+                // The checks are over: the hub has approved the removal, or has none pending.
                 removal if stage == Stage::Check && removal.is_none_or(|removal| removal.approved_time.is_some()) => {
                     if let Some(loss) = removal.and_then(|removal| removal.loss.as_deref()) {
                         eprintln!("warning: {uri} is the last copy of {} of dataset {name}", output::plain(loss));
@@ -339,8 +350,8 @@ enum Waited {
     Verified,
 }
 
-/// Verifies the dataset's copy in `storage`, which is to stay, so that the hub can rely on that copy in place of the
-/// source.
+/// Verifies the dataset's copy in `storage`, a copy that is not being removed. The hub can then rely on that copy
+/// instead of the source.
 async fn verify(client: &Client, Row { namespace, dataset, .. }: &Row, storage: &str) -> Result<()> {
     eprintln!("verifying the copy of {dataset} in Storage {storage}, which is to stay");
     let mut request = DataMigrate::new(namespace, "", migrate::spec(dataset, Some(storage), None, MigrateMode::Verify));

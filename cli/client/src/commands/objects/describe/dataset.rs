@@ -17,6 +17,8 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> V
     let unknown = DatasetStatus::default();
     let status = dataset.status.as_ref().unwrap_or(&unknown);
     let name = format!("{}{flag}", dataset.metadata.name);
+
+    // Show the name, the description and the sources.
     let mut lines = vec![Line::fact("Dataset", &dataset.metadata.name)];
     let description = dataset.metadata.annotations.get(DESCRIPTION);
     lines.extend(description.map(|text| Line::fact("About", &Vec::from_iter(text.lines()).join(" "))));
@@ -26,6 +28,8 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> V
         let patterns: String = patterns.map(|(which, all)| format!(", {which} {}", all.join(" "))).collect();
         lines.push(Line::fact("Source", &(redacted(&source.mount_point) + &patterns)));
     }
+
+    // Show the contents, and the problems in the report of the last scan.
     lines.push(Line::fact("Contents", &contents(status)));
     if let Some(report) = &status.report {
         let (causes, is_whole) = outcome::causes(&[report], usize::MAX);
@@ -41,7 +45,9 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> V
             &format!("not read until `fluvial dataset annotate {name} --read-contents true`"),
         ));
     }
-    lines.extend(status.homes.iter().map(|dataset_copy| copy(dataset, status, dataset_copy)));
+
+    // Show the copies, and the CopyRules that maintain them. The field `homes` lists the copies.
+    lines.extend(status.homes.iter().map(|dataset_copy| copy_line(dataset, status, dataset_copy)));
     lines.extend(next_steps(dataset, status, flag));
     if status.homes.is_empty() {
         lines.push(Line::fact("Copies", &format!("none; `fluvial sync {name} --to TARGET` makes one")));
@@ -52,6 +58,8 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> V
         let points = output::count(status.restore_points().count() as u64, "restore point", "restore points");
         lines.push(Line::fact("Protected", &format!("the rule {} keeps {copies}, with {points}", rule.rule)));
     }
+
+    // Show the problems, and how to read the dataset once a scan has given it a root hash.
     lines.extend(
         problems(dataset, status).iter().map(|problem| Line { tone: Tone::Bad, ..Line::fact("Problem", problem) }),
     );
@@ -68,13 +76,13 @@ fn contents(status: &DatasetStatus) -> String {
         return "not listed yet".to_owned();
     }
     let files = output::count(status.files, "file", "files");
-    let held = if status.rollback.is_some() { " (rolled back)" } else { "" };
+    let rollback_note = if status.rollback.is_some() { " (rolled back)" } else { "" };
     let listed = status.scanned_time.map(|time| format!(", listed {}", when(time))).unwrap_or_default();
-    format!("{files}, {}, version {}{held}{listed}", output::bytes(status.total_bytes), status.version)
+    format!("{files}, {}, version {}{rollback_note}{listed}", output::bytes(status.total_bytes), status.version)
 }
 
 /// The line for one copy: its URI, its state, and when it was synced.
-fn copy(dataset: &Dataset, status: &DatasetStatus, dataset_copy: &DatasetCopy) -> Line {
+fn copy_line(dataset: &Dataset, status: &DatasetStatus, dataset_copy: &DatasetCopy) -> Line {
     if dataset.has_source_in(dataset_copy) {
         return Line::fact("Copy", &format!("{} has become the source", dataset_copy.uri));
     }
@@ -98,7 +106,8 @@ fn is_exact(copy: &DatasetCopy) -> bool {
     copy.account.as_ref().is_none_or(|account| account.counts.is_equal())
 }
 
-/// What to do about the copies that are not plainly up to date.
+/// Advice, without duplicates, for the copies that are incomplete, damaged, out of date or different from the source.
+/// `flag` is the namespace option for the suggested commands.
 fn next_steps(dataset: &Dataset, status: &DatasetStatus, flag: &str) -> Vec<Line> {
     let name = &dataset.metadata.name;
     let has_rule = status.protection.iter().flat_map(|protection| &protection.rules).any(|rule| !rule.rule.is_empty());
@@ -108,6 +117,7 @@ fn next_steps(dataset: &Dataset, status: &DatasetStatus, flag: &str) -> Vec<Line
             Some(Line::fact("First sync", &format!("is under way: `fluvial op list{flag}` shows its progress")))
         }
         CopyState::Damaged => Some(Line::fact("To repair", &format!("`fluvial verify {name} --repair{flag}`"))),
+        // No CopyRule will update this outdated mirror, so the user has to.
         CopyState::Ready | CopyState::Incomplete if copy.mirror && !has_rule && !is_current(status, copy) => {
             Some(Line::fact("To update", "repeat the copy's `fluvial sync`"))
         }
@@ -126,9 +136,11 @@ fn next_steps(dataset: &Dataset, status: &DatasetStatus, flag: &str) -> Vec<Line
     lines
 }
 
-/// The messages of the dataset's problems, without duplicates.
+/// The messages of the dataset's problems, without duplicates: a risk of loss, failing CopyRules, locations that its
+/// namespace is not granted, and unmet conditions.
 fn problems(dataset: &Dataset, status: &DatasetStatus) -> Vec<String> {
     let is_problem = |condition: &&Condition| match condition.kind.as_str() {
+        // These conditions signal a problem when they are true, and most others when they are false.
         SOURCE_IS_MIRROR | "Stalled" | "AwaitingFiles" => condition.status == ConditionStatus::True,
         "Reconciling" => false,
         _ if condition.reason == READING_METADATA => false,
@@ -137,9 +149,9 @@ fn problems(dataset: &Dataset, status: &DatasetStatus) -> Vec<String> {
     let conditions = status.conditions.iter().filter(is_problem).map(|condition| condition.message.clone());
     let rules =
         status.protection.iter().flat_map(|protection| &protection.rules).filter_map(|rule| rule.problem.clone());
-    let outside = status.outside.iter().map(|place| place.reason.clone());
+    let ungranted = status.outside.iter().map(|place| place.reason.clone());
     let mut all: Vec<String> = Vec::new();
-    for problem in dataset.redundancy().risk.into_iter().chain(rules).chain(outside).chain(conditions) {
+    for problem in dataset.redundancy().risk.into_iter().chain(rules).chain(ungranted).chain(conditions) {
         if !problem.is_empty() && !all.iter().any(|known| known.contains(&problem)) {
             all.push(problem);
         }

@@ -19,6 +19,7 @@ pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Li
     let name = output::cell(&operation["metadata"]["name"]);
     let mut lines = vec![Line::fact("Operation", &format!("{name} ({})", work_of(operation)))];
     lines.extend(dataset_of(operation).map(|dataset| Line::fact("Dataset", dataset)));
+    // A copy to a single target shows its route. Other operations show the cluster that runs them.
     if stored["plan"].is_object() && operation["spec"]["mode"] != "verify" && stored["targets"].is_null() {
         lines.extend(route(&objects::decode_answer::<MigratePlan>(&stored["plan"])?));
     } else if !status.executor.is_empty() {
@@ -47,6 +48,7 @@ pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Li
         None if outcome.is_success() || status.message.is_empty() => {}
         None => lines.push(Line::fact("Message", &status.message)),
     }
+    // Show the result if the operation has ended, or is waiting for its next pass.
     if status.phase.is_final() || stored["passes"]["nextTime"].is_string() {
         lines.extend(outcome.lines(0));
     }
@@ -60,6 +62,7 @@ fn state(stored: &Value, status: &OperationStatus, is_success: bool) -> String {
     let phase = stored["phase"].as_str().unwrap_or(status.phase.as_str());
     match (status.finished_time, status.started_time) {
         (Some(end), _) => format!("{phase}, ended {}", when(end)),
+        // An operation that is successful but has not ended keeps copying the changes of its source.
         _ if is_success => "Following its source".to_owned(),
         (None, Some(start)) if progress.bytes_total > 0 => {
             let [done, all] = [progress.bytes_done, progress.bytes_total].map(output::bytes);

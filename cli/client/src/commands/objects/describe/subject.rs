@@ -13,7 +13,8 @@ use crate::client::{self, JSON};
 use crate::location::{self, is_location};
 use crate::objects;
 
-/// The kind and the name of the object that a name, `KIND/NAME` or a location stands for.
+/// Returns the kind and the name of the object that `word` stands for: a name, `KIND/NAME`, or a folder or URI. A
+/// folder or URI stands for a dataset whose source or copy contains it.
 pub(super) async fn find(client: &Client, namespace: &str, word: &str) -> Result<(String, String)> {
     if is_location(word) {
         let datasets = objects::list::<Dataset>(client, namespace).await?;

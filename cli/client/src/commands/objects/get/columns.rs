@@ -26,8 +26,8 @@ enum Style {
     Wide,
 }
 
-/// An object's cells between the columns Name and Age, each with its heading and style, and the text of the column
-/// Reason.
+/// One object's part of a table. The first element has the heading, style and value of each cell between the columns
+/// Name and Age. The second is the text of the column Reason.
 type Row = (Vec<(&'static str, Style, Value)>, Option<String>);
 
 /// The function that converts an object or a list of this kind to a table; `None` if the hub's table is used.
@@ -68,14 +68,14 @@ fn definition(name: &str, style: Style) -> Value {
 }
 
 /// The message of the condition `kind`, if that condition is false.
-fn unmet(conditions: &[Condition], kind: &str) -> Option<String> {
+fn unmet_message(conditions: &[Condition], kind: &str) -> Option<String> {
     conditions
         .iter()
         .find(|condition| condition.kind == kind && condition.status == ConditionStatus::False)
         .map(|condition| condition.message.clone())
 }
 
-/// A dataset's cells, and its most important problem as the reason.
+/// Builds a dataset's row for `fluvial get`. The column Reason shows its most important problem.
 fn dataset(dataset: &Dataset) -> Row {
     let unknown = DatasetStatus::default();
     let redundancy = dataset.redundancy();
@@ -91,7 +91,8 @@ fn dataset(dataset: &Dataset) -> Row {
     // Before the first scan, a zero means that the number is unknown.
     let known = |number: u64| if status.root.is_some() || number > 0 { json!(number) } else { json!("-") };
     let wanted = redundancy.wanted.map(|wanted| format!("/{wanted}")).unwrap_or_default();
-    // Count copies as a CopyRule does: without those in Storages that the namespace may no longer use.
+    // Count copies as a CopyRule does: leave out those in `status.outside`, the locations that the namespace is no
+    // longer granted.
     let is_ungranted =
         |copy: &&DatasetCopy| status.has_current(copy) && status.outside.iter().any(|outside| outside.uri == copy.uri);
     let ungranted = if redundancy.wanted.is_some() { status.homes.iter().filter(is_ungranted).count() } else { 0 };
@@ -107,20 +108,24 @@ fn dataset(dataset: &Dataset) -> Row {
         ("Source", Style::Text, json!(sources.join(","))),
         ("Root", Style::Wide, json!(status.root)),
     ];
+
+    // The reason is the first of: why the dataset is not ready, a risk of loss, a problem with a source, a missing
+    // grant.
     let unready = match state {
         "Failed" | "Pending" => {
-            unmet(&status.conditions, scanned::CONDITION).or_else(|| unmet(&status.conditions, "Ready"))
+            unmet_message(&status.conditions, scanned::CONDITION).or_else(|| unmet_message(&status.conditions, "Ready"))
         }
         _ => None,
     };
-    let outside = || status.outside.first().map(|place| place.reason.clone());
-    (cells, unready.or(redundancy.risk).or_else(|| status.source_problem().map(str::to_owned)).or_else(outside))
+    let missing_grant = || status.outside.first().map(|place| place.reason.clone());
+    (cells, unready.or(redundancy.risk).or_else(|| status.source_problem().map(str::to_owned)).or_else(missing_grant))
 }
 
-/// A Storage's cells, and the reason why it is unreachable or not ready.
+/// Builds a Storage's row for `fluvial get`. The column Reason shows why it is unreachable or not ready. `status.homes`
+/// is the number of copies in it.
 fn storage(storage: &Storage) -> Row {
     let status = storage.status.clone().unwrap_or_default();
-    let (state, reason) = match (status.outage, unmet(&status.conditions, "Ready")) {
+    let (state, reason) = match (status.outage, unmet_message(&status.conditions, "Ready")) {
         (Some(outage), _) => ("Unreachable", Some(outage.message)),
         _ if storage.spec.draining => (if status.homes == 0 { "Drained" } else { "Draining" }, None),
         (_, Some(reason)) => ("NotReady", Some(reason)),
@@ -138,7 +143,8 @@ fn storage(storage: &Storage) -> Row {
     (cells, reason)
 }
 
-/// A grant's cells: the names and label selectors for each kind of place.
+/// Builds an AccessGrant's row for `fluvial get`: its namespaces, and the clusters, Storages, repositories and folders
+/// that it lets them use.
 fn access_grant(AccessGrant { spec, .. }: &AccessGrant) -> Row {
     let cell = |names: &[String], selector: &Option<LabelSelector>| {
         let labels = selector.iter().map(LabelSelector::to_string).filter(|text| !text.is_empty());

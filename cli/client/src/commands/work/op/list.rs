@@ -32,7 +32,7 @@ pub(super) async fn print(client: &Client, kinds: &[&Kind], which: ObjectFilter<
             // Creation times are whole seconds. Operations from the same second are ordered by their last change.
             let revision = item["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse::<u64>().ok());
             let mut row = if wide { wide_row(item) } else { row(item) };
-            rows.push(((created(item), revision), row.split_off(first_column)));
+            rows.push(((creation_time(item), revision), row.split_off(first_column)));
         }
     }
     if rows.is_empty() {
@@ -48,7 +48,7 @@ pub(super) async fn print(client: &Client, kinds: &[&Kind], which: ObjectFilter<
     })
 }
 
-fn created(operation: &Value) -> Option<Timestamp> {
+fn creation_time(operation: &Value) -> Option<Timestamp> {
     operation["metadata"]["creationTimestamp"].as_str()?.parse().ok()
 }
 
@@ -64,22 +64,24 @@ fn percent(operation: &Value) -> String {
 }
 
 /// The reason and the message of the operation's problem, or else of the operation itself.
-fn why(operation: &Value) -> [String; 2] {
+fn reason_and_message(operation: &Value) -> [String; 2] {
     let status = &operation["status"];
-    let why = if status["problem"].is_object() { &status["problem"] } else { status };
-    ["reason", "message"].map(|field| output::cell(&why[field]))
+    let source = if status["problem"].is_object() { &status["problem"] } else { status };
+    ["reason", "message"].map(|field| output::cell(&source[field]))
 }
 
 /// An operation's cells for the columns in `HEADINGS`.
 fn row(operation: &Value) -> Vec<String> {
     let status = &operation["status"];
-    let [reason, message] = why(operation);
+    let [reason, message] = reason_and_message(operation);
     let state = match phase(operation).as_str() {
         _ if status["problem"].is_object() => "Held up".to_owned(),
         "Pending" if reason == "Following" => reason,
+        // `percent` returns `-` for an unknown total, which is left out here.
         "Executing" => format!("Running {}", percent(operation)).trim_end_matches(" -").to_owned(),
         phase => phase.to_owned(),
     };
+    // The result of a finished sync begins with the counts of its changed files.
     let changes = serde_json::from_value::<Changes>(status["changes"].clone()).ok();
     let result = match changes.filter(|_| status["reason"] == "Synced").map(|changes| changes.counts()) {
         Some(counts) => format!("{counts}; {message}"),
@@ -91,7 +93,7 @@ fn row(operation: &Value) -> Vec<String> {
         work_of(operation),
         dataset_of(operation).map_or_else(|| "-".to_owned(), output::plain),
         state,
-        created(operation).map(when).unwrap_or_default(),
+        creation_time(operation).map(when).unwrap_or_default(),
         output::cell(&operation["metadata"]["name"]),
         places::as_paths(result.trim_start_matches("; ")),
     ]
@@ -99,7 +101,7 @@ fn row(operation: &Value) -> Vec<String> {
 
 /// An operation's cells for the columns in `WIDE_HEADINGS`.
 fn wide_row(operation: &Value) -> Vec<String> {
-    let mut reason = why(operation).to_vec();
+    let mut reason = reason_and_message(operation).to_vec();
     reason.retain(|part| !part.is_empty());
     vec![
         output::cell(&operation["metadata"]["namespace"]),
@@ -108,7 +110,7 @@ fn wide_row(operation: &Value) -> Vec<String> {
         dataset_of(operation).map_or_else(|| "-".to_owned(), output::plain),
         phase(operation),
         percent(operation),
-        created(operation).map(|created| age(created, Timestamp::now().max(created))).unwrap_or_default(),
+        creation_time(operation).map(|created| age(created, Timestamp::now().max(created))).unwrap_or_default(),
         reason.join(": "),
     ]
 }
