@@ -18,8 +18,8 @@ use jiff::{SignedDuration, Timestamp};
 
 /// The file in a hub's data directory that lists the kubeconfigs to renew, one path a line.
 const LIST: &str = "kubeconfigs";
-/// A certificate, which lasts a year, is renewed when less than this is left. That is well before the last month, in
-/// which commands warn.
+/// A certificate lasts a year, and is renewed when less than this time is left. Commands warn only in its last month,
+/// so renewal comes well before that.
 const MIN_LEFT: SignedDuration = SignedDuration::from_hours(180 * 24);
 /// The interval between two checks.
 const INTERVAL: Duration = Duration::from_secs(6 * 3600);
@@ -65,8 +65,9 @@ fn check_owner(data_dir: &Path, file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The text of `file`, if it is the administrator's kubeconfig and is due for renewal.
-fn due(file: &Path) -> Result<Option<String>> {
+/// Returns the text of `file` if it is the administrator's kubeconfig and its certificate needs renewal: it expires
+/// within `MIN_LEFT`, or is not valid yet.
+fn read_if_due(file: &Path) -> Result<Option<String>> {
     let text = std::fs::read_to_string(file)?;
     let certificate = kubeconfig::certificate(&text).filter(|certificate| certificate.user == "admin");
     let now = Timestamp::now();
@@ -78,13 +79,15 @@ fn due(file: &Path) -> Result<Option<String>> {
 
 /// Rewrites `file`, whose text is `old`, with newly issued credentials.
 fn replace(data_dir: &Path, file: &Path, old: &str) -> Result<()> {
+    // Only the credentials and CAs of the new kubeconfig are used, so it needs no URL.
     let text = kubeconfig::renewed(old, &admin_kubeconfig(data_dir, "")?).context("it has other clusters or users")?;
     write_private(file, &text)
 }
 
-/// Renews the kubeconfig that `fluvial up` keeps beside its hubs. It may have expired while they were stopped.
+/// Renews the kubeconfig that `fluvial up` keeps beside its hubs, if it is due. It does not ask the fleet, since the
+/// certificate may have expired while the hubs were stopped. A failure is only logged.
 pub(crate) fn renew_local(data_dir: &Path, file: &Path) {
-    if let Err(error) = due(file).and_then(|old| old.map_or(Ok(()), |old| replace(data_dir, file, &old))) {
+    if let Err(error) = read_if_due(file).and_then(|old| old.map_or(Ok(()), |old| replace(data_dir, file, &old))) {
         tracing::warn!("{} is not renewed: {error:#}", file.display());
     }
 }
@@ -93,7 +96,7 @@ pub(crate) fn renew_local(data_dir: &Path, file: &Path) {
 async fn renew(data_dir: &Path, file: &Path) -> Result<()> {
     // Wait until the clock can be trusted. A certificate dated by a wrong clock would lock the administrator out once
     // the clock is corrected.
-    let Some(old) = due(file)?.filter(|_| SystemClock.is_settled()) else { return Ok(()) };
+    let Some(old) = read_if_due(file)?.filter(|_| SystemClock.is_settled()) else { return Ok(()) };
     check_owner(data_dir, file)?;
     let client = client::connect(Some(file.to_owned())).await?;
     let fleet = client::get(&client, hubs::HUBS, client::JSON).await?;

@@ -24,16 +24,17 @@ pub(crate) const LOG_FILE: &str = "up.log";
 const LOCK_FILE: &str = "start.lock";
 /// The default data directory, relative to the home directory.
 pub(crate) const DEFAULT_DATA_DIR: &str = ".local/share/fluvial";
-/// How long to wait for the background process. It is longer than that process's own timeouts, so that its more
-/// specific error is shown.
+/// How long to wait until the background process is ready. It exceeds that process's own timeouts, so that the user
+/// sees their more specific errors.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for the start lock, which a dry run may hold for an hour.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3900);
-/// A shorter wait for the start lock is not mentioned.
+/// How long a command waits for the start lock before it tells the user why.
 const SILENT_WAIT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Resolves `path` against the user's home directory.
 pub(crate) fn in_home(path: &str) -> Result<PathBuf> {
     Ok(PathBuf::from(std::env::var_os("HOME").context("$HOME is not set: pass --data-dir")?).join(path))
 }
@@ -64,7 +65,8 @@ impl StartLock {
                 Err(TryLockError::Error(error)) => return Err(error).with_context(locking),
             }
             ensure!(began.elapsed() < LOCK_TIMEOUT, "another command has held {} for {LOCK_TIMEOUT:?}", path.display());
-            if began.elapsed() >= SILENT_WAIT && std::mem::take(&mut is_silent) {
+            if is_silent && began.elapsed() >= SILENT_WAIT {
+                is_silent = false;
                 output::aside(
                     "waiting for another command, which starts or stops the local fleet or uses it for a dry run",
                 );
@@ -72,20 +74,23 @@ impl StartLock {
         }
     }
 
-    /// In the background process: gives up its share of the lock.
+    /// Releases the start lock that the background process has inherited as its standard input, by replacing that input
+    /// with `/dev/null`.
     pub(crate) fn release_inherited() -> Result<()> {
         nix::unistd::dup2_stdin(File::open("/dev/null")?).context("releasing the start lock")
     }
 }
 
-/// Closes the descriptors that the caller had left open, such as the lock of `flock` or a pipe whose end somebody
-/// awaits. One that an argument names as `/dev/fd/N` stays. Call this before the process opens anything itself.
+/// Closes the file descriptors above stderr that this process has inherited, so that it does not keep its caller's
+/// locks or pipes open.
+///
+/// A descriptor stays open if an argument names it as `/dev/fd/N`. Call this before the process opens anything itself.
 pub(crate) fn close_inherited_descriptors() {
     let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let open: Vec<RawFd> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     for descriptor in open.into_iter().filter(|descriptor| *descriptor > 2) {
         if !std::env::args_os().any(|word| Path::new(&word).ends_with(format!("fd/{descriptor}"))) {
-            // This fails for the descriptor of the listing itself, which is closed already.
+            // Ignore errors: the list includes the descriptor that read `/proc/self/fd`, which is closed already.
             let _ = nix::unistd::close(descriptor);
         }
     }
@@ -116,6 +121,7 @@ pub(crate) fn running(data_dir: &Path) -> Result<Option<Pid>> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         file => file.with_context(reading)?,
     };
+    // The running process holds an exclusive lock on the file, so a file that can be locked is stale.
     match file.try_lock_shared() {
         Ok(()) => Ok(None),
         Err(TryLockError::WouldBlock) => {
@@ -156,7 +162,8 @@ pub(crate) fn print_notes(ready: &Value) {
     }
 }
 
-/// Runs `fluvial up` in the background until it is ready. If this process ends before that, so does the fleet.
+/// Starts `command`, a `fluvial up`, in the background, and waits until it prints that it is ready. The fleet stops if
+/// this process ends before then.
 pub(crate) async fn start(data_dir: &Path, lock: &StartLock, mut command: Command) -> Result<Started> {
     if let Some(pid) = running(data_dir)? {
         bail!(

@@ -16,14 +16,14 @@ const ENABLED: &str = "default.target.wants/fluvial.service";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The directory of the user's systemd units.
-fn units() -> Result<PathBuf> {
+fn unit_directory() -> Result<PathBuf> {
     let stated = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     Ok(stated.map_or_else(|| in_home(".config"), Ok)?.join("systemd/user"))
 }
 
-/// Says what becomes of work that goes on in the local fleet when the machine restarts.
+/// Prints a note on whether the ongoing work of the local fleet resumes by itself after a reboot.
 pub(crate) fn note_reboot() {
-    output::aside(if units().is_ok_and(|units| units.join(ENABLED).exists()) {
+    output::aside(if unit_directory().is_ok_and(|units| units.join(ENABLED).exists()) {
         "note: after a reboot, systemd starts the local fleet again, and this goes on"
     } else {
         "note: a reboot stops this until `fluvial up --detach`; to avoid that, run `fluvial up --at-boot`"
@@ -33,15 +33,16 @@ pub(crate) fn note_reboot() {
 /// Installs and enables a unit that runs the default fleet, which is in `data_dir`.
 pub(crate) async fn enable(data_dir: &Path) -> Result<()> {
     let program = std::env::current_exe().context("finding this program")?;
-    let file = units()?.join(UNIT);
+    let file = unit_directory()?.join(UNIT);
     let writing = || format!("writing {}", file.display());
-    std::fs::create_dir_all(units()?).with_context(writing)?;
-    std::fs::write(&file, unit(&program, data_dir)?).with_context(writing)?;
-    let enabled = call("systemctl", &["--user", "enable", UNIT]).await;
+    std::fs::create_dir_all(unit_directory()?).with_context(writing)?;
+    std::fs::write(&file, unit_file_text(&program, data_dir)?).with_context(writing)?;
+    let enabled = run_program("systemctl", &["--user", "enable", UNIT]).await;
     if let Err(error) = enabled {
         bail!("{} was written, but could not be enabled: {error:#}", file.display());
     }
-    let when = match call("loginctl", &["--no-ask-password", "enable-linger"]).await {
+    // Lingering lets the user's systemd start at boot, and not only at login.
+    let when = match run_program("loginctl", &["--no-ask-password", "enable-linger"]).await {
         _ if !Path::new("/run/systemd/system").exists() => {
             output::aside(
                 "warning: systemd does not run this machine now; unless it does after the reboot, nothing starts",
@@ -58,11 +59,12 @@ pub(crate) async fn enable(data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The unit's text. After `fluvial down` the fleet has ended cleanly, so systemd does not restart it.
-fn unit(program: &Path, data_dir: &Path) -> Result<String> {
+/// The systemd unit that runs the fleet in `data_dir`. It restarts the fleet only on failure, so not after `fluvial
+/// down`.
+fn unit_file_text(program: &Path, data_dir: &Path) -> Result<String> {
     let [program, data_dir] = [program, data_dir].map(|path| path.to_str().map(quoted));
     let (program, data_dir) = program.zip(data_dir).context("systemd takes only paths in UTF-8")?;
-    // systemd expands variables in the arguments but not in the program's path, so `$` is escaped only here.
+    // Escape `$` only in the data directory: systemd expands variables in arguments, but not in the program's path.
     let data_dir = data_dir.replace('$', "$$");
     Ok(format!(
         "[Unit]\nDescription=Fluvial's local fleet\n\n\
@@ -71,13 +73,13 @@ fn unit(program: &Path, data_dir: &Path) -> Result<String> {
     ))
 }
 
-/// One word of a command line in a unit (systemd.syntax(7), "Quoting").
+/// Quotes and escapes one word for a command line in a systemd unit (systemd.syntax(7), "Quoting").
 fn quoted(word: &str) -> String {
     format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('%', "%%"))
 }
 
 /// Runs a program with a timeout, and fails with its stderr if it does not succeed.
-async fn call(program: &str, arguments: &[&str]) -> Result<()> {
+async fn run_program(program: &str, arguments: &[&str]) -> Result<()> {
     let ended = tokio::time::timeout(TIMEOUT, Command::new(program).args(arguments).kill_on_drop(true).output()).await;
     let Output { status, stderr, .. } =
         ended.with_context(|| format!("{program} did not answer"))?.with_context(|| format!("running {program}"))?;
@@ -90,7 +92,7 @@ mod tests {
 
     #[test]
     fn odd_paths_stay_single_words() {
-        let text = unit(Path::new("/my bin/100%/fluvial"), Path::new("/home/$a \"b\"")).unwrap();
+        let text = unit_file_text(Path::new("/my bin/100%/fluvial"), Path::new("/home/$a \"b\"")).unwrap();
         let expected = r#"ExecStart="/my bin/100%%/fluvial" up --purpose command --data-dir "/home/$$a \"b\"""#;
         assert!(text.lines().any(|line| line == expected), "{text}");
     }

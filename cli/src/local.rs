@@ -93,7 +93,7 @@ pub(crate) struct FederationConfig {
     /// A new fleet begins without the AccessGrant `open`.
     pub separate_teams: bool,
     pub purpose: Purpose,
-    /// Whether a single hub on the loopback interface may run on another port than its own.
+    /// Whether a single hub on the loopback interface may listen on another port than the one that it was created with.
     pub may_move: bool,
     /// Whether to report which unfinished work the fleet resumes when it starts.
     pub lists_work: bool,
@@ -136,7 +136,8 @@ impl Federation {
     /// what is cancelled.
     async fn start_members(&mut self, names: &[String], lists_work: bool) -> Result<()> {
         if lists_work {
-            let review = StoredWork::review(&self.client, self.purpose == Purpose::Command);
+            let cancels_abandoned = self.purpose == Purpose::Command;
+            let review = StoredWork::review(&self.client, cancels_abandoned);
             self.stored_work = review.await.context("listing the fleet's unfinished work")?;
         }
         for name in names {
@@ -146,7 +147,8 @@ impl Federation {
         Ok(())
     }
 
-    /// Starts only the hubs.
+    /// Starts the hubs in the data directory, and creates or joins missing ones until there are as many as requested.
+    /// No member is started.
     pub(crate) async fn start_hubs(config: FederationConfig) -> Result<Self> {
         let FederationConfig { data_dir, hubs: count, engines, listen, mut catalog, separate_teams, purpose, .. } =
             config;
@@ -156,6 +158,8 @@ impl Federation {
         hubs.chain(["members", "kubeconfig", "start.lock", "up.log", "up.pid"].map(|name| data_dir.join(name)))
             .for_each(|path| own_files::protect(&path));
         let lineage_server = catalog.lineage_server()?;
+
+        // Check the options against what the directory holds.
         let existing = hub_count(&data_dir);
         let desired = count.unwrap_or(existing.max(1));
         ensure!((1..=MAX_HUBS).contains(&desired), "--hubs {desired}: must be 1 to {MAX_HUBS}, ideally 1 or 3");
@@ -170,22 +174,25 @@ impl Federation {
              accessgrant open --dry-run`",
             data_dir.display()
         );
+
         // The first hub's port is bound here, because the address that it gets must be known before the hub starts.
         let listen = listen.or((purpose == Purpose::DryRun && existing == 0).then_some(ANY_PORT));
         let mut listener = None;
         let mut moved_to = None;
         if existing == 0 {
             let bound = port::listen(listen.unwrap_or(DEFAULT_LISTEN), config.may_move && listen.is_none()).await?;
-            make_first(&data_dir, bound.local_addr()?, separate_teams)?;
+            init_first_hub(&data_dir, bound.local_addr()?, separate_teams)?;
             listener = Some(bound);
         } else {
             let own = DataDirectory::new(&hub_dir(&data_dir, 1)).record()?.listen;
             let wanted = listen.unwrap_or(own);
             // Only a single hub on the loopback interface can change its port: no other hub or machine knows its
             // address.
-            if config.may_move && desired == 1 && own.ip().is_loopback() && wanted.ip() == own.ip() {
+            let is_single_local_hub = desired == 1 && own.ip().is_loopback();
+            if config.may_move && is_single_local_hub && wanted.ip() == own.ip() {
                 let wanted = if purpose == Purpose::DryRun { ANY_PORT } else { wanted };
-                let bound = port::listen(wanted, listen.is_none()).await?;
+                let may_use_any_port = listen.is_none();
+                let bound = port::listen(wanted, may_use_any_port).await?;
                 moved_to = Some(bound.local_addr()?).filter(|address| *address != own);
                 listener = Some(bound);
             } else {
@@ -196,10 +203,12 @@ impl Federation {
                 );
             }
         }
+
+        // Start the hubs that have a data directory.
         let mut hubs = Vec::new();
         for number in 1..=existing.max(1) {
             let mut config = HubConfig::new(hub_dir(&data_dir, number));
-            // `take` gives the listener, and below the PostgreSQL address, to the first hub only.
+            // Only the first hub gets the listener and the PostgreSQL address, which `take` ensures.
             config.listener = listener.take().map(Into::into);
             config.names.public_addresses.extend(moved_to.map(|address| address.to_string()));
             config.only_answers = purpose == Purpose::DryRun;
@@ -215,7 +224,7 @@ impl Federation {
             }
         }
         // Additional hubs join through the API, so they can be added only now that the existing ones run.
-        match Self::complete(&data_dir, &mut hubs, desired, &catalog, purpose).await {
+        match Self::join_missing_hubs(&data_dir, &mut hubs, desired, &catalog, purpose).await {
             Ok(client) => Ok(Self {
                 data_dir,
                 hubs,
@@ -234,20 +243,22 @@ impl Federation {
         }
     }
 
-    /// Waits for the running hubs, and joins the missing ones.
-    async fn complete(
+    /// Waits for the running hubs, and adds hubs until there are `desired` voters. Returns a client with the
+    /// administrator's kubeconfig, which is first written or updated.
+    async fn join_missing_hubs(
         data_dir: &Path,
         hubs: &mut Vec<RunningHub>,
         desired: usize,
         catalog: &CatalogOptions,
         purpose: Purpose,
     ) -> Result<Client> {
-        ready(hubs).await?;
+        wait_for_hubs(hubs).await?;
         let url = url(hubs);
         let kubeconfig = data_dir.join(purpose.kubeconfig());
         if purpose == Purpose::DryRun || !kubeconfig.exists() {
             client::write_private(&kubeconfig, &run::admin_kubeconfig(&hub_dir(data_dir, 1), &url)?)?;
         }
+        // A single local hub may have changed its port, so update the address in the kubeconfig and in the members.
         if let [only] = hubs.as_slice()
             && only.address().ip().is_loopback()
         {
@@ -262,7 +273,7 @@ impl Federation {
             let listener = TcpListener::bind((hubs_ip(hubs), 0)).await.context("finding a port for a hub")?;
             let options = JoinOptions {
                 hub_url: url.clone(),
-                token: token(&client, &json!({ "hub": true, "ttlSeconds": TOKEN_SECONDS })).await?,
+                token: create_join_token(&client, &json!({ "hub": true, "ttlSeconds": TOKEN_SECONDS })).await?,
                 data_dir: hub_dir(data_dir, number),
                 listen: listener.local_addr().context("finding a port for a hub")?,
                 advertise: None,
@@ -275,8 +286,8 @@ impl Federation {
             config.lineage_server = catalog.lineage_server()?;
             hubs.push(Hub::start(config).await.with_context(|| format!("starting hub {number}"))?);
         }
-        ready(hubs).await?;
-        voters(hubs).await?;
+        wait_for_hubs(hubs).await?;
+        wait_for_voters(hubs).await?;
         Ok(client)
     }
 
@@ -300,7 +311,8 @@ impl Federation {
     pub(crate) async fn add_member(&mut self, name: &str) -> Result<()> {
         let data_dir = member_dir(&self.data_dir, name);
         if !data_dir.join("agent.json").exists() {
-            let token = token(&self.client, &json!({ "cluster": name, "ttlSeconds": TOKEN_SECONDS })).await?;
+            let token =
+                create_join_token(&self.client, &json!({ "cluster": name, "ttlSeconds": TOKEN_SECONDS })).await?;
             let join = JoinConfig {
                 hub: url(&self.hubs),
                 token,
@@ -329,10 +341,12 @@ impl Federation {
             transfer: self.transfer.clone(),
             ..AgentConfig::default()
         };
+
+        // Start the agent, and wait until a hub has accepted or refused it.
         let agent = Agent::start(config).await.with_context(|| format!("starting member \"{name}\""))?;
         let mut state = agent.state();
-        let settled = |state: &UplinkState| !matches!(state, UplinkState::Connecting);
-        let reached = tokio::time::timeout(MEMBER_READY, state.wait_for(settled)).await;
+        let has_outcome = |state: &UplinkState| !matches!(state, UplinkState::Connecting);
+        let reached = tokio::time::timeout(MEMBER_READY, state.wait_for(has_outcome)).await;
         // Copy the state, because the reference holds a lock on the channel and must not be kept across an await.
         let reached = reached.map(|state| state.map(|state| state.clone()));
         match reached {
@@ -362,7 +376,7 @@ impl Federation {
         }
     }
 
-    /// Waits until the hub has seen the member too, so that it can be assigned work.
+    /// Waits until the member's Cluster is `Ready` on the hub, so that it can be assigned work.
     async fn until_ready(&self, name: &str) -> Result<()> {
         let ready = |cluster: Option<Cluster>| Ok(cluster.filter(|c| c.state() == ClusterState::Ready).map(|_| ()));
         objects::until(&self.client, "", name, MEMBER_READY, "registration of the member with the hub", ready).await
@@ -375,6 +389,7 @@ impl Federation {
         let path = objects::path(&Cluster::INFO, "", Some(name));
         let write =
             || client::write(&self.client, http::Method::PATCH, &path, Some(("application/merge-patch+json", &patch)));
+        // Retry once after a transient failure.
         match write().await {
             Err(error) if error.is_transient() => write().await?,
             written => written?,
@@ -396,7 +411,7 @@ impl Federation {
         self.data_dir.join(self.purpose.kubeconfig())
     }
 
-    /// What the start has resumed and cancelled, in lines for the user.
+    /// Lines that tell the user which unfinished work was resumed or cancelled when the fleet started.
     pub(crate) fn notes(&self) -> &[String] {
         &self.stored_work.notes
     }
@@ -477,7 +492,7 @@ fn check_names(names: &[String]) -> Result<()> {
 }
 
 /// Creates the data directory of a new fleet's first hub.
-fn make_first(data_dir: &Path, listen: SocketAddr, separate_teams: bool) -> Result<()> {
+fn init_first_hub(data_dir: &Path, listen: SocketAddr, separate_teams: bool) -> Result<()> {
     let trust_domain = TrustDomain::new("fluvial.local").context("naming the trust domain")?;
     let data_dir = hub_dir(data_dir, 1);
     run::init(InitOptions { data_dir, listen, advertise: None, trust_domain, etcd: None, separate_teams })?;
@@ -488,12 +503,13 @@ fn url(hubs: &[RunningHub]) -> String {
     hubs.first().map(|hub| format!("https://{}", port::address(hub))).unwrap_or_default()
 }
 
+/// The IP address on which the first hub listens, which further hubs use too.
 fn hubs_ip(hubs: &[RunningHub]) -> IpAddr {
     hubs.first().map_or(DEFAULT_LISTEN.ip(), |hub| hub.record().listen.ip())
 }
 
 /// Waits until every hub is ready. Fails if one stops or takes too long.
-async fn ready(hubs: &[RunningHub]) -> Result<()> {
+async fn wait_for_hubs(hubs: &[RunningHub]) -> Result<()> {
     for hub in hubs {
         let is_ready = tokio::select! {
             is_ready = hub.ready(HUBS_READY) => is_ready,
@@ -505,7 +521,7 @@ async fn ready(hubs: &[RunningHub]) -> Result<()> {
 }
 
 /// Waits until every hub has a vote, because only then does the fleet survive the loss of a hub.
-async fn voters(hubs: &[RunningHub]) -> Result<()> {
+async fn wait_for_voters(hubs: &[RunningHub]) -> Result<()> {
     const POLL_INTERVAL: Duration = Duration::from_millis(20);
     let Some(first) = hubs.first() else { return Ok(()) };
     let all = async {
@@ -519,7 +535,7 @@ async fn voters(hubs: &[RunningHub]) -> Result<()> {
 }
 
 /// Creates a join token, and retries once after a transient failure.
-async fn token(client: &Client, config: &Value) -> Result<SecretString> {
+async fn create_join_token(client: &Client, config: &Value) -> Result<SecretString> {
     let create = || client::post(client, "/apis/fluvial.io/v1alpha1/tokens", config);
     let answer = match create().await {
         // The leader changed during the write. If that token was stored, it expires unused.

@@ -101,23 +101,25 @@ fn parse(matches: &clap::ArgMatches) -> Result<Arguments, clap::Error> {
     Ok(Arguments { kubeconfig: matches.get_one("kubeconfig").cloned(), command: Command::Client(command) })
 }
 
-/// The demo's log filter. Errors from stopping hubs and from the removed agent are expected, and the client library
-/// also logs requests that succeed when they are retried.
+/// The demo's log filter. It hides the expected errors of stopping hubs and of the removed agent, and the client
+/// library's logs of requests that succeed on a retry.
 const QUIET_DEMO: &str = "error,kube_client=off,openraft=off,fluvial_member_agent::uplink=off";
 
-/// What hubs and agents log besides warnings: starts, elections, joins, connections and shutdowns.
+/// The log filter that adds milestones to the warnings of hubs and agents: starts, elections, joins, connections and
+/// shutdowns.
 const MILESTONES: &str = "fluvial::commands::hub=info,fluvial_hub::run=info,fluvial_hub_fleet::enrol=info,\
                           fluvial_cli_member=info";
 
-/// The filter that the user asked for if it is valid, else `default`.
+/// Builds the log filter from `requested`, the value of `RUST_LOG`, if that is valid, and otherwise from `default`.
 fn log_filter(requested: Option<&str>, default: &str) -> EnvFilter {
-    // The library that signs requests logs its credential providers, including the private key of a GCS service
-    // account.
+    // Always silence the library that signs requests: it logs its credential providers, including the private key of a
+    // GCS service account.
     let without_secrets = |filter: &str| format!("{filter},reqsign_core=off");
     let requested = requested.and_then(|requested| EnvFilter::try_new(without_secrets(requested)).ok());
     requested.unwrap_or_else(|| EnvFilter::new(without_secrets(default)))
 }
 
+/// Parses the command line, sets up the process, runs the command and prints its error.
 fn main() -> ExitCode {
     let words = fluvial_client::args::command_line();
     let matches = match command().try_get_matches_from(&words) {
@@ -126,6 +128,8 @@ fn main() -> ExitCode {
     };
     let arguments = parse(&matches).unwrap_or_else(|error| error.exit());
     verbosity::choose(&matches);
+
+    // Set up the process before any thread starts.
     if matches!(&arguments.command, Command::Up(up) if up.background.is_some()) {
         background::close_inherited_descriptors();
     }
@@ -138,6 +142,8 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     raise_open_files();
+
+    // Run the command, within a trace.
     let outcome = tokio::runtime::Runtime::new().map_err(anyhow::Error::from).and_then(|runtime| {
         runtime.block_on(async {
             let Arguments { kubeconfig, command } = arguments;
@@ -175,8 +181,8 @@ fn main() -> ExitCode {
                 usage.exit();
             }
             output::error(&format!("{error:#}"));
-            // A command line that was meant for another tool usually fails in the parser, which adds its own tips.
-            // These commands can parse such a line and fail only later.
+            // Print tips if the command line was meant for another tool. Usually the parser rejects such a line and
+            // adds the tips itself, but `dataset` and `ls` can parse it and fail only later.
             if matches!(matches.subcommand(), Some(("dataset" | "ls", rest)) if rest.subcommand_name() != Some("ls")) {
                 for tip in help::tips_for_guess(&command(), &words) {
                     output::aside(&format!("  tip: {tip}"));
@@ -221,23 +227,25 @@ fn start_logging(command: &Command, is_service: bool) {
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
 }
 
-/// Runs a command of the client, and starts or watches the local fleet if the command uses that.
+/// Runs a command that uses the hub's API. Starts the local fleet if the command needs it, and ends a non-interactive
+/// command if that fleet stops.
 async fn run_client(kubeconfig: Option<PathBuf>, command: fluvial_client::Command) -> anyhow::Result<()> {
     let leaves_work = command.leaves_work();
-    let named = kubeconfig.clone();
+    let given_kubeconfig = kubeconfig.clone();
     if command.starts_fleet() && kubeconfig.is_none() {
         on_demand::with_local_fleet(command.is_dry_run(), |kubeconfig| command.run(kubeconfig, self::command)).await?;
     } else {
-        if on_demand::is_stopped(named.clone()) {
+        if on_demand::is_stopped(given_kubeconfig.clone()) {
             fluvial_client::client::explain_absence(on_demand::STOPPED);
         }
         if command.is_interactive() {
             command.run(kubeconfig, self::command).await?;
         } else {
-            on_demand::while_fleet_runs(named.clone(), command.run(kubeconfig, self::command)).await?;
+            on_demand::while_fleet_runs(given_kubeconfig.clone(), command.run(kubeconfig, self::command)).await?;
         }
     }
-    if leaves_work && on_demand::local_fleet(named).is_some() {
+    // The command has left work that goes on in the local fleet, such as a schedule, so say what a reboot does to it.
+    if leaves_work && on_demand::local_fleet(given_kubeconfig).is_some() {
         boot::note_reboot();
     }
     Ok(())

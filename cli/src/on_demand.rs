@@ -21,7 +21,8 @@ use crate::earlier_fleet;
 
 pub(crate) const STOPPED: &str = "the local fleet is stopped; `fluvial up --detach` starts it again, with all its data";
 
-/// How long a waiting command gives its fleet to come back, as it does in an upgrade.
+/// How long a running command waits for the local fleet to come back after it has stopped, for example during an
+/// upgrade.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY"];
@@ -34,13 +35,16 @@ pub(crate) async fn with_local_fleet<F: Future<Output = Result<()>>>(
     run: impl FnOnce(Option<PathBuf>) -> F,
 ) -> Result<()> {
     let data_dir = in_home(DEFAULT_DATA_DIR)?;
+    // The default kubeconfig belongs to another fleet, so use that one.
     if resolved(None).is_some_and(|configured| !lies_in(&configured, &data_dir)) {
         return run(None).await;
     }
+    // A dry run must leave nothing behind, so a first fleet goes into a temporary folder.
     if is_dry_run && !data_dir.exists() {
         let folder = tempfile::tempdir().context("making a folder")?;
         return with_temporary_fleet(folder.path(), &StartLock::take(folder.path()).await?, run).await;
     }
+    // Use the running fleet, restart one of an earlier release, or start one.
     let lock = StartLock::take(&data_dir).await?;
     match running(&data_dir)? {
         Some(pid) => match Box::pin(earlier_fleet::successor(pid, &data_dir)).await {
@@ -53,9 +57,9 @@ pub(crate) async fn with_local_fleet<F: Future<Output = Result<()>>>(
         },
         None if is_dry_run => return with_temporary_fleet(&data_dir, &lock, run).await,
         None => {
-            let fleet = background::start(&data_dir, &lock, up(&data_dir, "command")?).await?;
-            let place = output::places::as_paths(&format!("file://{}", data_dir.display()));
-            output::aside(&format!("note: started a local fleet in {place}; `fluvial down` stops it"));
+            let fleet = background::start(&data_dir, &lock, up_command(&data_dir, "command")?).await?;
+            let shown_dir = output::places::as_paths(&format!("file://{}", data_dir.display()));
+            output::aside(&format!("note: started a local fleet in {shown_dir}; `fluvial down` stops it"));
             background::print_notes(&fleet.ready);
         }
     }
@@ -71,7 +75,7 @@ async fn with_temporary_fleet<F: Future<Output = Result<()>>>(
     run: impl FnOnce(Option<PathBuf>) -> F,
 ) -> Result<()> {
     let interrupted = shutdown_signal()?;
-    let mut fleet = background::start(data_dir, lock, up(data_dir, "dry-run")?).await?;
+    let mut fleet = background::start(data_dir, lock, up_command(data_dir, "dry-run")?).await?;
     let kubeconfig = PathBuf::from(fleet.ready["kubeconfig"].as_str().context("the fleet named no kubeconfig")?);
     let outcome = tokio::select! {
         outcome = run(Some(kubeconfig)) => outcome,
@@ -85,13 +89,14 @@ async fn with_temporary_fleet<F: Future<Output = Result<()>>>(
 pub(crate) async fn ensure_running(data_dir: &Path) -> Result<()> {
     let lock = StartLock::take(data_dir).await?;
     if running(data_dir)?.is_none() {
-        background::print_notes(&background::start(data_dir, &lock, up(data_dir, "command")?).await?.ready);
+        background::print_notes(&background::start(data_dir, &lock, up_command(data_dir, "command")?).await?.ready);
     }
     Ok(())
 }
 
-/// The command that runs the fleet.
-fn up(data_dir: &Path, purpose: &str) -> Result<Command> {
+/// Builds the `fluvial up` command that runs the fleet in `data_dir`. It does not inherit this process's cloud
+/// variables or SSH agent, because each command brings its own credentials.
+fn up_command(data_dir: &Path, purpose: &str) -> Result<Command> {
     let mut command = background::this_program()?;
     command.args(["up", "--purpose", purpose, "--data-dir"]).arg(std::path::absolute(data_dir)?).current_dir("/");
     for (name, _) in std::env::vars_os() {
@@ -107,7 +112,8 @@ fn lies_in(kubeconfig: &Path, data_dir: &Path) -> bool {
     data_dir.canonicalize().is_ok_and(|real| kubeconfig.starts_with(real))
 }
 
-/// The real kubeconfig and the data directory of the default local fleet, if a command with this kubeconfig uses it.
+/// If `kubeconfig`, or the default one, belongs to the default local fleet, returns its real path and the data
+/// directory of that fleet.
 pub(crate) fn local_fleet(kubeconfig: Option<PathBuf>) -> Option<(PathBuf, PathBuf)> {
     let local = resolved(kubeconfig).zip(in_home(DEFAULT_DATA_DIR).ok());
     local.filter(|(kubeconfig, data_dir)| lies_in(kubeconfig, data_dir))
@@ -121,8 +127,9 @@ pub(crate) fn is_stopped(kubeconfig: Option<PathBuf>) -> bool {
     is_meant && data_dir.join("kubeconfig").exists() && matches!(running(&data_dir), Ok(None))
 }
 
-/// Runs `work`, but fails if it uses the default local fleet and that stops. Commands wait through the outages of other
-/// fleets, but no service manager restarts this one.
+/// Runs `work`, and fails if it uses the default local fleet and that fleet stays away for `RESTART_TIMEOUT`.
+///
+/// Commands wait through the outages of other fleets, but usually nothing restarts the local one.
 pub(crate) async fn while_fleet_runs(
     kubeconfig: Option<PathBuf>,
     work: impl Future<Output = Result<()>>,
@@ -137,7 +144,9 @@ pub(crate) async fn while_fleet_runs(
             tokio::time::sleep(WATCH_INTERVAL).await;
             // A fleet that has come back on another port has rewritten the kubeconfig, and is out of the command's
             // reach.
-            if process().is_some_and(|pid| Some(pid) == first_process || fs::read(&kubeconfig).ok() == first_settings) {
+            let is_reachable =
+                process().is_some_and(|pid| Some(pid) == first_process || fs::read(&kubeconfig).ok() == first_settings);
+            if is_reachable {
                 deadline = Instant::now() + RESTART_TIMEOUT;
             }
         }
@@ -151,7 +160,8 @@ pub(crate) async fn while_fleet_runs(
     }
 }
 
-/// Warns of settings that belong to a whole process, and in which the running fleet differs from this command.
+/// Warns if the running fleet has other proxy variables or a looser umask than this command. Both apply to a whole
+/// process, so the fleet cannot take them from the command.
 fn warn_of_differences(fleet: Pid) {
     let (Some(theirs), Some(ours)) = (ProcessSettings::of(fleet), ProcessSettings::of(Pid::this())) else { return };
     let advice = "after `fluvial down`, the next command starts it with its own";

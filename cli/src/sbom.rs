@@ -18,6 +18,7 @@ pub(crate) fn build_sbom(files: &[(String, Vec<u8>)]) -> Vec<u8> {
             "licenseConcluded": NO_ASSERTION, "licenseDeclared": NO_ASSERTION, "copyrightText": NO_ASSERTION,
         })
     };
+    // List the Rust packages that are linked into the program.
     let linked = PACKAGES.lines().enumerate().filter_map(|(id, line)| {
         let [name, version, licence] = line.split('\t').collect::<Vec<_>>().try_into().ok()?;
         let mut linked = package(id, name);
@@ -33,13 +34,17 @@ pub(crate) fn build_sbom(files: &[(String, Vec<u8>)]) -> Vec<u8> {
         Some(linked)
     });
     let mut packages: Vec<Value> = linked.collect();
-    for (place, content) in files {
-        let mut library = package(packages.len(), place);
+
+    // Add the bundled system libraries, each with its digest.
+    for (path, content) in files {
+        let mut library = package(packages.len(), path);
         let digest = hex::encode(Sha256::digest(content));
-        library["packageFileName"] = json!(place);
+        library["packageFileName"] = json!(path);
         library["checksums"] = json!([{ "algorithm": "SHA256", "checksumValue": digest }]);
         packages.push(library);
     }
+
+    // The namespace comes from a digest, and the time is fixed, so that the document is reproducible.
     let describes = |package: &Value| json!({ "spdxElementId": DOCUMENT, "relationshipType": "DESCRIBES", "relatedSpdxElement": package["SPDXID"] });
     let relationships: Vec<Value> = packages.iter().map(describes).collect();
     let digest = hex::encode(Sha256::digest(json!(packages).to_string()));

@@ -15,6 +15,7 @@ pub struct ServeMount {
     mount: String,
 }
 
+/// Runs the process that serves one mount. It reaches its agent through the socket in the agent's data directory.
 pub async fn serve_mount(arguments: ServeMount) -> Result<()> {
     let (_directory, socket) = mounts::socket_in(&arguments.data_dir).context("opening the agent's data directory")?;
     Ok(fluvial_mount::process::run(socket, arguments.mount).await?)

@@ -22,15 +22,15 @@ impl EngineOptions {
     pub fn config(&self) -> Result<Config> {
         let mut enabled = BTreeMap::new();
         for text in &self.engines {
-            enabled.extend(installations(text).with_context(|| format!("--engine {text}"))?);
+            enabled.extend(resolve_engine_argument(text).with_context(|| format!("--engine {text}"))?);
         }
         Ok(Config { enabled, ..Config::default() })
     }
 }
 
-/// Resolves one `--engine` argument, which names a built-in engine or a manifest with templates, to the engines that it
-/// enables.
-fn installations(text: &str) -> Result<Vec<(String, Installation)>> {
+/// Returns the engines that one `--engine` argument enables, each with its name. The argument is `NAME[=PROGRAM]` for a
+/// built-in engine, or the path of a manifest with engine templates.
+fn resolve_engine_argument(text: &str) -> Result<Vec<(String, Installation)>> {
     let (name, program) = text.split_once('=').map_or((text, None), |(name, program)| (name, Some(program)));
     let built_in = || ENGINES.into_iter().filter(|engine| engine.template_field.is_none());
     if let Some(engine) = built_in().find(|engine| engine.name.eq_ignore_ascii_case(name)) {

@@ -54,7 +54,7 @@ pub struct Options {
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, default_value_t = false, default_missing_value = "true")]
     adopt: bool,
     /// The ConfigMap with Fluid's `pluginsProfile`, which configures data locality.
-    #[arg(long, value_name = "NAMESPACE/NAME", value_parser = named, default_value = "fluid-system/webhook-plugins")]
+    #[arg(long, value_name = "NAMESPACE/NAME", value_parser = namespace_and_name, default_value = "fluid-system/webhook-plugins")]
     webhook_profile: (String, String),
 }
 
@@ -63,7 +63,7 @@ fn json(text: &str) -> serde_json::Result<serde_json::Value> {
 }
 
 /// Parses `NAMESPACE/NAME`.
-fn named(text: &str) -> Result<(String, String), String> {
+fn namespace_and_name(text: &str) -> Result<(String, String), String> {
     match text.split_once('/') {
         Some((namespace, name)) if !namespace.is_empty() && !name.is_empty() && !name.contains('/') => {
             Ok((namespace.to_owned(), name.to_owned()))
@@ -91,6 +91,7 @@ impl Options {
             }
             return Ok(None);
         }
+        // The API server cannot call a wildcard address such as 0.0.0.0.
         if let (Some(listen), None) = (self.webhook, &self.webhook_address)
             && listen.ip().is_unspecified()
             && !self.installed
@@ -104,6 +105,7 @@ impl Options {
         let profile = self.webhook_profile;
         let webhook = self.webhook.map(|listen| webhook::Config { listen, way, profile });
         let api_server = self.cluster_kubeconfig.map_or(ApiServer::InCluster, ApiServer::Kubeconfig);
+        // With --adopt, Fluid keeps serving the Datasets. Otherwise this agent serves them.
         let service = if self.adopt { Service::Fluids } else { Service::Ours };
         let installed = self.installed;
         let sidecar_image = self.sidecar_image;

@@ -181,6 +181,7 @@ pub fn run(
     Box::pin(dispatch(kubeconfig, command, build_sbom))
 }
 
+/// Runs a subcommand of `fluvial member`.
 async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: image::BuildSbom) -> Result<()> {
     match command {
         Command::Join { platform: kubernetes::Kind::Kubernetes, manifest, data_dir, timeout } => {
@@ -226,6 +227,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
             s3,
             kubernetes,
         } => {
+            // Convert the options to the configuration of an agent, and run that agent until it is stopped.
             let labels = node_labels.into_iter().collect();
             let staging_bytes = Some(staging);
             let kubernetes = kubernetes.platform()?;
@@ -238,7 +240,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
                 }
             }
             let process_user = Some(process_user);
-            let rest = AgentConfig {
+            let base_config = AgentConfig {
                 hubs,
                 memory,
                 without_cache,
@@ -250,14 +252,15 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
                 reads: s3.config(),
                 ..volumes.config()?
             };
-            serve(AgentConfig { data_dir, tiers, staging_bytes, node_name, labels, listen, advertise, ..rest }).await
+            serve(AgentConfig { data_dir, tiers, staging_bytes, node_name, labels, listen, advertise, ..base_config })
+                .await
         }
-        Command::Crds { output } => definitions(output.as_deref()),
+        Command::Crds { output } => write_crds(output.as_deref()),
     }
 }
 
 /// Prints the CRDs, or writes one file for each into `folder`.
-fn definitions(folder: Option<&Path>) -> Result<()> {
+fn write_crds(folder: Option<&Path>) -> Result<()> {
     let files = fluvial_operator::crd::files()?;
     let Some(folder) = folder else {
         let documents: Vec<String> = files.into_iter().map(|file| file.yaml).collect();
@@ -271,7 +274,8 @@ fn definitions(folder: Option<&Path>) -> Result<()> {
     Ok(())
 }
 
-/// Runs the agent and prints each change of its connection state.
+/// Runs the agent until SIGINT or SIGTERM, and logs each change of its connection to the hub. Fails if the agent exits
+/// by itself.
 pub(super) async fn serve(config: AgentConfig) -> Result<()> {
     let mut stop = std::pin::pin!(shutdown_signal()?);
     let agent = Agent::start(config).await?;

@@ -32,7 +32,7 @@ pub struct Arguments {
     interval: Duration,
 }
 
-/// Runs until SIGINT or SIGTERM.
+/// Runs the MultiKueue dispatcher and the exchange of ClusterProfiles, whichever are enabled, until SIGINT or SIGTERM.
 ///
 /// # Errors
 /// If a kubeconfig is missing, or the management cluster's cannot be used.

@@ -194,10 +194,12 @@ async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output
         return output::value(&json!(items), form);
     }
     let headings = ["NAME", "CLUSTER", "CLUSTER-STATE", "ZONE", "CACHED", "CAPACITY"].map(str::to_owned);
-    output::print(&output::table(&headings, rows, &[4, 5]))
+    let right_aligned_columns = [4, 5];
+    output::print(&output::table(&headings, rows, &right_aligned_columns))
 }
 
-/// How long the hub may take to revoke a node. A new leader of a large fleet reads all datasets first.
+/// How long the hub may take to revoke a node. It is generous, because a new leader of a large fleet reads all datasets
+/// first.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Asks the hub to revoke a node's certificates, and waits until it has.
@@ -217,7 +219,7 @@ async fn remove(kubeconfig: Option<PathBuf>, cluster: &str, node: &str) -> Resul
 }
 
 /// Joins the cluster as a pod. Returns `false` if `stop` resolves first.
-async fn joins(pod: &PodConfig, stop: impl Future<Output = ()>) -> Result<bool> {
+async fn join_unless_stopped(pod: &PodConfig, stop: impl Future<Output = ()>) -> Result<bool> {
     tokio::select! {
         joined = join_as_pod(pod) => joined.map(|()| true).map_err(Into::into),
         () = stop => Ok(false),
@@ -227,11 +229,12 @@ async fn joins(pod: &PodConfig, stop: impl Future<Output = ()>) -> Result<bool> 
 /// Runs the sidecar: keeps the dataset mounted while the pod's other containers run.
 async fn run_sidecar(pod: PodConfig, folder: &Path, fs_group: Option<u32>, config: AgentConfig) -> Result<()> {
     let mut stop = std::pin::pin!(shutdown_signal()?);
-    if !joins(&pod, &mut stop).await? {
+    if !join_unless_stopped(&pod, &mut stop).await? {
         return Ok(());
     }
     let agent = Agent::start(config).await?;
     let staged = pod.data_dir.join("staged");
+    // Mount the dataset at `folder`, and keep it there until the stop signal. This future ends only on failure.
     let show = async {
         agent.show(&staged, folder, fs_group).await?;
         std::future::pending().await
@@ -240,6 +243,7 @@ async fn run_sidecar(pod: PodConfig, folder: &Path, fs_group: Option<u32>, confi
         failed = show => failed,
         () = &mut stop => Ok(()),
     };
+    // Unmount and shut down in any case. An error from mounting takes precedence over one from unmounting.
     let hidden = agent.hide(folder).await;
     agent.shutdown().await;
     Ok(shown.and(hidden)?)
@@ -280,6 +284,7 @@ pub fn run(kubeconfig: Option<PathBuf>, command: Command) -> LocalBoxFuture<'sta
     Box::pin(dispatch(kubeconfig, command))
 }
 
+/// Runs a subcommand of `fluvial node`.
 async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Join { hub, token, data_dir, node_name, cluster } => {
@@ -313,17 +318,17 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             // In a pod, no `node join` has run before, so the agent joins now with the identity that the pod was given.
             if let Some((given, node)) = pod_identity.zip(node_name) {
                 let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Node(node) };
-                if !joins(&pod, shutdown_signal()?).await? {
+                if !join_unless_stopped(&pod, shutdown_signal()?).await? {
                     return Ok(());
                 }
             }
             let labels = node_labels.into_iter().collect();
-            let mut rest = AgentConfig { hubs, in_pod, metrics: metrics.config(), ..volumes.config()? };
+            let mut base_config = AgentConfig { hubs, in_pod, metrics: metrics.config(), ..volumes.config()? };
             if let Some(host) = engine_pods_host {
-                rest.engines.launcher = Launcher::Pods;
-                rest.engines.host = Some(host.to_string());
+                base_config.engines.launcher = Launcher::Pods;
+                base_config.engines.host = Some(host.to_string());
             }
-            serve(AgentConfig { data_dir, tiers, memory, labels, listen, advertise, ..rest }).await
+            serve(AgentConfig { data_dir, tiers, memory, labels, listen, advertise, ..base_config }).await
         }
         Command::Sidecar { claim, show, pod_identity: given, data_dir, tiers, memory, fs_group } => {
             let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Reader { claim } };
@@ -339,7 +344,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
                 bail!("--writable takes one --give, not {}", give.len());
             }
             let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Claims };
-            if !joins(&pod, shutdown_signal()?).await? {
+            if !join_unless_stopped(&pod, shutdown_signal()?).await? {
                 return Ok(());
             }
             let listen = Some(listen);

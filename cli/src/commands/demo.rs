@@ -46,7 +46,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     }
     let source = match named.or_else(cargo_packages) {
         Some(source) => source,
-        None => own_files(&data_dir.join("source"))?,
+        None => create_sample_files(&data_dir.join("source"))?,
     };
     let stop = shutdown_signal()?;
     let outcome = tokio::select! {
@@ -85,7 +85,7 @@ fn cargo_packages() -> Option<PathBuf> {
 }
 
 /// Creates fallback sample data: this binary as a large file, and its CRDs as many small ones.
-fn own_files(folder: &Path) -> Result<PathBuf> {
+fn create_sample_files(folder: &Path) -> Result<PathBuf> {
     let making = || format!("making {}", folder.display());
     let definitions = folder.join("definitions");
     std::fs::create_dir_all(&definitions).with_context(making)?;
@@ -132,7 +132,7 @@ async fn perform(source: &Path, data_dir: &Path) -> Result<()> {
     show.done(&format!("{}; kubectl --kubeconfig {}", federation.url(), federation.kubeconfig().display()))?;
 
     let endpoint = Endpoint::start(&data_dir.join("s3"), BUCKET)?;
-    let outcome = Box::pin(main_job(&mut show, &mut federation, &endpoint, source)).await;
+    let outcome = Box::pin(add_clusters_and_run_steps(&mut show, &mut federation, &endpoint, source)).await;
     federation.shutdown().await;
     endpoint.stop().await;
     outcome?;
@@ -140,7 +140,12 @@ async fn perform(source: &Path, data_dir: &Path) -> Result<()> {
 }
 
 /// Adds the two member clusters, and runs the remaining steps of the demo.
-async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpoint, source: &Path) -> Result<()> {
+async fn add_clusters_and_run_steps(
+    show: &mut Show,
+    federation: &mut Federation,
+    endpoint: &Endpoint,
+    source: &Path,
+) -> Result<()> {
     show.step("two clusters join, each with its own token: onprem and cloud")?;
     for name in [ONPREM, CLOUD] {
         federation.add_member(name).await?;

@@ -82,6 +82,8 @@ pub(crate) enum Command {
     Snapshot(snapshot::Command),
 }
 
+/// Runs a subcommand of `fluvial hub`. `init` and `join` only prepare a data directory, from which `run` then starts
+/// the hub.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Init { data_dir, listen, kubeconfig, advertise, trust_domain, separate_teams, store } => {

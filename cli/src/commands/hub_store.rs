@@ -43,10 +43,12 @@ pub(crate) struct StoreArgs {
 }
 
 impl StoreArgs {
-    /// The etcd options, if etcd is selected.
+    /// The etcd options for `--store etcd`, and otherwise `None`. Fails if etcd options are given without it, or if it
+    /// lacks endpoints.
     pub(crate) fn etcd(self) -> Result<Option<EtcdOptions>> {
         let has_endpoints = !self.etcd_endpoints.is_empty();
         if self.store != Some(Kind::Etcd) {
+            // Without --store, endpoints alone are tolerated, since they may come from the environment.
             let has_no_credentials = self.etcd_ca.is_none() && self.etcd_cert.is_none() && self.etcd_user.is_none();
             ensure!(
                 has_no_credentials && (!has_endpoints || self.store.is_none()),
@@ -55,7 +57,7 @@ impl StoreArgs {
             return Ok(None);
         }
         ensure!(has_endpoints, "--store etcd: needs --etcd-endpoints URL[,URL]");
-        // The paths are saved for later starts, which may have another working directory.
+        // Make the paths absolute, since they are saved for later starts, which may have another working directory.
         let absolute = |path: Option<PathBuf>| {
             path.map(|path| std::path::absolute(&path).with_context(|| format!("finding {}", path.display())))
                 .transpose()

@@ -66,7 +66,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         return output::value(&serde_json::to_value(&all).context("writing the clusters")?, arguments.output);
     }
     let headings = ["CLUSTER", "FITS", "CACHED", "MISSING", "SECONDS", "COST", "ROOM", "WHY"].map(str::to_owned);
-    output::print(&output::table(&headings, all.iter().map(line).collect(), &[2, 3, 4, 5, 6]))
+    let right_aligned_columns = [2, 3, 4, 5, 6];
+    output::print(&output::table(&headings, all.iter().map(line).collect(), &right_aligned_columns))
 }
 
 /// A candidate cluster's row in the table.

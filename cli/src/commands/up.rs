@@ -83,6 +83,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         data_dir, hubs, mut members, listen, catalog, background: parent, purpose, engines, metrics, ..
     } = arguments;
     let engines = engines.config()?;
+    // The default fleet is the one in the home directory, or any fleet that another command has started for itself.
     let is_default = data_dir.is_none() || purpose != Purpose::Fleet;
     let is_temporary = purpose == Purpose::DryRun;
     let data_dir = data_dir.map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;
@@ -104,6 +105,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
     // A script that runs a fleet in the foreground, in its own data directory, gets no notes and no default kubeconfig.
     let is_for_user = !is_temporary && (is_default || parent.is_some() || std::io::stdout().is_terminal());
+
+    // Start the hubs and members.
     let mut stop = std::pin::pin!(shutdown_signal()?);
     let config = FederationConfig {
         data_dir: data_dir.clone(),
@@ -124,6 +127,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         // The command that started this process has ended before the fleet was ready, so give up the start.
         () = background::orphaned(parent) => return Ok(()),
     };
+
+    // Make the fleet known to other commands: by the default kubeconfig, the PID file and the announcement.
     let _link = is_for_user.then(|| DefaultKubeconfig::link(federation.kubeconfig()));
     if !is_temporary {
         let lock = background::lock_pid_file(&data_dir);
@@ -144,6 +149,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         "notes": federation.notes(),
     });
     announce(&ready, kubeconfig, "Ctrl-C")?;
+
+    // Run until a signal arrives or a hub fails.
     let failure = tokio::select! {
         () = stop => None,
         // A dry run's fleet ends with the command that started it; any other fleet outlives that command.
@@ -158,7 +165,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     failure.map_or(Ok(()), |failure| Err(failure).context("a hub had to stop"))
 }
 
-/// Prints the next steps on a terminal, and one line of JSON elsewhere.
+/// Says that the fleet is ready. A terminal gets commands to try, and `stop` as the way to stop the fleet. A pipe or a
+/// file gets `ready` as one line of JSON.
 fn announce(ready: &Value, kubeconfig: Option<PathBuf>, stop: &str) -> Result<()> {
     background::print_notes(ready);
     if !std::io::stdout().is_terminal() {
@@ -166,6 +174,7 @@ fn announce(ready: &Value, kubeconfig: Option<PathBuf>, stop: &str) -> Result<()
     }
     let ours = ready["kubeconfig"].as_str().unwrap_or_default();
     let mut text = format!("Fluvial is ready at {}; try:\n", output::cell(&ready["address"]));
+    // Other commands would use another kubeconfig than the fleet's, so say how to select it.
     if resolved(kubeconfig) != fs::canonicalize(ours).ok() {
         text.push_str(&format!("  export FLUVIAL_KUBECONFIG={}\n", shell_quoted(ours)));
     }
@@ -182,7 +191,7 @@ impl DefaultKubeconfig {
     /// Creates the link. `None` if another default kubeconfig exists, or if the home directory cannot be written.
     fn link(target: PathBuf) -> Option<Self> {
         let link = in_home(client::DEFAULT_KUBECONFIG).ok()?;
-        // A fleet that was killed leaves its link behind.
+        // A fleet that was killed leaves its link behind. Remove the link if it points to this fleet or to nothing.
         if fs::read_link(&link).is_ok_and(|old| old == target || !link.exists()) {
             fs::remove_file(&link).ok()?;
         }
@@ -205,8 +214,8 @@ pub(crate) async fn down(kubeconfig: Option<PathBuf>, Down { data_dir, timeout }
     let current = || Some(resolved(kubeconfig)?.parent()?.to_owned()).filter(|folder| folder.join(PID_FILE).exists());
     let data_dir = data_dir.or_else(current).map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;
     if background::stop(&data_dir, timeout).await? {
-        let place = output::places::as_paths(&format!("file://{}", std::path::absolute(&data_dir)?.display()));
-        output::print(&format!("The fleet has stopped. Its data stays in {place}."))
+        let shown_dir = output::places::as_paths(&format!("file://{}", std::path::absolute(&data_dir)?.display()));
+        output::print(&format!("The fleet has stopped. Its data stays in {shown_dir}."))
     } else {
         output::print(&format!("no fleet is running in {}", data_dir.display()))
     }

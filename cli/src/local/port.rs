@@ -23,7 +23,8 @@ pub(super) async fn listen(address: SocketAddr, may_move: bool) -> Result<TcpLis
     bound.with_context(|| format!("listening on {address}"))
 }
 
-/// The `HOST:PORT` at which a hub is reached in this run.
+/// The `HOST:PORT` at which a hub is reached in this run: its advertised address or, if it has moved to another port,
+/// the address on which it listens.
 pub(super) fn address(hub: &RunningHub) -> String {
     if hub.address() == hub.record().listen { hub.record().advertise.clone() } else { hub.address().to_string() }
 }

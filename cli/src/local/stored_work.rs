@@ -13,12 +13,12 @@ use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
-/// How many resumed objects are named.
+/// The maximum number of resumed operations and rules that are listed one by one when the fleet starts.
 const MAX_LINES: usize = 20;
-/// How long a start waits for the end of the syncs that it has cancelled. Their targets may be down.
+/// How long a starting fleet waits for cancelled syncs to end. The wait is limited because their targets may be down.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What a start has found.
+/// The unfinished work that a fleet has found when it started, and what became of it.
 #[derive(Default)]
 pub(super) struct StoredWork {
     /// Lines for the user.
@@ -30,26 +30,29 @@ pub(super) struct StoredWork {
 }
 
 impl StoredWork {
-    /// Lists the unfinished operations and the rules. With `cancels`, it cancels the one-time syncs between locations.
-    pub(super) async fn review(client: &Client, cancels: bool) -> Result<Self> {
+    /// Lists the unfinished operations and the CopyRules that the fleet will resume.
+    ///
+    /// With `cancels_abandoned`, it cancels the one-time syncs between folders or URIs, whose commands have ended.
+    pub(super) async fn review(client: &Client, cancels_abandoned: bool) -> Result<Self> {
         let mut operations = Vec::new();
         for info in OPERATIONS {
             operations.extend(list(client, info).await?.into_iter().filter(is_unfinished));
         }
         let mut found = Self::default();
         let mut resumed = Vec::new();
-        // The runs of a schedule, the steps of a flow and the syncs of a rule are stopped through their owner.
+        // List only top-level operations. The runs of a schedule, the steps of a flow and the syncs of a rule are
+        // stopped through their owner.
         let is_top_level = |operation: &&Value| {
-            owner(operation).is_empty() && operation["metadata"]["annotations"][FOR_RULE].is_null()
+            owner_uid(operation).is_empty() && operation["metadata"]["annotations"][FOR_RULE].is_null()
         };
         for operation in operations.iter().filter(is_top_level) {
             let namespace = text(operation, "/metadata/namespace");
             let name = text(operation, "/metadata/name");
             let what = describe(operation);
             let is_cancelled = operation["spec"]["cancel"] == true;
-            if is_cancelled || cancels && is_abandoned(operation) {
+            if is_cancelled || cancels_abandoned && is_abandoned(operation) {
                 let uid = text(operation, "/metadata/uid");
-                let parts = operations.iter().filter(|part| owner(part) == uid);
+                let parts = operations.iter().filter(|part| owner_uid(part) == uid);
                 found
                     .cancelled_uids
                     .extend(parts.chain([operation]).map(|part| text(part, "/metadata/uid").to_owned()));
@@ -57,6 +60,7 @@ impl StoredWork {
                 resumed.push(format!("resuming {what}; `fluvial op cancel {name} -n {namespace}` stops it"));
                 continue;
             }
+            // This sync is abandoned, but nobody has cancelled it yet.
             if !is_cancelled {
                 let path = objects::path(&DataMigrate::INFO, namespace, Some(name));
                 let patch = json!({ "spec": { "cancel": true } });
@@ -101,8 +105,8 @@ fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
     object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// The uid of the object that has started an operation, if any has.
-fn owner(operation: &Value) -> &str {
+/// The uid of the object that has started an operation; empty if there is none.
+fn owner_uid(operation: &Value) -> &str {
     text(operation, "/metadata/ownerReferences/0/uid")
 }
 
@@ -117,8 +121,9 @@ fn is_unfinished(operation: &Value) -> bool {
     operation["spec"]["pause"] != true && (!has_ended || recurs(operation))
 }
 
-/// Whether an unfinished operation is a one-time sync between folders or URIs. The command that started such a sync
-/// waits for it, so that command has failed if the fleet stopped first.
+/// Whether an unfinished operation is a one-time sync between folders or URIs, which the label `REGISTERED` marks.
+///
+/// The command that started such a sync waits for it, so that command has failed if the fleet stopped first.
 fn is_abandoned(operation: &Value) -> bool {
     operation["kind"] == DataMigrate::INFO.kind
         && operation["metadata"]["labels"][REGISTERED].is_string()

@@ -21,8 +21,9 @@ use super::cluster::{self, Change, MANAGER};
 
 /// The finalizer with which Kubernetes blocks the deletion of a claim while any pod refers to it, even a finished pod.
 const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
-/// How many times a change is tried if it conflicts with other writers, and the base of the pause between attempts.
+/// How many times a change is tried if it conflicts with other writers.
 const ATTEMPTS: u32 = 5;
+/// The pause after a conflict is this delay times the number of attempts so far.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
@@ -80,6 +81,9 @@ impl Options {
             inventory.insert(kind, objects.with_context(|| format!("listing {}", resource.plural))?);
             resources.insert(kind, resource);
         }
+
+        // Print the plan. An object in use always blocks it, and an unserved one does unless --allow-unserved was
+        // given.
         let steps = plan::plan(&inventory);
         let blocks = |step: &&Step<'_>| {
             step.obstacle.is_some_and(|obstacle| obstacle == Obstacle::InUse || !self.allow_unserved)
@@ -101,6 +105,8 @@ impl Options {
             let count = output::count(blockers.len() as u64, "object blocks", "objects block");
             bail!("{count} the takeover, and nothing was changed{hint}");
         }
+
+        // Carry out the steps that change something.
         let changed: Vec<_> = steps.iter().filter(|step| !step.actions.is_empty()).collect();
         let count = output::count(changed.len() as u64, "object", "objects");
         if changed.is_empty() {
@@ -111,8 +117,8 @@ impl Options {
         }
         for step in changed {
             for action in &step.actions {
-                let taken = take(&client, &resources[step.kind], step, action).await;
-                taken.with_context(|| format!("changing {}; it is safe to run this command again", title(step)))?;
+                let applied = apply_action(&client, &resources[step.kind], step, action).await;
+                applied.with_context(|| format!("changing {}; it is safe to run this command again", title(step)))?;
             }
         }
         output::print(&format!("changed or deleted {count}; an agent without --adopt now serves the Datasets"))
@@ -120,26 +126,26 @@ impl Options {
 }
 
 /// Applies an action to an object, and retries on conflicts. Does nothing if the object is gone or was replaced.
-async fn take(client: &Client, resource: &ApiResource, step: &Step<'_>, action: &Action) -> kube::Result<()> {
+async fn apply_action(client: &Client, resource: &ApiResource, step: &Step<'_>, action: &Action) -> kube::Result<()> {
     let api = match step.object.namespace() {
         Some(namespace) => Api::namespaced_with(client.clone(), &namespace, resource),
         None => Api::all_with(client.clone(), resource),
     };
     let mut attempt = 1;
     loop {
-        match take_once(&api, step.object, action).await {
+        match apply_action_once(&api, step.object, action).await {
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
             Err(kube::Error::Api(status)) if status.code == 409 && attempt < ATTEMPTS => {
                 tokio::time::sleep(RETRY_DELAY * attempt).await;
                 attempt += 1;
             }
-            taken => return taken,
+            applied => return applied,
         }
     }
 }
 
 /// Makes one attempt at an action. Does nothing if the object has been replaced since it was `planned`.
-async fn take_once(api: &Api<DynamicObject>, planned: &DynamicObject, action: &Action) -> kube::Result<()> {
+async fn apply_action_once(api: &Api<DynamicObject>, planned: &DynamicObject, action: &Action) -> kube::Result<()> {
     let name = planned.name_any();
     let params = PatchParams::default();
     let current = api.get(&name).await?;
@@ -156,15 +162,19 @@ async fn take_once(api: &Api<DynamicObject>, planned: &DynamicObject, action: &A
         }
         Action::Release => fluvial_operator::controllers::fluid::release(api, &current).await,
         Action::Delete => {
-            let only = Preconditions { uid: current.uid(), resource_version: None };
-            let Some(left) = api.delete(&name, &DeleteParams::background().preconditions(only)).await?.left() else {
+            let same_uid = Preconditions { uid: current.uid(), resource_version: None };
+            // The API server returns the object only if finalizers delay its deletion.
+            let Some(terminating) =
+                api.delete(&name, &DeleteParams::background().preconditions(same_uid)).await?.left()
+            else {
                 return Ok(());
             };
             // The plan has checked that no running pod uses the claim. Remove its finalizer, so that finished pods, and
             // their logs, need not be deleted.
-            let kept: Vec<_> = left.finalizers().iter().filter(|name| *name != CLAIM_PROTECTION).collect();
-            if kept.len() < left.finalizers().len() {
-                let patch = json!({ "metadata": { "resourceVersion": left.resource_version(), "finalizers": kept } });
+            let kept: Vec<_> = terminating.finalizers().iter().filter(|name| *name != CLAIM_PROTECTION).collect();
+            if kept.len() < terminating.finalizers().len() {
+                let patch =
+                    json!({ "metadata": { "resourceVersion": terminating.resource_version(), "finalizers": kept } });
                 api.patch(&name, &params, &Patch::Merge(patch)).await?;
             }
             Ok(())

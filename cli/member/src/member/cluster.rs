@@ -22,9 +22,10 @@ pub(super) struct Change {
 /// A client for the cluster in `kubeconfig`, or else for kubectl's current cluster. In the latter case, a `change` must
 /// be confirmed first.
 pub(super) fn client(kubeconfig: Option<PathBuf>, change: Option<Change>) -> Result<Client> {
-    // `FLUVIAL_KUBECONFIG` points at a hub, not at a member.
-    let is_hubs = |path: &PathBuf| std::env::var_os("FLUVIAL_KUBECONFIG").is_some_and(|hub| hub == path.as_os_str());
-    let config = match kubeconfig.filter(|path| !is_hubs(path)) {
+    // Ignore a kubeconfig that comes from `FLUVIAL_KUBECONFIG`: it points at a hub, not at a member cluster.
+    let is_hub_kubeconfig =
+        |path: &PathBuf| std::env::var_os("FLUVIAL_KUBECONFIG").is_some_and(|hub| hub == path.as_os_str());
+    let config = match kubeconfig.filter(|path| !is_hub_kubeconfig(path)) {
         Some(path) => {
             let file = fluvial_kube::read_kubeconfig(&path).with_context(|| format!("reading {}", path.display()))?;
             fluvial_kube::config(&file)

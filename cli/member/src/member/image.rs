@@ -48,7 +48,8 @@ impl Options {
     }
 }
 
-/// The fully qualified image name, with registry and tag.
+/// Completes an image name as Docker does: the registry defaults to `docker.io`, and the tag to `latest`. Fails if the
+/// name is invalid.
 fn full_name(name: &str) -> Result<String> {
     let wrong = || format!("--image {name} is not a valid image name: write REGISTRY/NAME:VERSION");
     ensure!(!name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '@'), wrong());
@@ -62,7 +63,8 @@ fn full_name(name: &str) -> Result<String> {
     Ok(format!("{registry}/{path}{version}"))
 }
 
-/// Builds the image's layer as a tar archive.
+/// Builds the image's only layer: a tar archive of the program, its shared libraries, this machine's CA certificates
+/// and the SBOM.
 fn layer(program: &Path, build_sbom: BuildSbom) -> Result<Vec<u8>> {
     let read = |file: &Path| std::fs::read(file).with_context(|| format!("reading {}", file.display()));
     let found = libraries(program)?.into_iter();
@@ -117,13 +119,13 @@ fn header(size: u64, mode: u32) -> tar::Header {
     header
 }
 
-/// Writes an image of one layer.
+/// Writes an OCI archive to `file`, with one image that is called `name` and consists of `layer`.
 fn archive(name: &str, layer: &[u8], file: impl Write) -> Result<()> {
     let mut archive = tar::Builder::new(file);
     let mut add =
         |at: &str, content: &[u8]| archive.append_data(&mut header(content.len() as u64, 0o644), at, content).map(drop);
     // Returns a blob's path in the archive and its descriptor.
-    let part = |kind: &str, content: &[u8]| {
+    let describe_blob = |kind: &str, content: &[u8]| {
         let digest = hex::encode(Sha256::digest(content));
         let described = json!({
             "mediaType": format!("application/vnd.oci.image.{kind}"), "digest": format!("sha256:{digest}"),
@@ -131,7 +133,9 @@ fn archive(name: &str, layer: &[u8], file: impl Write) -> Result<()> {
         });
         (format!("blobs/sha256/{digest}"), described)
     };
-    let (layer_at, layer_part) = part("layer.v1.tar", layer);
+
+    // The index refers to the manifest by its digest, and the manifest to the configuration and the layer.
+    let (layer_path, layer_descriptor) = describe_blob("layer.v1.tar", layer);
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -141,30 +145,30 @@ fn archive(name: &str, layer: &[u8], file: impl Write) -> Result<()> {
     let config = json!({
         "architecture": architecture, "os": "linux",
         "config": { "Entrypoint": [format!("/{PROGRAM}")], "Labels": labels },
-        "rootfs": { "type": "layers", "diff_ids": [layer_part["digest"]] },
+        "rootfs": { "type": "layers", "diff_ids": [layer_descriptor["digest"]] },
     });
     let config = config.to_string().into_bytes();
-    let (config_at, config_part) = part("config.v1+json", &config);
+    let (config_path, config_descriptor) = describe_blob("config.v1+json", &config);
     let manifest = json!({
         "schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json",
-        "config": config_part, "layers": [layer_part],
+        "config": config_descriptor, "layers": [layer_descriptor],
     });
     let manifest = manifest.to_string().into_bytes();
-    let (manifest_at, mut image) = part("manifest.v1+json", &manifest);
+    let (manifest_path, mut image) = describe_blob("manifest.v1+json", &manifest);
     let version = name.rsplit(':').next();
     image["annotations"] = json!({ "io.containerd.image.name": name, "org.opencontainers.image.ref.name": version });
     let index = json!({
         "schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": [image],
     });
     // The legacy manifest, for Docker versions without OCI support.
-    let docker = json!([{ "Config": config_at, "RepoTags": [name], "Layers": [layer_at] }]);
+    let docker = json!([{ "Config": config_path, "RepoTags": [name], "Layers": [layer_path] }]);
     let text = |value: Value| value.to_string().into_bytes();
     add("oci-layout", &text(json!({ "imageLayoutVersion": "1.0.0" })))?;
     add("index.json", &text(index))?;
     add("manifest.json", &text(docker))?;
-    add(&manifest_at, &manifest)?;
-    add(&config_at, &config)?;
-    add(&layer_at, layer)?;
+    add(&manifest_path, &manifest)?;
+    add(&config_path, &config)?;
+    add(&layer_path, layer)?;
     archive.into_inner()?.flush()?;
     Ok(())
 }

@@ -32,11 +32,11 @@ pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout:
     let change = Change { question: "Install Fluvial into", refusal: "nothing was installed into" };
     let client = cluster::client(kubeconfig, Some(change))?;
     let secrets = Api::<Secret>::namespaced(client.clone(), &options.namespace);
-    if let Some(known) = joined(&secrets).await? {
+    if let Some(known) = joined_cluster_name(&secrets).await? {
         bail!("this cluster is already a member, as \"{known}\": run `fluvial cluster remove {known}` first");
     }
     if !options.adopt
-        && let Some(namespace) = fluid(&client).await?
+        && let Some(namespace) = fluid_namespace(&client).await?
     {
         bail!(
             "Fluid runs in this cluster (namespace {namespace}), and only one system can serve the same Datasets: \
@@ -49,9 +49,9 @@ pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout:
     apply(&client, &manifest).await?;
     eprintln!("everything is applied; waiting until the agent has joined");
     let name = wait::until(timeout, async |_| {
-        Ok(match joined(&secrets).await? {
+        Ok(match joined_cluster_name(&secrets).await? {
             Some(name) => Check::Done(name),
-            None => Check::Waiting(state(&client, &options.namespace).await?),
+            None => Check::Waiting(reason_not_joined(&client, &options.namespace).await?),
         })
     })
     .await?
@@ -59,7 +59,8 @@ pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout:
     fluvial_client::output::print(&format!("cluster \"{name}\" has joined"))
 }
 
-/// Warns if the installation lifts Pod Security from a namespace that other applications may use.
+/// Warns if the agent's namespace exists and is not labelled `privileged` yet. The installation sets that label, which
+/// turns Pod Security off for other applications there too.
 async fn warn_of_pod_security(client: &Client, name: &str) -> Result<()> {
     let found =
         Api::<Namespace>::all(client.clone()).get_opt(name).await.context("looking for the agent's namespace")?;
@@ -75,14 +76,14 @@ async fn warn_of_pod_security(client: &Client, name: &str) -> Result<()> {
 }
 
 /// The namespace of Fluid's controller, if there is one.
-async fn fluid(client: &Client) -> Result<Option<String>> {
+async fn fluid_namespace(client: &Client) -> Result<Option<String>> {
     let controller = ListParams::default().fields(&format!("metadata.name={CONTROLLER}"));
     let found = Api::<Deployment>::all(client.clone()).list(&controller).await.context("looking for Fluid")?;
     Ok(found.items.first().and_then(kube::ResourceExt::namespace))
 }
 
 /// The cluster's name on the hub, if it has joined.
-async fn joined(secrets: &Api<Secret>) -> Result<Option<String>> {
+async fn joined_cluster_name(secrets: &Api<Secret>) -> Result<Option<String>> {
     let secret = secrets.get_opt(MEMBER).await.context("looking for the agent's identity")?;
     let Some(agent) = secret.and_then(|secret| secret.data?.remove("agent.json")) else { return Ok(None) };
     let agent: Value = serde_json::from_slice(&agent.0).context("reading the agent's identity")?;
@@ -90,7 +91,7 @@ async fn joined(secrets: &Api<Secret>) -> Result<Option<String>> {
 }
 
 /// Why the agent has not joined yet, from its pod's status.
-async fn state(client: &Client, namespace: &str) -> Result<String> {
+async fn reason_not_joined(client: &Client, namespace: &str) -> Result<String> {
     let pods_api = Api::<Pod>::namespaced(client.clone(), namespace);
     let ours = ListParams::default().labels(&format!("app.kubernetes.io/name={MEMBER}"));
     let pods = pods_api.list(&ours).await.context("inspecting the agent's pod")?;
@@ -101,6 +102,8 @@ async fn state(client: &Client, namespace: &str) -> Result<String> {
     if let Some((_, why)) = last.split_once("waiting to join: ").or_else(|| last.split_once("error: ")) {
         return Ok(fluvial_client::output::plain(why.trim()));
     }
+
+    // Otherwise say why its container is waiting, or else give the phase of the pod and an unmet condition.
     let status = pod.status.unwrap_or_default();
     let container = status.container_statuses.unwrap_or_default().into_iter().next();
     let ended = container.as_ref().and_then(|container| container.last_state.clone()?.terminated);
@@ -110,16 +113,16 @@ async fn state(client: &Client, namespace: &str) -> Result<String> {
         let ended = ended.map(|ended| format!("; it ended with {}", ended.exit_code)).unwrap_or_default();
         return Ok(format!("the agent is waiting: {reason} {message}{ended}").trim_end().to_owned());
     }
-    let unscheduled = status.conditions.unwrap_or_default().into_iter().find(|condition| condition.status == "False");
-    let why = unscheduled.and_then(|condition| condition.message).map(|why| format!(": {why}")).unwrap_or_default();
+    let unmet = status.conditions.unwrap_or_default().into_iter().find(|condition| condition.status == "False");
+    let why = unmet.and_then(|condition| condition.message).map(|why| format!(": {why}")).unwrap_or_default();
     Ok(format!("the agent is {}{why}", status.phase.unwrap_or_default()))
 }
 
 /// Applies every object in the manifest. CRDs installed by others are left unchanged.
 async fn apply(client: &Client, manifest: &str) -> Result<()> {
     let mut kinds: HashMap<TypeMeta, (ApiResource, Scope)> = HashMap::new();
-    let mut namespace = None;
-    let mut role = None;
+    let mut namespace_owner = None;
+    let mut role_owner = None;
     for document in serde_yaml_ng::Deserializer::from_str(manifest) {
         let value = Value::deserialize(document).context("reading the manifest")?;
         if value.is_null() {
@@ -128,6 +131,7 @@ async fn apply(client: &Client, manifest: &str) -> Result<()> {
         let mut object: DynamicObject = serde_json::from_value(value).context("reading the manifest")?;
         let types = object.types.clone().context("an object of the manifest has no kind")?;
         let shown = format!("{} {}", types.kind, object.name_any());
+        // Ask the cluster only once for the resource and scope of each kind.
         let (kind, scope) = match kinds.get(&types) {
             Some(known) => known.clone(),
             None => {
@@ -141,6 +145,7 @@ async fn apply(client: &Client, manifest: &str) -> Result<()> {
             (Scope::Namespaced, Some(namespace)) => Api::namespaced_with(client.clone(), &namespace, &kind),
             _ => Api::all_with(client.clone(), &kind),
         };
+        // Leave a CRD alone if its labels show that somebody else installed it.
         if types.kind == DEFINITION {
             let existing = objects.get_opt(&object.name_any()).await.with_context(|| format!("looking for {shown}"))?;
             if existing.is_some_and(|existing| existing.labels().get(PART_OF.0).is_none_or(|of| of != PART_OF.1)) {
@@ -152,16 +157,17 @@ async fn apply(client: &Client, manifest: &str) -> Result<()> {
         // policies, which the agent may not touch, are owned by its ClusterRole instead, so that they also go when it
         // uninstalls itself. The manifest has both owners before these objects.
         if scope == Scope::Cluster && types.kind != DEFINITION {
-            let owner = if types.kind.starts_with("ValidatingAdmissionPolicy") { &role } else { &namespace };
+            let owner =
+                if types.kind.starts_with("ValidatingAdmissionPolicy") { &role_owner } else { &namespace_owner };
             object.metadata.owner_references = owner.clone().map(|owner| vec![owner]);
         }
         let apply_params = PatchParams::apply(MANAGER).force();
         let applied = objects.patch(&object.name_any(), &apply_params, &Patch::Apply(&object)).await;
         let applied = applied.with_context(|| format!("applying {shown}"))?;
         if types.kind == "Namespace" {
-            namespace = applied.owner_ref(&kind);
+            namespace_owner = applied.owner_ref(&kind);
         } else if types.kind == "ClusterRole" && applied.name_any() == CLUSTER_ROLE {
-            role = applied.owner_ref(&kind);
+            role_owner = applied.owner_ref(&kind);
         }
     }
     Ok(())

@@ -131,7 +131,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Renders all objects, with the namespace and CRDs first.
+    /// Checks the options, and renders all objects of the chart as one YAML stream, with the namespace and CRDs first.
     pub(super) fn render(&self) -> Result<String> {
         if let Some(cache) = &self.cache {
             super::parse::tier(cache).map_err(anyhow::Error::msg)?;
@@ -149,6 +149,8 @@ impl Options {
         });
         let mut documents = vec![serde_yaml_ng::to_string(&namespace)?];
         documents.extend(fluvial_operator::crd::files()?.into_iter().map(|file| file.yaml));
+
+        // Format the user's pod labels as the chart's loop would.
         let mut labels = String::new();
         for (key, value) in BTreeMap::from_iter(self.pod_label.clone()) {
             if ["app.kubernetes.io/name", "app.kubernetes.io/part-of"].contains(&key.as_str()) {
@@ -156,14 +158,20 @@ impl Options {
             }
             labels += &format!("\n        {}: {}", json!(key), json!(value));
         }
+
+        // `fill_in` knows neither loops nor multi-line helpers. So cut each template at the label loop and at the `env`
+        // helper, fill in the parts, and join them with the rendered text.
         for template in TEMPLATES {
             let with_env = |part: &str| {
                 let parts = part.split(ENV).map(|part| self.fill_in(part)).collect::<Result<Vec<_>>>()?;
                 Ok(parts.join(&self.pods.env()))
             };
-            let parts = self.select(template).split(POD_LABELS).map(with_env).collect::<Result<Vec<_>>>()?;
+            let parts =
+                self.resolve_engine_conditions(template).split(POD_LABELS).map(with_env).collect::<Result<Vec<_>>>()?;
             documents.push(parts.join(&labels));
         }
+
+        // Add the optional templates, without the conditions around them.
         if self.kueue {
             let (template, condition) = KUEUE;
             documents.push(self.fill_in(&template.replace(condition, "").replace(END, ""))?);
@@ -191,15 +199,17 @@ impl Options {
         engines
     }
 
-    /// Keeps or drops a template's conditional parts.
-    fn select(&self, template: &str) -> String {
+    /// Evaluates a template's `if .Values.engines` blocks: keeps their contents if any engine is enabled, and otherwise
+    /// drops them.
+    fn resolve_engine_conditions(&self, template: &str) -> String {
         if self.engine_profiles || !self.engine_image.is_empty() {
             return template.replace(IF_ENGINES, "").replace(END, "");
         }
         template.split(END).filter_map(|part| part.split(IF_ENGINES).next()).collect()
     }
 
-    /// The value of a template expression, or `None` if the expression is unknown.
+    /// The text that Helm would produce for the template expression `name`, such as `.Values.hub`. `None` if the
+    /// expression is unknown.
     fn value(&self, name: &str) -> Option<String> {
         Some(match name {
             ".Release.Namespace" => self.namespace.clone(),

@@ -17,6 +17,7 @@ pub struct MetricsOptions {
 }
 
 impl MetricsOptions {
+    /// The configuration of the metrics endpoint; `None` without `--metrics-listen`.
     pub fn config(self) -> Option<Config> {
         Some(Config { listen: self.metrics_listen?, token_file: self.metrics_token_file })
     }

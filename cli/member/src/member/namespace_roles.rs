@@ -36,13 +36,15 @@ impl Options {
     /// Finds the Secrets that each namespace's objects use, and prints the RBAC objects that let the agent read them.
     pub(super) async fn print(self, kubeconfig: Option<PathBuf>) -> Result<()> {
         let client = cluster::client(kubeconfig, None)?;
+        // The Secrets to grant in each namespace: first those given with --secret, then those that its objects use.
         let named = self.namespaces.iter().map(|name| (name.clone(), self.secrets.iter().cloned().collect()));
         let mut secrets: BTreeMap<String, BTreeSet<String>> = named.collect();
         for info in [&Dataset::INFO, &DataMigrate::INFO, &DataProcess::INFO] {
             let kind = fluvial_operator::resource(info);
             let named = self.namespaces.iter().map(|name| Api::namespaced_with(client.clone(), name, &kind));
             for api in named.chain(self.all.then(|| Api::all_with(client.clone(), &kind))) {
-                let objects = cluster::list(&api, true, |_| true).await;
+                let is_whole = true;
+                let objects = cluster::list(&api, is_whole, |_| true).await;
                 for object in objects.with_context(|| format!("listing {}", info.plural))? {
                     let used = secrets.entry(object.namespace().unwrap_or_default()).or_default();
                     // The agent needs no access to the Secrets of a DataProcess, because the kubelet reads them.

@@ -16,11 +16,12 @@ pub(crate) fn tier(text: &str) -> Result<TierConfig, String> {
     if !["MEM", "SSD", "HDD"].contains(&medium) {
         return Err(wrong("the medium must be MEM, SSD or HDD"));
     }
+    // The last part holds the eviction watermarks only if it has the form `HIGH-LOW` and follows a size.
     let (rest, watermarks) =
         match rest.rsplit_once(':').and_then(|(before, last)| Some((before, last.split_once('-')?))) {
             Some((before, (high, low))) if before.contains(':') => {
-                let number = |text: &str| text.parse::<u8>().ok().filter(|number| (1..=100).contains(number));
-                let watermarks = number(high).zip(number(low)).filter(|(high, low)| low <= high);
+                let percent = |text: &str| text.parse::<u8>().ok().filter(|number| (1..=100).contains(number));
+                let watermarks = percent(high).zip(percent(low)).filter(|(high, low)| low <= high);
                 let wrong = || wrong("its watermarks must be two numbers from 1 to 100, the higher one first");
                 (before, watermarks.map(|(high, low)| Watermarks { high, low }).ok_or_else(wrong)?)
             }

@@ -56,7 +56,7 @@ struct Wait {
     problem: String,
 }
 
-/// What a pass has read from the hub.
+/// The objects that one pass of the dispatcher has read from the hub.
 struct Fleet {
     hub: Client,
     clusters: BTreeMap<String, Cluster>,
@@ -76,8 +76,11 @@ impl Fleet {
         Ok(Self { hub, clusters, storages, links, caches: HashMap::new(), datasets: HashMap::new() })
     }
 
-    /// Fetches the datasets and caches that a Workload needs, unless this pass has them already, and ranks `workers`
-    /// for it. `None` if it mounts no dataset of the hub.
+    /// Ranks `workers` for a Workload, after fetching the datasets and caches that this pass does not have yet. Returns
+    /// `None` if the Workload mounts no dataset of the hub.
+    ///
+    /// `workers` maps worker clusters to their names on the hub. `may_place` allows clusters that would first need a
+    /// Placement.
     async fn rank(
         &mut self,
         waiting: &Waiting,
@@ -107,7 +110,7 @@ impl Fleet {
     }
 
     /// Creates a Placement unless it exists. An expired Placement of the same name is replaced.
-    async fn place(&self, placement: &Placement) -> Result<()> {
+    async fn ensure_placement(&self, placement: &Placement) -> Result<()> {
         let namespace = &placement.metadata.namespace;
         let name = &placement.metadata.name;
         match objects::get::<Placement>(&self.hub, namespace, name).await? {
@@ -132,7 +135,7 @@ struct Pass<'a> {
     options: &'a Options,
     hub: &'a Path,
     workloads: &'a Workloads,
-    /// See [`active_workers`].
+    /// For each MultiKueueConfig, its active worker clusters with their names on the hub.
     workers: HashMap<String, BTreeMap<String, String>>,
     /// The hub's objects. They are read only once a Workload has a volume claim, so that other Workloads can be
     /// dispatched while the hub is down.
@@ -180,7 +183,9 @@ impl Pass<'_> {
         let nominated = &waiting.workload.nominated;
         let workers = self.workers.get(config).filter(|workers| !workers.is_empty());
         let workers = workers.with_context(|| format!("MultiKueueConfig \"{config}\" has no active cluster"))?;
+        // A Workload with volume claims may mount datasets, so rank the workers by where those are.
         if !waiting.workload.claims.is_empty() {
+            // The hub is read once in a pass. A failure is remembered too, and fails the later Workloads.
             let fleet = match self.fleet.take() {
                 Some(fleet) => fleet,
                 None => Fleet::read(self.hub).await,
@@ -193,12 +198,13 @@ impl Pass<'_> {
                     return Ok(Nomination { chosen: Vec::new(), message });
                 }
                 for placement in chosen.iter().flat_map(|worker| &worker.placements) {
-                    fleet.place(placement).await.context("creating a Placement")?;
+                    fleet.ensure_placement(placement).await.context("creating a Placement")?;
                 }
                 let message = explain(chosen.iter().copied().filter(|worker| !nominated.contains(&worker.name)));
                 return Ok(Nomination { chosen: chosen.iter().map(|worker| worker.name.clone()).collect(), message });
             }
         }
+        // Without a dataset, no worker is better than another.
         let all = dispatch::nominate_all(workers, &waiting.object.uid().unwrap_or_default());
         let message = format!("{} (its pods mount no dataset of the hub)", all.join(", "));
         Ok(Nomination { chosen: all, message })
@@ -219,12 +225,13 @@ impl Pass<'_> {
             let patch =
                 json!({ "apiVersion": kind.api_version, "kind": kind.kind, "metadata": metadata, "status": status });
             let options = PatchParams::apply(KUEUE_MANAGER).force();
-            if !self
+            let is_written = self
                 .workloads
                 .patch_status(waiting, &options, &Patch::Apply(patch))
                 .await
-                .context("nominating clusters")?
-            {
+                .context("nominating clusters")?;
+            if !is_written {
+                // The Workload has changed or is gone, so look at it again in the next pass.
                 wait.due = Instant::now();
                 return Ok(());
             }
@@ -239,12 +246,13 @@ impl Pass<'_> {
     }
 }
 
-/// Runs the dispatcher, if it is enabled.
+/// Watches the Workloads that wait for MultiKueue, and nominates worker clusters for each of them every `interval`.
+/// Returns immediately without `--dispatch`.
 pub(super) async fn run(options: &Options, hub: &Path, cluster: &Client, interval: Duration) {
     if !options.dispatch {
         return;
     }
-    let (workloads, fill) = Workloads::watch(cluster, MULTIKUEUE);
+    let (workloads, watch) = Workloads::watch(cluster, MULTIKUEUE);
     let passes = async {
         let mut waits = HashMap::<String, Wait>::new();
         loop {
@@ -270,6 +278,8 @@ pub(super) async fn run(options: &Options, hub: &Path, cluster: &Client, interva
             if due.is_empty() {
                 continue;
             }
+
+            // Dispatch the Workloads that are due. A problem is logged and recorded as an event only when it changes.
             let mut pass = match active_workers(cluster).await {
                 Ok(workers) => Pass { options, hub, workloads: &workloads, workers, fleet: None },
                 Err(error) => {
@@ -295,9 +305,9 @@ pub(super) async fn run(options: &Options, hub: &Path, cluster: &Client, interva
             }
         }
     };
-    // `fill` is the watch that keeps `workloads` current, and it runs only while it is polled.
+    // The watch keeps `workloads` current only while it is polled, so run it beside the passes.
     tokio::select! {
-        () = fill => {}
+        () = watch => {}
         () = passes => {}
     }
 }

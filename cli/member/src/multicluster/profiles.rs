@@ -165,7 +165,8 @@ async fn pass(options: &Options, hub: &Path, cluster: &Client) -> Result<BTreeSe
     Ok(problems)
 }
 
-/// Runs the passes, if there is anything to publish or import. Each problem is logged when it appears.
+/// Publishes and imports ClusterProfiles every `interval`, and logs each problem when it first appears. Returns
+/// immediately if neither is enabled.
 pub(super) async fn run(options: &Options, hub: &Path, cluster: &Client, interval: Duration) {
     if options.publish_profiles.is_none() && options.import_profiles.is_empty() {
         return;

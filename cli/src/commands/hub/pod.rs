@@ -33,12 +33,15 @@ use super::{serve, snapshot};
 /// The keys of the two kubeconfigs in the Secret: one for people, and one for the pods of this cluster.
 const PUBLIC: &str = "kubeconfig";
 const IN_CLUSTER: &str = "in-cluster.kubeconfig";
-/// The annotation of the Secret that names a pod. At its next start, that pod makes a new fleet from its own volume.
+/// The annotation on the Secret by which an administrator names a surviving pod. At its next start, that pod makes a
+/// new fleet from its own volume.
 const RECOVER_FROM: &str = "fluvial.io/recover-from";
 /// The pause before another attempt to join, or to store the kubeconfigs.
 const RETRY: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long storing the kubeconfigs may keep failing before a warning is logged.
+const WARN_AFTER: Duration = Duration::from_secs(60);
 /// The kubeconfigs last a year, and are replaced at this age.
 const RENEW_AFTER: Duration = Duration::from_secs(30 * 86_400);
 
@@ -100,6 +103,7 @@ pub(super) async fn run(options: Options) -> Result<()> {
     let trust_domain = TrustDomain::new(&trust_domain).context("reading --trust-domain")?;
     let config = kube::Config::incluster().context("`hub pod` runs only in Kubernetes: use `hub run` elsewhere")?;
     let cluster = kube::Client::try_from(config).context("using the pod's service account")?;
+    // The hub's certificate must cover the Service, which is also the default public address.
     hub.names.extend(service.rsplit_once(':').map(|(host, _)| host.to_owned()));
     if hub.public_addresses.is_empty() {
         hub.public_addresses.push(service.clone());
@@ -110,12 +114,16 @@ pub(super) async fn run(options: Options) -> Result<()> {
         Pod { cluster, data_dir: hub.data_dir.clone(), listen, advertise, service, peers, secret, separate_teams };
     let mut stop = std::pin::pin!(shutdown_signal()?);
     let mut last_problem = String::new();
+
+    // Recover a fleet from this volume if an administrator has asked for that, or finish an interrupted recovery.
     if run::is_hub(&pod.data_dir)
         && let Err(error) = Box::pin(pod.recover_if_asked()).await
     {
         tracing::error!("this hub starts as it was, since no fleet could be made from it: {error:#}");
     }
     survivor::finish(&pod.data_dir)?;
+
+    // With an empty volume, try to create or join the fleet until it works. Log a problem only when it changes.
     while !run::is_hub(&pod.data_dir) {
         let restore = restore.clone().zip(password.clone()).map(|(file, password)| Restore { file, password });
         let attempt = async {
@@ -158,7 +166,8 @@ impl Pod {
         stored.map(drop).with_context(|| format!("writing the Secret {}", self.secret))
     }
 
-    /// A pod listens only once it belongs to a fleet, so an open port shows that a fleet exists.
+    /// Whether any pod of the StatefulSet accepts connections. A pod listens only once it belongs to a fleet, so an
+    /// open port shows that a fleet exists.
     async fn is_any_hub_running(&self) -> bool {
         let addresses = tokio::net::lookup_host(&self.peers).await.into_iter().flatten();
         let connect = |address| timeout(REQUEST_TIMEOUT, tokio::net::TcpStream::connect(address));
@@ -179,7 +188,8 @@ impl Pod {
         survivor::prepare(&self.data_dir, self.listen, &self.advertise).await
     }
 
-    /// Adds the remedy for a lost majority to a failure to join.
+    /// If joining failed because no hub is reachable or ready, returns an error that says how to recover from a lost
+    /// majority. Other errors are returned unchanged.
     fn explain(&self, error: anyhow::Error) -> anyhow::Error {
         let cause = match error.downcast_ref::<Failure>() {
             Some(Failure::Unreachable { why, .. }) => why.clone(),
@@ -251,21 +261,26 @@ impl Pod {
         Ok(())
     }
 
-    /// Stores the kubeconfigs at the start, after a rotation of the CA, and before they expire.
+    /// Keeps the administrator's kubeconfigs in the Secret current: stores them at the start, after a rotation of the
+    /// CA, and after `RENEW_AFTER`. `public` is the hubs' public address.
     async fn keep_kubeconfigs(&self, public: &str) -> Infallible {
         let mut stored = None;
         let mut failing_since = None;
         loop {
             let directory = DataDirectory::new(&self.data_dir);
+            // The trusted certificates and the active CA. A change of either means that the CA was rotated.
             let trust = (directory.certificates().ok(), directory.authority().ok().map(|active| active.spki_pin()));
-            if stored.as_ref().is_none_or(|(old, at): &(_, Instant)| *old != trust || at.elapsed() > RENEW_AFTER) {
+            let is_due = stored.as_ref().is_none_or(|(old_trust, stored_at): &(_, Instant)| {
+                *old_trust != trust || stored_at.elapsed() > RENEW_AFTER
+            });
+            if is_due {
                 match self.store_kubeconfigs(public).await {
                     Ok(()) => {
                         stored = Some((trust, Instant::now()));
                         failing_since = None;
                     }
                     // Storing fails for some seconds while a hub starts, so warn only if the failure lasts.
-                    Err(error) if failing_since.get_or_insert_with(Instant::now).elapsed() > REMOVAL_TIMEOUT => {
+                    Err(error) if failing_since.get_or_insert_with(Instant::now).elapsed() > WARN_AFTER => {
                         tracing::warn!("the administrator's kubeconfig is not stored: {error:#}");
                         failing_since = None;
                     }

@@ -84,6 +84,7 @@ fn relay_limit(text: &str) -> Result<RelayLimit, String> {
 /// Parses `HOST:PORT`, which may also be written as an `https://` URL.
 fn public_address(text: &str) -> Result<String, String> {
     let address = text.strip_prefix("https://").unwrap_or(text).trim_end_matches('/');
+    // The second argument, a listen address, is only the default for a missing address, so any value will do.
     advertised(Some(address.to_owned()), ([0, 0, 0, 0], 0).into()).map_err(|error| error.to_string())
 }
 

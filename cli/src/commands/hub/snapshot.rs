@@ -65,6 +65,7 @@ pub(crate) enum Command {
     Settle,
 }
 
+/// Runs a subcommand of `fluvial hub snapshot`.
 pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Save(options) => {
@@ -89,7 +90,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let contents = fluvial_runtime::spawn_blocking(move || snapshot::inspect(&file)).await??;
             match output {
                 output::Form::Table => output::print(&table(&contents)),
-                form => output::value(&described(&contents), form),
+                form => output::value(&as_json(&contents), form),
             }
         }
         Command::Settle => {
@@ -120,6 +121,8 @@ fn read_password(text: &str) -> Result<SecretValue> {
 }
 
 /// Builds a data directory from a snapshot. `password` is `env:NAME` or `file:PATH`.
+///
+/// `settle` is how long after the hub's first start agents keep the caches and mounts that are newer than the snapshot.
 pub(super) async fn restore(
     file: PathBuf,
     password: &str,
@@ -168,7 +171,7 @@ fn summary(contents: &Contents) -> String {
 }
 
 /// A snapshot's header and totals as JSON, for `inspect`.
-fn described(contents: &Contents) -> Value {
+fn as_json(contents: &Contents) -> Value {
     let Contents { format, header, footer, bytes, digest, .. } = contents;
     json!({
         "format": format,
@@ -190,7 +193,7 @@ fn described(contents: &Contents) -> Value {
 }
 
 fn table(contents: &Contents) -> String {
-    let described = described(contents);
+    let described = as_json(contents);
     let rows = described.as_object().into_iter().flatten();
     let rows = rows.map(|(name, value)| vec![name.clone(), output::cell(value)]).collect();
     output::table(&["FIELD".to_owned(), "VALUE".to_owned()], rows, &[])

@@ -48,28 +48,32 @@ impl Options {
             if self.architecture.is_empty() { defaults["architectures"].clone() } else { json!(self.architecture) };
         let platform =
             [rule("kubernetes.io/os", "In", &json!(["linux"])), rule("kubernetes.io/arch", "In", &architectures)];
-        let for_nodes = || {
-            requiring(&[&platform[..], &WITHOUT_AGENT.map(|(key, value)| rule(key, "NotIn", &json!([value])))].concat())
+        // Node agents also avoid the nodes that have one of the labels in `WITHOUT_AGENT`.
+        let node_agent_affinity = || {
+            required_node_affinity(
+                &[&platform[..], &WITHOUT_AGENT.map(|(key, value)| rule(key, "NotIn", &json!([value])))].concat(),
+            )
         };
         let proxy = self.https_proxy.clone().unwrap_or_default();
-        let mut value =
-            match name.strip_prefix("include \"fluvial.").and_then(|name| name.strip_suffix("\" .")).unwrap_or(name) {
-                ".Values.httpsProxy" => return Some(proxy),
-                "proxyChecksum" => return Some(hex::encode(&Sha256::digest(proxy)[..2])),
-                ".Values.nodeSelector" | "(.Values.node).nodeSelector" => json!({}),
-                "memberAffinity" => requiring(&platform),
-                "nodeAffinity" => for_nodes(),
-                "memberTolerations" => json!(["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"].map(
-                    |key| json!({ "key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30 })
-                )),
-                "nodeTolerations" => json!([{ "operator": "Exists" }]),
-                "podSettings" => json!({
-                    "architectures": architectures, "helperPods": defaults["helperPods"],
-                    "nodeAgents": { "affinity": for_nodes(), "nodeSelector": {} },
-                }),
-                _ => return None,
-            };
-        // Helm sorts the keys too, and the output must be the same.
+        // A call of a helper, `include "fluvial.NAME" .`, is matched by its `NAME` alone.
+        let helper = name.strip_prefix("include \"fluvial.").and_then(|name| name.strip_suffix("\" ."));
+        let mut value = match helper.unwrap_or(name) {
+            ".Values.httpsProxy" => return Some(proxy),
+            "proxyChecksum" => return Some(hex::encode(&Sha256::digest(proxy)[..2])),
+            ".Values.nodeSelector" | "(.Values.node).nodeSelector" => json!({}),
+            "memberAffinity" => required_node_affinity(&platform),
+            "nodeAffinity" => node_agent_affinity(),
+            "memberTolerations" => json!(["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"].map(
+                |key| json!({ "key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30 })
+            )),
+            "nodeTolerations" => json!([{ "operator": "Exists" }]),
+            "podSettings" => json!({
+                "architectures": architectures, "helperPods": defaults["helperPods"],
+                "nodeAgents": { "affinity": node_agent_affinity(), "nodeSelector": {} },
+            }),
+            _ => return None,
+        };
+        // Sort the keys as Helm does, since both must produce the same output.
         value.sort_all_objects();
         Some(value.to_string())
     }
@@ -81,7 +85,7 @@ fn rule(key: &str, operator: &str, values: &Value) -> Value {
 }
 
 /// An affinity that admits only nodes which match all `rules`.
-fn requiring(rules: &[Value]) -> Value {
+fn required_node_affinity(rules: &[Value]) -> Value {
     let required = json!({ "nodeSelectorTerms": [{ "matchExpressions": rules }] });
     json!({ "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": required } })
 }

@@ -22,7 +22,8 @@ fn staged(data_dir: &Path) -> PathBuf {
     data_dir.with_extension("recovered")
 }
 
-/// Builds the new data directory, and sets the old one aside. [`finish`] must follow.
+/// Builds a new fleet's data directory from the state in `data_dir`, by saving a temporary snapshot and restoring it.
+/// Then renames the old directory. [`finish`] must follow.
 pub(super) async fn prepare(data_dir: &Path, listen: SocketAddr, advertise: &str) -> Result<()> {
     let password = SecretString::from(fresh_uid());
     let derivation = Derivation::fresh();
@@ -44,7 +45,8 @@ pub(super) async fn prepare(data_dir: &Path, listen: SocketAddr, advertise: &str
     Ok(())
 }
 
-/// Puts a prepared directory into place, also if the process that prepared it was killed.
+/// Renames the directory that [`prepare`] has built to `data_dir`, unless that still holds a hub. This also completes a
+/// recovery whose process was killed.
 pub(super) fn finish(data_dir: &Path) -> Result<()> {
     let staged = staged(data_dir);
     if !is_hub(data_dir) && is_hub(&staged) {

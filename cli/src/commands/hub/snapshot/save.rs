@@ -23,7 +23,7 @@ use jiff::Timestamp;
 use secrecy::SecretString;
 use serde_json::{Value, json};
 
-/// The names of the files that `--keep` writes and deletes.
+/// The `strftime` pattern for the names of the snapshots that `--keep` writes and deletes.
 const NAME: &str = "hubs-%Y%m%dT%H%M%SZ.snapshot";
 
 #[derive(Debug, Args)]
@@ -76,6 +76,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
     let contents = snapshot::inspect(part.path())?;
     if is_stale {
         let revision = contents.header.revision;
+        // Refuse to overwrite a later snapshot of the same fleet.
         if let Ok(Contents { header: old, .. }) = snapshot::inspect(&file) {
             ensure!(
                 old.cluster != contents.header.cluster || old.revision <= revision,
@@ -96,7 +97,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
     part.as_file().sync_all().with_context(shown)?;
     part.persist(&file).with_context(shown)?;
     std::fs::File::open(folder).and_then(|folder| folder.sync_all()).with_context(shown)?;
-    if !is_stale && let Err(error) = record(kubeconfig, &contents).await {
+    if !is_stale && let Err(error) = report_saved(kubeconfig, &contents).await {
         eprintln!("warning: the snapshot is saved, but `fluvial status` will not show it: {error:#}");
     }
     if let Some(keep) = keep {
@@ -113,14 +114,15 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
     Ok(Saved { file, contents })
 }
 
-/// Passes the bytes of a snapshot of a stopped hub to `write`.
+/// Starts the stopped hub in `data_dir` for a moment, and passes the bytes of a snapshot of its state to `write`. `key`
+/// encrypts the snapshot, and `derivation` says how it was derived from the password.
 pub(crate) async fn read_stopped_hub(
     data_dir: PathBuf,
     derivation: Derivation,
     key: SnapshotKey,
     write: &mut impl FnMut(&[u8]) -> Result<()>,
 ) -> Result<()> {
-    // Start the stopped hub on a random port, so that no agent or client connects to it.
+    // Start the hub on a random loopback port, so that no agent or client connects to it.
     let listener = Some(tokio::net::TcpListener::bind("127.0.0.1:0").await.context("finding a port")?.into());
     let hub =
         Hub::start(HubConfig { listener, plans: false, indexes_files: false, ..HubConfig::new(data_dir) }).await?;
@@ -139,7 +141,7 @@ pub(crate) async fn read_stopped_hub(
 
 /// Tells the hubs that the snapshot was saved, for `fluvial status`. Older hubs keep no such record, which is not an
 /// error.
-async fn record(kubeconfig: Option<PathBuf>, contents: &Contents) -> Result<()> {
+async fn report_saved(kubeconfig: Option<PathBuf>, contents: &Contents) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let path = format!("{HUBS}/snapshot/saved");
     let saved = json!({ "created": contents.header.created, "revision": contents.header.revision });
@@ -163,6 +165,7 @@ async fn download(
         client::open(&client, Call { method: Method::POST, path: &path, content, accept: "*/*" }).await
     };
     let (answer, is_stale) = match ask(&request).await {
+        // The hubs have no majority, so ask for the state of the one that answers.
         Err(failure) if matches!(failure.code(), Some(503 | 504)) => {
             request["stale"] = true.into();
             let advice = "a hub that has restarted without a majority serves nothing: stop it, and pass its --data-dir; \
@@ -184,9 +187,11 @@ async fn download(
     }
 }
 
-/// Among the files named by [`NAME`], deletes all but the newest `keep` snapshots of `fleet`. `newest` stays even if
-/// the clock has gone back. Other files with such a name are kept, since they may be all that is left of a lost fleet;
-/// their number is returned.
+/// Deletes the oldest snapshots of `fleet` in `folder`, so that `keep` remain. Returns the number of other snapshots
+/// that it has left alone.
+///
+/// Only files named by [`NAME`] count. `newest` always stays, even if the clock has gone back. Unreadable snapshots and
+/// those of other fleets stay too, since they may be all that is left of a lost fleet.
 fn prune(folder: &Path, newest: &Path, fleet: &str, keep: usize) -> std::io::Result<u64> {
     let mut older = Vec::new();
     let mut others = 0;
