@@ -1,7 +1,8 @@
 //! Groups blocks into transactions.
 
-/// A batch that is written in one transaction ends at this many blocks or bytes.
+/// The maximum number of blocks in one transaction.
 pub(crate) const BATCH_BLOCKS: usize = 4096;
+/// A batch is full once its blocks have this many bytes.
 const BATCH_BYTES: usize = 4 << 20;
 
 /// Collects blocks until they are worth a transaction.
@@ -12,7 +13,7 @@ pub struct Batch<T> {
 }
 
 impl<T: AsRef<[u8]>> Batch<T> {
-    /// Adds a block, and returns the batch's blocks if it is full.
+    /// Adds a block. If that fills the batch, empties it and returns its blocks for the caller to write.
     pub fn push(&mut self, block: T) -> Option<Vec<T>> {
         self.bytes += block.as_ref().len();
         self.blocks.push(block);

@@ -22,8 +22,8 @@ pub(crate) fn read(directory: &Path, hash: &BlockHash) -> io::Result<Option<Vec<
     }
 }
 
-/// Writes a block as a file, for a running process of an earlier release. It is not synced, because a power failure
-/// ends that process too.
+/// Writes a block as a file, so that a running process of an earlier release can read it. The file is not synced,
+/// because a power failure would end that process too.
 pub fn write(directory: &Path, block: &[u8]) -> io::Result<()> {
     let hash = BlockHash::of(block);
     if read(directory, &hash)?.is_some() {
@@ -36,7 +36,8 @@ pub fn write(directory: &Path, block: &[u8]) -> io::Result<()> {
     fs::rename(unfinished, path)
 }
 
-/// Passes all intact blocks to `put`, and removes each file once `put` has returned. Returns the number of files.
+/// Moves the block files of an earlier release out of `directory`: passes the intact blocks to `put` in batches, and
+/// then deletes the files. Returns the number of block files deleted.
 pub(crate) fn move_all(directory: &Path, put: &dyn Fn(&[Vec<u8>]) -> io::Result<()>) -> io::Result<usize> {
     let mut moved = 0;
     for entry in fs::read_dir(directory)? {
@@ -45,6 +46,7 @@ pub(crate) fn move_all(directory: &Path, put: &dyn Fn(&[Vec<u8>]) -> io::Result<
         if name.starts_with("unfinished-") {
             fs::remove_file(entry.path())?;
         }
+        // Blocks are only in directories that are named after a hash's first byte.
         if name.len() != 2 || u8::from_str_radix(&name, 16).is_err() {
             continue;
         }
@@ -58,7 +60,7 @@ pub(crate) fn move_all(directory: &Path, put: &dyn Fn(&[Vec<u8>]) -> io::Result<
         for file in fs::read_dir(entry.path())? {
             let file = file?;
             files.push(file.path());
-            // A file with another name is left from an interrupted write.
+            // A file that is not named after a hash is left from an interrupted write, so it is only deleted.
             let Ok(hash) = format!("{name}{}", file.file_name().display()).parse() else { continue };
             if let Some(full_batch) = read(directory, &hash)?.and_then(|block| batch.push(block)) {
                 commit(&full_batch, &mut files)?;

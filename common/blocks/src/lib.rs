@@ -35,11 +35,15 @@ pub const FILE: &str = "blocks.db";
 /// The name of a damaged database until its blocks have been copied. It is then renamed to `SALVAGED`.
 const DAMAGED: &str = "damaged.db";
 const SALVAGED: &str = "salvaged.db";
-/// The file that tests for space after an I/O error. It is larger than any single write of SQLite.
+/// The file that is written after an I/O error, to test whether the disk is full.
 const SPACE_PROBE: &str = "space-probe";
+/// The size of that test file, which exceeds any single write of SQLite.
 const SPACE_PROBE_BYTES: usize = 128 << 10;
-/// A salvage leaves this much of the disk free, or a quarter of a small disk. A hub's store shares the disk.
+/// The bytes that a salvage leaves free on the disk, because a hub's store shares it. On a small disk, a quarter stays
+/// free instead.
 const SALVAGE_RESERVE: u64 = 1 << 30;
+/// The owner under which blocks are stored if their real owner is unknown.
+const NO_OWNER: &str = "";
 const MOST_IDLE_READERS: usize = 4;
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -54,7 +58,8 @@ pub enum Access {
     Reader,
 }
 
-/// A connection, and the inode of the file that it has opened. A repair replaces the file.
+/// A connection, and the inode of the file that it has opened. A repair replaces the file, so another inode means that
+/// the connection is stale.
 #[derive(Debug)]
 struct Opened {
     connection: Connection,
@@ -94,12 +99,16 @@ impl BlockDatabase {
         &self.directory
     }
 
-    /// How often damage has been found. A caller that caches which blocks exist must clear its cache when this changes.
+    /// How many times damage has been found. A caller that caches which blocks exist must clear its cache when this
+    /// changes.
     pub fn damage_count(&self) -> u64 {
         self.damage.load(Ordering::Relaxed)
     }
 
     /// The block with this hash; `None` if it is missing or damaged.
+    ///
+    /// Looks in the database, then in the files of an earlier release, then in a damaged database that is not salvaged
+    /// yet.
     pub fn get(&self, hash: &BlockHash) -> io::Result<Option<Stored>> {
         let find = || self.read(|connection| table::find(connection, hash));
         let found = find()?;
@@ -118,10 +127,14 @@ impl BlockDatabase {
         }
     }
 
-    /// Looks for a block in a damaged database that waits for room to be salvaged.
+    /// Looks for a block in the damaged database that has not been salvaged yet for lack of disk space. Any error
+    /// counts as not found.
     fn find_unsalvaged(&self, hash: &BlockHash) -> Option<Stored> {
         let _no_repair = self.repairing.read().ignore_poison();
-        let damaged = self.directory.join(DAMAGED).exists().then(|| self.connect(DAMAGED, OpenFlags::empty()))?.ok()?;
+        if !self.directory.join(DAMAGED).exists() {
+            return None;
+        }
+        let damaged = self.connect(DAMAGED, OpenFlags::empty()).ok()?;
         table::find(&damaged, hash).ok()?.block
     }
 
@@ -142,7 +155,8 @@ impl BlockDatabase {
         self.write(&|connection| table::touch(connection, hashes, time))
     }
 
-    /// Visits each block with the time of its last use. A damaged block shows up under the hash of what it has become.
+    /// Calls `visit` with the hash of each block and the time of its last use. Hashes are computed from the data, so a
+    /// damaged block appears under a different hash.
     pub fn for_each(&self, mut visit: impl FnMut(BlockHash, SystemTime)) -> io::Result<()> {
         let mut after = 0;
         loop {
@@ -160,12 +174,13 @@ impl BlockDatabase {
         hashes.chunks(BATCH_BLOCKS).map(remove).sum()
     }
 
-    /// About how much space the blocks take that `owner` was the first to put.
+    /// The approximate number of bytes that count towards `owner`: those of the blocks that it has stored first or
+    /// adopted.
     pub fn bytes_of(&self, owner: &str) -> io::Result<u64> {
         self.read(|connection| table::bytes_of(connection, owner))
     }
 
-    /// Counts those of the blocks that have no owner towards the bytes of `owner`.
+    /// Makes `owner` the owner of those of the blocks that have none, so that they count towards its bytes.
     pub fn adopt(&self, hashes: &[BlockHash], owner: &str) -> io::Result<()> {
         hashes
             .chunks(BATCH_BLOCKS)
@@ -185,7 +200,7 @@ impl BlockDatabase {
             let _alone = self.repairing.write().ignore_poison();
             self.salvage(DAMAGED)?;
         }
-        files::move_all(&self.directory, &|blocks| self.put(blocks, ""))
+        files::move_all(&self.directory, &|blocks| self.put(blocks, NO_OWNER))
     }
 
     fn inode(&self) -> Option<u64> {
@@ -237,7 +252,7 @@ impl BlockDatabase {
         let opened = match writer.take().filter(|opened| Some(opened.inode) == self.inode()) {
             Some(opened) => opened,
             None => {
-                // Opening fails, and says why, if the directory is gone and cannot be made again.
+                // Recreate the directory in case it is gone. If that fails, opening the database reports the error.
                 let _ = fs::create_dir_all(&self.directory);
                 let connection = self.connect(FILE, OpenFlags::SQLITE_OPEN_CREATE)?;
                 table::prepare(&connection)?;
@@ -247,7 +262,8 @@ impl BlockDatabase {
         work(&mut writer.insert(opened).connection)
     }
 
-    /// Runs `work`. If it finds the database damaged, replaces that with what can be salvaged, and runs `work` again.
+    /// Runs `work`. If it finds the database damaged, rebuilds the database from the blocks that can be salvaged, and
+    /// runs `work` again. A process that only reads does not repair.
     fn repairing_damage<T>(&self, work: &dyn Fn() -> rusqlite::Result<T>) -> io::Result<T> {
         let attempt = || {
             let _no_repair = self.repairing.read().ignore_poison();
@@ -287,12 +303,15 @@ impl BlockDatabase {
         fs::rename(path(from, ""), path(to, ""))
     }
 
-    /// Copies the readable blocks of the damaged database. Its file is kept, since other tools may recover more.
-    /// Nothing is copied while the disk lacks room for a second copy.
+    /// Copies the readable blocks of the damaged database `name` into the current one. The damaged file is kept, since
+    /// other tools may recover more.
+    ///
+    /// If the disk lacks room for the copy, only logs a warning and returns `Ok`.
     fn salvage(&self, name: &str) -> io::Result<()> {
         let size = |name: &str| fs::metadata(self.directory.join(name)).map_or(0, |file| file.len());
-        // An interrupted salvage has already copied a part.
-        let missing = size(name).saturating_sub(size(FILE)).saturating_sub((self.room)(&self.directory)?);
+        // Subtract what an interrupted salvage has already copied.
+        let bytes_to_copy = size(name).saturating_sub(size(FILE));
+        let missing = bytes_to_copy.saturating_sub((self.room)(&self.directory)?);
         if missing > 0 {
             tracing::warn!(
                 "{} cannot be salvaged until its disk has {} MiB more free space; blocks are read from it meanwhile",
@@ -303,7 +322,7 @@ impl BlockDatabase {
         }
         let put = |blocks: &[Vec<u8>]| {
             let blocks: Vec<&[u8]> = blocks.iter().map(Vec::as_slice).collect();
-            self.try_write(&|connection| table::put(connection, &blocks, "", clock::for_records()))
+            self.try_write(&|connection| table::put(connection, &blocks, NO_OWNER, clock::for_records()))
         };
         let copied = self.connect(name, OpenFlags::empty()).and_then(|damaged| salvage::copy(&damaged, &put));
         let blocks = copied.map_err(|error| self.failure(&error))?;
@@ -318,7 +337,7 @@ impl BlockDatabase {
         Ok(())
     }
 
-    /// Whether a small file is refused for lack of space or quota.
+    /// Whether the disk is full or a quota is exhausted, which is tested by writing a small file.
     fn lacks_space(&self) -> bool {
         let path = self.directory.join(SPACE_PROBE);
         let written = fs::File::create(&path).and_then(|mut file| {
@@ -333,7 +352,7 @@ impl BlockDatabase {
     fn failure(&self, error: &rusqlite::Error) -> io::Error {
         let is_full = match error.sqlite_error_code() {
             Some(ErrorCode::DiskFull) => true,
-            // SQLite reports an exhausted quota, and a lack of space at a flush, like a fault of the disk.
+            // SQLite reports an exhausted quota, or a full disk at a flush, as a general I/O error. So test for space.
             Some(ErrorCode::SystemIoFailure | ErrorCode::CannotOpen) => {
                 self.access != Access::Reader && self.lacks_space()
             }

@@ -5,10 +5,11 @@ use rusqlite::{Connection, Result};
 use crate::batch::Batch;
 use crate::table;
 
-/// After this many rows in succession that cannot be read, the distance to the next try doubles.
+/// While skipping damaged rows, the step between row ids doubles after this many failed reads in succession.
 const TRIES_PER_DISTANCE: u32 = 256;
 
-/// Whether an error means damage. The statements are fixed, so an error in one means that the schema is damaged.
+/// Whether an error shows that the database is damaged. That includes a rejected statement: the statements are fixed,
+/// so the schema must be damaged.
 pub(crate) fn is_damage(error: &rusqlite::Error) -> bool {
     use rusqlite::ErrorCode::{ConstraintViolation, DatabaseCorrupt, NotADatabase, Unknown};
     error
@@ -18,7 +19,8 @@ pub(crate) fn is_damage(error: &rusqlite::Error) -> bool {
 
 /// Passes each block that can still be read to `put`, and returns their number.
 pub(crate) fn copy(damaged: &Connection, put: &dyn Fn(&[Vec<u8>]) -> Result<()>) -> Result<usize> {
-    // SQLite then tolerates a file that is shorter than its header says, and errors in the schema of other tables.
+    // With this pragma, SQLite tolerates a file that is shorter than its header says, and errors in the schema of other
+    // tables.
     let _ = damaged.execute_batch("PRAGMA writable_schema = ON");
     let mut batch = Batch::default();
     let mut count = 0;
@@ -32,6 +34,7 @@ pub(crate) fn copy(damaged: &Connection, put: &dyn Fn(&[Vec<u8>]) -> Result<()>)
                 // one cannot skip all remaining rows.
                 after = id.clamp(after + 1, after.saturating_add(1 << 20));
                 failures = 0;
+                // A row whose id had to be clamped is not counted, because it may be read again.
                 count += usize::from(id == after);
                 batch.push(block).map_or(Ok(()), |full| put(&full))?;
             }
@@ -52,7 +55,8 @@ pub(crate) fn copy(damaged: &Connection, put: &dyn Fn(&[Vec<u8>]) -> Result<()>)
 
 /// The id and data of the first row whose id is greater than `after`.
 fn next_row(damaged: &Connection, after: i64) -> Result<Option<(i64, Vec<u8>)>> {
-    // With `>`, SQLite would first seek the row `after`, and the first row behind a damaged page could never be read.
+    // Use `>= after + 1`. With `> after`, SQLite would first seek the row `after`, so the first row behind a damaged
+    // page could never be read.
     let mut statement =
         damaged.prepare_cached("SELECT rowid, data FROM blocks WHERE rowid >= ? ORDER BY rowid LIMIT 1")?;
     let mut rows = statement.query([after + 1])?;

@@ -23,7 +23,7 @@ const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS owners (id INTEGER PRIMARY KEY, name TEXT UNIQUE, bytes INTEGER);
     COMMIT;
 ";
-/// What a row and its index entry take besides the block.
+/// The approximate overhead in bytes of a row and its index entry, besides the block's data.
 const ROW_BYTES: i64 = 48;
 const PAGE_ROWS: i64 = 1000;
 
@@ -33,6 +33,7 @@ pub(crate) fn prepare(connection: &Connection) -> Result<()> {
         connection.execute_batch("PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL")?;
         connection.execute_batch(SCHEMA)?;
     }
+    // Truncate the write-ahead log to 4 MiB after a checkpoint, and cache up to 16 MiB of pages.
     connection.execute_batch("PRAGMA journal_size_limit = 4194304; PRAGMA cache_size = -16384")
 }
 
@@ -50,7 +51,8 @@ fn millis(time: SystemTime) -> i64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// The time in a column. Damage can give a value any type.
+/// Reads a column of milliseconds since the Unix epoch. A value that damage has made negative or given another type
+/// counts as the epoch.
 fn time(value: ValueRef<'_>) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(value.as_i64().unwrap_or_default().try_into().unwrap_or_default())
 }
@@ -64,7 +66,7 @@ pub(crate) fn data<'a>(row: &'a Row<'_>, column: usize) -> Result<&'a [u8]> {
 pub(crate) struct Found {
     pub block: Option<Stored>,
     id: i64,
-    /// Whether a row has the hash's prefix, and data that does not.
+    /// Whether a row is indexed under the prefix of the wanted hash although its data hashes to another prefix.
     pub is_damaged: bool,
 }
 
@@ -85,9 +87,21 @@ pub(crate) fn find(connection: &Connection, hash: &BlockHash) -> Result<Found> {
     Ok(Found { is_damaged, ..Found::default() })
 }
 
-/// Begins a transaction. One that is not durable may be lost in a power failure, but leaves the database intact.
-fn begin(connection: &mut Connection, is_durable: bool) -> Result<Transaction<'_>> {
-    connection.pragma_update(None, "synchronous", if is_durable { "FULL" } else { "NORMAL" })?;
+/// Whether a commit waits for the disk.
+#[derive(Clone, Copy)]
+enum Durability {
+    Synced,
+    /// A power failure may lose the transaction, but leaves the database intact.
+    Unsynced,
+}
+
+/// Begins a transaction that takes the write lock immediately.
+fn begin(connection: &mut Connection, durability: Durability) -> Result<Transaction<'_>> {
+    let synchronous = match durability {
+        Durability::Synced => "FULL",
+        Durability::Unsynced => "NORMAL",
+    };
+    connection.pragma_update(None, "synchronous", synchronous)?;
     connection.transaction_with_behavior(TransactionBehavior::Immediate)
 }
 
@@ -95,7 +109,7 @@ fn set_used(connection: &Connection, id: i64, time: SystemTime) -> Result<()> {
     connection.prepare_cached("UPDATE blocks SET used = ? WHERE id = ?")?.execute([millis(time), id]).map(drop)
 }
 
-/// Adds `bytes`, which may be negative, to an owner's total.
+/// Adds `bytes`, which may be negative, to the total size of an owner's blocks.
 fn count_bytes(connection: &Connection, owner: i64, bytes: i64) -> Result<()> {
     connection.prepare_cached("UPDATE owners SET bytes = bytes + ? WHERE id = ?")?.execute([bytes, owner]).map(drop)
 }
@@ -114,7 +128,7 @@ fn owner_id(connection: &Connection, owner: &str) -> Result<i64> {
 pub(crate) fn adopt(connection: &mut Connection, hashes: &[BlockHash], owner: &str) -> Result<()> {
     const UNOWNED: &str = "SELECT blocks.id, owner, length(data) FROM blocks JOIN owners ON owners.id = owner
                            WHERE prefix = ? AND coalesce(name, '') = ''";
-    let transaction = begin(connection, false)?;
+    let transaction = begin(connection, Durability::Unsynced)?;
     let owner = owner_id(&transaction, owner)?;
     for hash in hashes {
         let row =
@@ -127,8 +141,10 @@ pub(crate) fn adopt(connection: &mut Connection, hashes: &[BlockHash], owner: &s
     transaction.commit()
 }
 
-/// Restarts the count of bytes without an owner. They are counted under the owner with the empty name, so clearing that
-/// name makes the next write create a new owner. No block's row changes.
+/// Resets the count of the bytes that have no owner to zero, without changing any block.
+///
+/// Those bytes are counted under the owner with the empty name. Setting that name to NULL makes the next write create a
+/// new such owner.
 pub(crate) fn forget_unowned(connection: &Connection) -> Result<()> {
     connection.execute("UPDATE owners SET name = NULL WHERE name = ''", []).map(drop)
 }
@@ -136,7 +152,7 @@ pub(crate) fn forget_unowned(connection: &Connection) -> Result<()> {
 /// Stores blocks in one durable transaction. An existing block only gets `now` as its time of use, a damaged one is
 /// replaced, and new ones count towards the bytes of `owner`.
 pub(crate) fn put(connection: &mut Connection, blocks: &[&[u8]], owner: &str, now: SystemTime) -> Result<()> {
-    let transaction = begin(connection, true)?;
+    let transaction = begin(connection, Durability::Synced)?;
     let owner = owner_id(&transaction, owner)?;
     let mut added = 0;
     for block in blocks {
@@ -158,8 +174,9 @@ pub(crate) fn put(connection: &mut Connection, blocks: &[&[u8]], owner: &str, no
     transaction.commit()
 }
 
+/// Sets the time of last use of these blocks to `time`. Missing blocks are ignored.
 pub(crate) fn touch(connection: &mut Connection, hashes: &[BlockHash], time: SystemTime) -> Result<()> {
-    let transaction = begin(connection, false)?;
+    let transaction = begin(connection, Durability::Unsynced)?;
     for hash in hashes {
         let mut update = transaction.prepare_cached("UPDATE blocks SET used = ? WHERE prefix = ?")?;
         update.execute([millis(time), prefix(hash)])?;
@@ -167,19 +184,22 @@ pub(crate) fn touch(connection: &mut Connection, hashes: &[BlockHash], time: Sys
     transaction.commit()
 }
 
-/// The ids, hashes and times of use of some rows after the row `after`.
+/// Returns the id, the hash and the time of last use of up to `PAGE_ROWS` rows whose ids follow `after`.
 pub(crate) fn page(connection: &Connection, after: i64) -> Result<Vec<(i64, BlockHash, SystemTime)>> {
     let mut statement =
         connection.prepare_cached("SELECT id, used, data FROM blocks WHERE id > ? ORDER BY id LIMIT ?")?;
     let row = |row: &Row<'_>| Ok((row.get(0)?, BlockHash::of(data(row, 2)?), time(row.get_ref(1)?)));
     // A damaged table may return ids that are not above `after`. They are dropped, so that paging always advances.
-    statement.query_map([after, PAGE_ROWS], row)?.filter(|row| !row.as_ref().is_ok_and(|row| row.0 <= after)).collect()
+    statement
+        .query_map([after, PAGE_ROWS], row)?
+        .filter(|row| !row.as_ref().is_ok_and(|(id, ..)| *id <= after))
+        .collect()
 }
 
 /// Deletes those of the blocks that were last used no later than `unused_since`, and shrinks the file. Returns their
 /// number.
 pub(crate) fn remove(connection: &mut Connection, hashes: &[BlockHash], unused_since: SystemTime) -> Result<usize> {
-    let transaction = begin(connection, false)?;
+    let transaction = begin(connection, Durability::Unsynced)?;
     let mut removed = 0;
     for hash in hashes {
         let found = find(&transaction, hash)?;
@@ -189,13 +209,14 @@ pub(crate) fn remove(connection: &mut Connection, hashes: &[BlockHash], unused_s
         count_bytes(&transaction, owner, -row_bytes(&block.data))?;
         removed += 1;
     }
-    // The statement frees one page at each step.
+    // The pragma frees one page for each row that it returns, so read all rows.
     transaction.prepare("PRAGMA incremental_vacuum")?.query_map([], |_| Ok(()))?.collect::<Result<()>>()?;
     transaction.commit()?;
     connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()))?;
     Ok(removed)
 }
 
+/// The total size in bytes of the blocks of `owner`; 0 for an unknown owner.
 pub(crate) fn bytes_of(connection: &Connection, owner: &str) -> Result<u64> {
     let bytes = connection.query_row("SELECT bytes FROM owners WHERE name = ?", [owner], |row| row.get::<_, i64>(0));
     Ok(bytes.optional()?.unwrap_or_default().try_into().unwrap_or_default())

@@ -33,7 +33,7 @@ fn checksum_line(text: &[u8]) -> String {
     (0..u32::BITS).map(|bit| if checksum & (1 << bit) == 0 { ' ' } else { '\t' }).chain(['\n']).collect()
 }
 
-/// The text of a file that holds `value`.
+/// Serializes `value` as pretty JSON, followed by a line of white space that encodes its checksum.
 ///
 /// # Errors
 /// If the value has no JSON form.
@@ -49,8 +49,10 @@ pub fn encode(value: &impl Serialize) -> serde_json::Result<String> {
 /// [`Error::Changed`] or [`Error::Malformed`].
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<Decoded<T>, Error> {
     let (text, line) = bytes.split_at(bytes.len().saturating_sub(LINE_BYTES));
-    let digits = line.strip_suffix(b"\n").filter(|_| text.ends_with(b"\n"));
-    let has_checksum = digits.is_some_and(|digits| digits.iter().all(|digit| matches!(digit, b' ' | b'\t')));
+    // A checksum is a whole line of its own, with only spaces and tabs.
+    let digits = line.strip_suffix(b"\n");
+    let has_checksum =
+        text.ends_with(b"\n") && digits.is_some_and(|digits| digits.iter().all(|digit| matches!(digit, b' ' | b'\t')));
     if has_checksum && line != checksum_line(text).as_bytes() {
         return Err(Error::Changed);
     }

@@ -50,6 +50,7 @@ pub fn memory_limit() -> Option<u64> {
 
 /// Computes [`memory_limit`] from the files in `/proc` and `/sys`, whose contents `read` returns.
 fn memory_limit_in(read: &dyn Fn(&Path) -> String) -> Option<u64> {
+    // Reads the number after `label` in a file. A limit such as `max` or `unlimited` is no number, and so is left out.
     let number = |path: &Path, label: &str| {
         read(path).lines().find_map(|line| line.strip_prefix(label)?.split_whitespace().next()?.parse::<u64>().ok())
     };

@@ -43,7 +43,9 @@ pub struct Trace(u128);
 impl Trace {
     /// The trace of the operation with this uid. Returns `None` if tracing is off or `uid` is not a UUID.
     pub fn of(uid: &str) -> Option<Self> {
-        SPANS.get()?;
+        if !is_enabled() {
+            return None;
+        }
         let digits = uid.replace('-', "");
         if digits.len() != 32 {
             return None;
@@ -68,7 +70,8 @@ impl Trace {
         Span { trace: self, id, parent, name: name.to_owned(), start: Timestamp::now(), attributes: Vec::new() }
     }
 
-    /// Notes that this command has created the operation.
+    /// Records that this command has created the operation, so that `finish` adds the command's span to its trace. Also
+    /// prints the trace id.
     pub fn created(self) {
         eprintln!("trace {:032x}", self.0);
         CREATED.locked().push(self);
@@ -120,7 +123,8 @@ pub fn is_enabled() -> bool {
     SPANS.get().is_some()
 }
 
-/// Starts to send spans as `service`, if the environment names a collector.
+/// Starts the background task that exports spans under the name `service`. Does nothing unless the `OTEL_*` variables
+/// name a collector.
 ///
 /// # Errors
 /// If a variable cannot be used. The message has none of their values, which may be secret.
@@ -144,6 +148,8 @@ pub fn start(service: &str) -> Result<(), String> {
     }
     let url = reqwest::Url::parse(&url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.ok_or("OTEL_EXPORTER_OTLP_ENDPOINT must begin with http:// or https://")?;
+
+    // Build the HTTP client, with the configured headers and proxies.
     let header = |pair: &str| {
         let (name, value) = pair.split_once('=')?;
         let value = percent_encoding::percent_decode_str(value.trim()).decode_utf8().ok()?;
@@ -158,6 +164,8 @@ pub fn start(service: &str) -> Result<(), String> {
     }));
     let client = if proxy::is_bypassed(url.scheme(), url.host_str()) { client.no_proxy() } else { client };
     let client = client.redirect(reqwest::redirect::Policy::none()).build().map_err(|error| chain(&error))?;
+
+    // Describe this process, and start the exporter.
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let service = variable("SERVICE_NAME").unwrap_or_else(|| service.to_owned());
     let resource =
@@ -177,7 +185,8 @@ pub async fn finish(command: &str, start: Timestamp, error: Option<&str>) {
     for trace in created {
         Span { id: trace.command_span(), parent: None, start, ..trace.span(command) }.end(Timestamp::now(), error);
     }
-    let (Some(spans), (done, flushed)) = (SPANS.get(), oneshot::channel()) else { return };
+    let Some(spans) = SPANS.get() else { return };
+    let (done, flushed) = oneshot::channel();
     if spans.try_send(Message::Flush(done)).is_ok() && tokio::time::timeout(FLUSH_TIMEOUT, flushed).await.is_err() {
         tracing::warn!("the trace collector did not take the last spans within {FLUSH_TIMEOUT:?}");
     }

@@ -12,10 +12,11 @@ use kube::config::{ExecAuthCluster, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use tower::timeout::TimeoutLayer;
 
-/// Request timeout, matching the API server's default. Without it the client waits forever, and silently retries a busy
-/// server for minutes.
+/// How long to wait for a response, which matches the API server's default. Without a limit the client waits forever,
+/// and silently retries a busy server for minutes.
 const ANSWER: Duration = Duration::from_secs(60);
-/// A connection that is silent for this long counts as dead. Watches ask to end sooner, and then restart.
+/// A connection that is silent for this long counts as dead. Watches ask the server to end them sooner, so a quiet
+/// watch does not hit this limit.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A client for the API server of `config`.
@@ -76,6 +77,7 @@ pub fn current_context(file: &Kubeconfig) -> Result<Config, KubeconfigError> {
     config.tls_server_name.clone_from(&cluster.tls_server_name);
     config.proxy_url = proxy.map(proxy_uri).transpose()?;
     config.auth_info = user.and_then(|user| user.auth_info.clone()).unwrap_or_default();
+    // A credential plugin can ask for the details of the cluster.
     if let Some(plugin) = config.auth_info.exec.as_mut().filter(|plugin| plugin.provide_cluster_info) {
         plugin.cluster = Some(loaded);
     }
@@ -103,7 +105,8 @@ pub fn choose_proxy(config: &mut Config) -> Result<(), KubeconfigError> {
     Ok(())
 }
 
-/// A client whose requests fail unless the response starts within `deadline`. A watch can therefore last longer.
+/// Builds a client whose requests fail unless the response starts within `deadline`. The body may take longer, as that
+/// of a watch does.
 fn answered_within(deadline: Duration, mut config: Config) -> Result<Client, kube::Error> {
     config.read_timeout = Some(IDLE_TIMEOUT);
     Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(deadline)).build())

@@ -46,6 +46,7 @@ fn box_method(signature: &mut Signature, body: Option<&mut Block>) {
     if signature.asyncness.take().is_none() {
         return;
     }
+    // Name every elided lifetime `'call`. The future borrows for that lifetime, or is `'static` if none was elided.
     let mut elided = Elided { lifetime: parse_quote!('call), is_used: false };
     elided.visit_signature_mut(signature);
     let lifetime = if elided.is_used {
@@ -69,7 +70,7 @@ fn box_method(signature: &mut Signature, body: Option<&mut Block>) {
     let statements = &body.stmts;
     body.stmts = parse_quote! {
         ::std::boxed::Box::pin(async move {
-            // An async block cannot declare its return type, so this `return`, which never runs, tells the compiler.
+            // An async block cannot declare its return type, so this `return`, which never runs, declares it.
             if let ::core::option::Option::Some(output) = ::core::option::Option::None::<#output> {
                 return output;
             }
@@ -97,7 +98,7 @@ fn move_arguments(signature: &mut Signature) -> Vec<syn::Stmt> {
     bindings
 }
 
-/// Writes one lifetime wherever a signature leaves one out.
+/// A visitor that fills in one named lifetime wherever a signature elides one.
 struct Elided {
     lifetime: Lifetime,
     is_used: bool,
@@ -132,7 +133,7 @@ impl VisitMut for Elided {
         }
     }
 
-    // The lifetimes in `Fn(&T)` and `fn(&T)` belong to the calls of that function.
+    // Skip `Fn(&T)` and `fn(&T)`: their elided lifetimes belong to each call of that function, not to the method.
     fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut ParenthesizedGenericArguments) {}
 
     fn visit_type_bare_fn_mut(&mut self, _: &mut TypeBareFn) {}

@@ -6,7 +6,8 @@ pub const fn with_rpc_faults<F: Future>(answer: F) -> F {
     answer
 }
 
-/// Awaits `answer`. A simulation may delay or drop it.
+/// Awaits `answer`, the handling of an RPC. A simulation may delay the request or the response, or drop either, in
+/// which case this future never resolves.
 #[cfg(debug_assertions)]
 pub async fn with_rpc_faults<F: Future>(answer: F) -> F::Output {
     use crate::simulation::{Lost, RpcFaults, with};

@@ -15,9 +15,10 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A smaller difference between the wall clock and the trusted time is no jump.
+/// The wall clock may differ from the trusted time by this much before that counts as a jump.
 const TOLERANCE: Duration = Duration::from_secs(300);
-/// How long a jump must last until it is trusted, unless [`SETTLE_VARIABLE`] is set.
+/// How long the wall clock must keep its new time after a jump before it is trusted. [`SETTLE_VARIABLE`] overrides
+/// this.
 const SETTLE: Duration = Duration::from_secs(3600);
 const SETTLE_VARIABLE: &str = "FLUVIAL_CLOCK_SETTLE_SECONDS";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +33,7 @@ struct Tracker {
     settle: Duration,
 }
 
-/// All values are in microseconds.
+/// The trusted time, and any jump of the wall clock away from it. All values are in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct State {
     /// The trusted time, since the Unix epoch.
@@ -51,6 +52,9 @@ impl State {
 
     /// Returns the next state, given that the process has run for another `elapsed` and the wall clock now shows
     /// `wall`.
+    ///
+    /// The trusted time advances by `elapsed`. It follows a jump of the wall clock only once the jump has lasted for
+    /// `settle`.
     fn advance(self, elapsed: Duration, wall: i64, settle: Duration) -> Self {
         let trusted = self.trusted.saturating_add(micros(elapsed));
         let offset = wall.saturating_sub(trusted);
@@ -114,13 +118,15 @@ fn wall_and_trusted() -> (SystemTime, SystemTime) {
     }
 }
 
-/// The time that decides whether something is old enough to be deleted. It is never later than the wall clock's.
+/// The current time, for deciding whether something is old enough to delete. After a jump of the clock it is the
+/// earlier of the wall clock's time and the trusted time, so nothing is deleted early.
 pub fn for_deletions() -> SystemTime {
     let (wall, trusted) = wall_and_trusted();
     wall.min(trusted)
 }
 
-/// The time to store with something that will be deleted by its age. It is never earlier than the wall clock's.
+/// The time to store with something that will be deleted by its age. After a jump of the clock it is the later of the
+/// wall clock's time and the trusted time, so nothing is deleted early.
 pub fn for_records() -> SystemTime {
     let (wall, trusted) = wall_and_trusted();
     wall.max(trusted)
@@ -137,6 +143,7 @@ pub fn is_settled() -> bool {
 /// If a process has several data directories, it reads the first and writes all.
 pub fn track(directory: &Path) -> impl Future<Output = ()> + Send + use<> {
     let path = directory.join(FILE);
+    // `None` in a simulation, which does not track the clock.
     let settle = (!is_simulated()).then(|| {
         let mut tracker = TRACKER.lock().unwrap_or_else(PoisonError::into_inner);
         tracker.get_or_insert_with(|| load(&path)).settle
@@ -145,9 +152,10 @@ pub fn track(directory: &Path) -> impl Future<Output = ()> + Send + use<> {
         let Some(settle) = settle else { return std::future::pending().await };
         let mut saved: Option<(Instant, State)> = None;
         while let (_, Some(state)) = update() {
+            // Whether a jump has begun, ended or changed its direction since the last save.
             let has_changed = saved.map_or(0, |(_, earlier)| earlier.jump.signum()) != state.jump.signum();
             if has_changed {
-                log(state, settle);
+                log_jump_change(state, settle);
             }
             if has_changed || saved.is_none_or(|(at, _)| at.elapsed() >= SAVE_INTERVAL) {
                 let target = path.clone();
@@ -171,7 +179,7 @@ fn is_simulated() -> bool {
     false
 }
 
-fn log(state: State, settle: Duration) {
+fn log_jump_change(state: State, settle: Duration) {
     if state.jump == 0 {
         tracing::info!("the clock is trusted again");
     } else {

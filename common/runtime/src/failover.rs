@@ -1,4 +1,5 @@
-//! Failover for reads: tries several places in order, and uses the first that delivers.
+//! Failover for reads: tries several places in order, and uses the first that delivers. A *place* is anything that can
+//! serve the read, such as a source or a copy of the data.
 //!
 //! The next place is tried as soon as one fails. If a place is only slower than usual, the next one is tried in
 //! parallel, so that the slow read can still finish. A place that failed to deliver what another place delivered is
@@ -12,18 +13,20 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-/// How long to wait for a place before also trying the next one. A place that has recently been slow gets longer.
+/// The least time that a read from a healthy place gets before the next place is tried in parallel. A place that has
+/// recently been slow gets longer.
 pub const PATIENCE: Duration = Duration::from_secs(3);
 const MAX_PATIENCE: Duration = Duration::from_secs(30);
-/// How long to wait for a place that has failed before, until the next one is also tried.
+/// How long a read from a place that has failed before may take, before the next place is tried in parallel.
 const RETRY_PATIENCE: Duration = Duration::from_secs(1);
-/// How long a slow answer is remembered.
+/// How long the duration of a place's slowest read is remembered, and extends the wait for its later reads.
 const SLOW_FOR: Duration = Duration::from_secs(60);
-/// How long a failed place is tried last. The pause doubles with each retry, up to the maximum.
+/// For how long after its failure a place is tried only after all others. The pause doubles with each retry, up to
+/// `MAX_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// The health of a place, as earlier reads have shown it.
+/// The health of one place that can serve reads: whether it has failed, and how slow it has recently been.
 #[derive(Debug, Default)]
 pub struct Health(Mutex<State>);
 
@@ -52,8 +55,11 @@ impl Health {
         self.state().outage.is_some()
     }
 
-    /// How long to wait for this place, or `None` if it must be tried last. A failed place gets its normal turn for one
-    /// read after each pause.
+    /// Returns how long to wait for a read from this place before also trying the next, or `None` if the place is
+    /// paused after a failure.
+    ///
+    /// A healthy place gets 1.5 times its slowest recent read, within `PATIENCE` and `MAX_PATIENCE`. When a pause has
+    /// ended, one read is admitted and a pause of twice the length begins.
     fn admit(&self) -> Option<Duration> {
         let mut state = self.state();
         let now = Instant::now();
@@ -68,6 +74,7 @@ impl Health {
         }
     }
 
+    /// Records a successful read, which ends any outage. `took` is remembered if it is the slowest recent read.
     fn record_success(&self, took: Duration) {
         let mut state = self.state();
         state.outage = None;
@@ -113,6 +120,7 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
     let mut untried: Vec<usize> = (0..places.len()).collect();
     let mut running = Vec::<Attempt<F>>::new();
     let mut failed = Vec::<(usize, E)>::new();
+    // Whether to start the next place now, and when to do so if no attempt ends first.
     let mut is_due = true;
     let mut due_at = Instant::now();
     loop {
@@ -125,6 +133,7 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
             failed.sort_by_key(|(place, _)| *place);
             return Err(failed.into_iter().map(|(_, error)| error).collect());
         }
+        // Resolves with the position in `running` and the result of the first attempt that ends.
         let any = poll_fn(|context| {
             for (at, attempt) in running.iter_mut().enumerate() {
                 if let Poll::Ready(result) = attempt.future.as_mut().poll(context) {
@@ -145,8 +154,8 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
             }
             Some((at, Ok(value))) => {
                 places[running[at].place].record_success(running[at].started.elapsed());
-                // A place is blamed only now that another has delivered. If all fail, the request itself may be at
-                // fault.
+                // Mark the failed and the overtaken places as unhealthy only now that another has delivered. If all
+                // fail, the request itself may be at fault.
                 let overtaken = running[..at].iter().map(|attempt| (attempt.place, None));
                 for (place, error) in failed.iter().map(|(place, error)| (*place, Some(error))).chain(overtaken) {
                     if places[place].record_failure() {

@@ -1,7 +1,7 @@
 //! The runtime abstraction: tasks ([`spawn`]), blocking work ([`blocking()`]), connections ([`connect`], [`Listener`])
 //! and RPCs ([`with_rpc_faults`]). [`failover`] races the places that can serve a read. [`clock`] keeps a jump of the
 //! wall clock from deleting things.
-//! [`Turns`] shares a number of places fairly between tenants.
+//! [`Turns`] shares a number of permits fairly between tenants.
 //!
 //! Release builds use plain threads and TCP. With debug assertions, a thread can install a `simulation`, which runs
 //! blocking work inline and routes connections itself. It can also enable known bugs ([`known_bug`]) to prove that they
@@ -44,6 +44,7 @@ macro_rules! known_bug {
     };
 }
 
+/// The value of `known_bug!` in a release build, which never injects a bug.
 #[cfg(not(debug_assertions))]
 #[doc(hidden)]
 pub const fn none_is_shipped() -> bool {

@@ -26,7 +26,8 @@ impl PendingCalls {
     }
 }
 
-/// Counts a call as pending until the guard is dropped, if the current future is tracked.
+/// Returns a token that counts a blocking call as pending until it is dropped. `None` if no `PendingCalls` tracks the
+/// current future.
 pub(crate) fn guard() -> Option<TaskTrackerToken> {
     CALLS.try_with(TaskTracker::token).ok()
 }

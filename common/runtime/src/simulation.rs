@@ -75,10 +75,10 @@ pub trait Bytes: AsyncRead + AsyncWrite + Send + Sync + Unpin {
     fn peer_addr(&self) -> io::Result<SocketAddr>;
 
     /// Sets `TCP_NODELAY`.
-    fn set_nodelay(&self, at_once: bool) -> io::Result<()>;
+    fn set_nodelay(&self, enabled: bool) -> io::Result<()>;
 
     /// Sets `TCP_QUICKACK`. A simulated connection has no acknowledgements.
-    fn set_quickack(&self, _at_once: bool) -> io::Result<()> {
+    fn set_quickack(&self, _enabled: bool) -> io::Result<()> {
         Ok(())
     }
 }
@@ -88,12 +88,12 @@ impl Bytes for TcpStream {
         Self::peer_addr(self)
     }
 
-    fn set_nodelay(&self, at_once: bool) -> io::Result<()> {
-        Self::set_nodelay(self, at_once)
+    fn set_nodelay(&self, enabled: bool) -> io::Result<()> {
+        Self::set_nodelay(self, enabled)
     }
 
-    fn set_quickack(&self, at_once: bool) -> io::Result<()> {
-        Self::set_quickack(self, at_once)
+    fn set_quickack(&self, enabled: bool) -> io::Result<()> {
+        Self::set_quickack(self, enabled)
     }
 }
 
@@ -103,7 +103,7 @@ pub trait Incoming: Send + Sync {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Box<dyn Bytes>, SocketAddr)>>;
 }
 
-/// A connection that is being made.
+/// The future of a simulated connection that is being established.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Bytes>>> + Send>>;
 
 /// The delays and loss injected into one RPC.
@@ -135,7 +135,7 @@ pub trait Simulation {
     fn next_rpc_faults(&self) -> RpcFaults;
     /// The injected bug, if any.
     fn bug(&self) -> Option<Bug>;
-    /// The agent of `cluster` has acknowledged this assignment to a hub.
+    /// Records that the agent of `cluster` has acknowledged this assignment to a hub.
     fn acknowledged(&self, cluster: &str, id: &str, generation: u64);
 }
 

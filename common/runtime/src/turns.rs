@@ -1,6 +1,6 @@
 //! A semaphore at which tenants, such as users or namespaces, take turns.
 //!
-//! A free place goes to the waiting tenant that holds the fewest, and among equals to the one that has waited longest
+//! A free permit goes to the waiting tenant that holds the fewest, and among equals to the one that has waited longest
 //! since its last turn. The waiters of one tenant are served in order.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// A semaphore with a fixed number of places, which tenants take in turn. Clones share the places.
+/// A semaphore with a fixed number of permits, which tenants take in turn. Clones share the permits.
 #[derive(Debug, Clone)]
 pub struct Turns(Arc<Mutex<State>>);
 
@@ -18,7 +18,7 @@ struct State {
     keeps_headroom: bool,
     /// A counter that increases with each arrival and each turn, and so puts them in order.
     sequence: u64,
-    /// The tenants that hold a place or wait for one.
+    /// The tenants that hold a permit or wait for one.
     tenants: BTreeMap<String, Tenant>,
 }
 
@@ -30,7 +30,7 @@ struct Tenant {
     waiters: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-/// A place, which is released on drop.
+/// A permit of a `Turns` semaphore, which is released on drop.
 #[derive(Debug)]
 #[must_use]
 pub struct Turn {
@@ -40,16 +40,22 @@ pub struct Turn {
 }
 
 impl Turns {
-    /// Creates a semaphore in which one tenant may take all places, as long as no other tenant waits.
-    pub fn new(places: usize) -> Self {
-        Self(Arc::new(Mutex::new(State { free: places, keeps_headroom: false, sequence: 0, tenants: BTreeMap::new() })))
+    /// Creates a semaphore in which one tenant may take all permits, as long as no other tenant waits.
+    pub fn new(permits: usize) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            free: permits,
+            keeps_headroom: false,
+            sequence: 0,
+            tenants: BTreeMap::new(),
+        })))
     }
 
-    /// Creates a semaphore that keeps places free for newcomers, so that they seldom wait for slow work to end. A
-    /// tenant gets another place only while it holds fewer than are free. The first tenant thus gets half of the
-    /// places, and the next gets half of the rest.
-    pub fn with_headroom(places: usize) -> Self {
-        let turns = Self::new(places);
+    /// Creates a semaphore that keeps permits free for newcomers, so that they seldom wait for slow work to end.
+    ///
+    /// A tenant gets another permit only while it holds fewer than are free. The first tenant thus gets half of the
+    /// permits, and the next gets half of the rest.
+    pub fn with_headroom(permits: usize) -> Self {
+        let turns = Self::new(permits);
         turns.state().keeps_headroom = true;
         turns
     }
@@ -58,12 +64,14 @@ impl Turns {
         self.state().free
     }
 
-    /// Waits for a place. Dropping the future leaves the queue. The caller must bound the number of waiters.
+    /// Waits for a permit. Dropping the future leaves the queue. The caller must bound the number of waiters.
     pub async fn take(&self, tenant: &str) -> Turn {
         let (sender, granted) = oneshot::channel();
         let ticket = self.state().enqueue(tenant, sender);
+        // Create the guard before waiting, so that dropping this future leaves the queue.
         let turn = Turn { turns: self.clone(), tenant: tenant.to_owned(), ticket };
-        // This cannot fail: only dropping `turn` removes the sender without a grant.
+        // The result can be ignored: the sender is dropped without a grant only when `turn` is dropped, which happens
+        // later.
         let _ = granted.await;
         turn
     }
@@ -74,7 +82,7 @@ impl Turns {
 }
 
 impl State {
-    /// Queues a waiter of `tenant`, grants any free places, and returns the ticket that identifies the waiter.
+    /// Queues a waiter of `tenant`, grants any free permits, and returns the ticket that identifies the waiter.
     fn enqueue(&mut self, tenant: &str, sender: oneshot::Sender<()>) -> u64 {
         self.sequence += 1;
         let ticket = self.sequence;
@@ -84,7 +92,7 @@ impl State {
         ticket
     }
 
-    /// Hands out free places, each to the waiting tenant that holds the fewest and, among equals, has waited longest.
+    /// Hands out free permits, each to the waiting tenant that holds the fewest and, among equals, has waited longest.
     fn grant(&mut self) {
         while self.free > 0 {
             let waiting = self.tenants.values_mut().filter(|tenant| !tenant.waiters.is_empty());
@@ -97,7 +105,7 @@ impl State {
             next.held += 1;
             next.waiting_since = self.sequence;
             if let Some((_, waiter)) = next.waiters.pop_first() {
-                // If the waiter has just given up, sending fails, and the waiter releases the place itself.
+                // If the waiter has just given up, sending fails, and the waiter releases the permit itself.
                 let _ = waiter.send(());
             }
         }
@@ -108,7 +116,7 @@ impl Drop for Turn {
     fn drop(&mut self) {
         let state = &mut *self.turns.state();
         let Some(tenant) = state.tenants.get_mut(&self.tenant) else { return };
-        // A ticket that is no longer queued was granted a place, which is now released.
+        // A ticket that is no longer queued was granted a permit, which is now released.
         if tenant.waiters.remove(&self.ticket).is_none() {
             tenant.held -= 1;
             state.free += 1;

@@ -47,7 +47,8 @@ pub use self::row_filter::RowFilter;
 
 /// The memory reserved for a result grows in steps of at least this size, so that most rows need not lock the budget.
 const RESERVATION_STEP: usize = 16 * 1024;
-/// The rules for a statement that does not choose any. They are SQLite's, because existing clients rely on those.
+/// The SQL semantics for a statement that does not choose between SQLite's and PostgreSQL's. Existing clients rely on
+/// SQLite's.
 const DEFAULT_RULES: Rules = Rules::Sqlite;
 
 /// An encoded query result.
@@ -65,7 +66,7 @@ pub struct QueryEngine {
     files: Option<Arc<FileIndex>>,
     limits: Limits,
     connections: Turns,
-    /// The user that this handle was made for, if any, and that user's memory.
+    /// The user whose statements this handle runs, if any, and that user's share of the hub's memory budget.
     memory: Account,
     idle: Arc<Pool>,
     outages: Arc<Outages>,
@@ -85,8 +86,8 @@ impl QueryEngine {
         }
     }
 
-    /// A handle to this engine for the statements of the user who has this account. One user alone may occupy half of
-    /// the connections.
+    /// Returns a handle that runs statements for one user, and charges their memory to that user's `memory` account.
+    /// One user alone may occupy half of the connections.
     pub fn for_user(&self, memory: Account) -> Self {
         Self { memory, ..self.clone() }
     }
@@ -112,7 +113,8 @@ impl QueryEngine {
         fluvial_runtime::spawn_blocking(move || files.is_ready()).await.unwrap_or(false)
     }
 
-    /// The outages of Storages that the statuses of some datasets do not show yet.
+    /// Returns the recent outages of Storages that have not yet been written into the statuses of all affected
+    /// datasets.
     pub async fn pending_outages(&self) -> Result<Vec<PendingOutage>, QueryError> {
         let outages = Arc::clone(&self.outages);
         let source = Arc::clone(&self.source);
@@ -134,7 +136,8 @@ impl QueryEngine {
         self.query_with(DEFAULT_RULES, sql, format, row_filter).await
     }
 
-    /// Like [`Self::query`], but a statement that does not choose its own rules is run under `rules`.
+    /// Like [`Self::query`], but uses the SQL semantics `rules`, SQLite's or PostgreSQL's, unless the statement chooses
+    /// its own.
     pub async fn query_with(
         &self,
         rules: Rules,
@@ -150,8 +153,8 @@ impl QueryEngine {
         .await
     }
 
-    /// Like [`Self::query`], but also returns a warning if the statement does not choose its rules and PostgreSQL's
-    /// rules would give other rows than the default rules.
+    /// Like [`Self::query`], but also returns a warning if PostgreSQL's semantics would give other rows than SQLite's,
+    /// the default. A statement that chooses its own semantics gets no warning.
     pub async fn query_and_compare(
         &self,
         sql: &str,
@@ -184,6 +187,7 @@ impl QueryEngine {
         Ok((answer, warning))
     }
 
+    /// Runs a statement under `rules`, and returns a hash of its rows.
     async fn fingerprint(&self, sql: &str, rules: Rules, row_filter: &RowFilter) -> Result<u64, QueryError> {
         self.run(self.translator(sql, rules), row_filter, Arc::default(), |statement, _| {
             comparison::fingerprint(statement)
@@ -234,7 +238,8 @@ impl QueryEngine {
         task.await.map_err(|_| QueryError::Ended)?
     }
 
-    /// Waits until `user` may use a connection. Fails with `Busy` if the wait exceeds its limit.
+    /// Waits until `user` may use a connection, and returns the permit for it. Fails with `Busy` if the wait exceeds
+    /// its limit.
     async fn turn(&self, user: &str) -> Result<Turn, QueryError> {
         let waited = self.limits.wait();
         let turn = tokio::time::timeout(waited, self.connections.take(user)).await;
@@ -277,6 +282,8 @@ impl QueryEngine {
             let translation = translate()?;
             let values = ValueMemory::reserve(&translation.sql, limits.value_bytes, &memory)?;
             let limits = Limits { value_bytes: values.limit, ..limits };
+
+            // Reuse an idle connection that is restricted in the same way, or open one.
             let is_inlined = row_filter != RowFilter::All && translation.only_compares();
             let scope =
                 Scope { generation: source.generation(), row_filter, is_inlined, outages: outages.pending(&*source)? };
@@ -284,9 +291,11 @@ impl QueryEngine {
                 Some(connection) => connection,
                 None => RestrictedConnection::open(&source.path(), &scope, files)?,
             };
+
+            // Run the statement. If a scan of a manifest has stopped it, report that scan's error in place of SQLite's.
             connection.begin(Deadline::after(limits.time, cancelled, source), limits.value_bytes);
             let mut is_explain = false;
-            let result = select(&connection, &translation).and_then(|mut statement| {
+            let result = prepare_select(&connection, &translation).and_then(|mut statement| {
                 is_explain = statement.is_explain() != 0;
                 read(&mut statement, &translation)
             });
@@ -295,7 +304,9 @@ impl QueryEngine {
                 Failure::Sql(error) => cause.unwrap_or_else(|| connection.explain(&translation.sql, error, &limits)),
                 Failure::Query(error) => error,
             });
-            // A connection whose file may be gone or broken is not used again.
+
+            // The connection can be reused after a success or an error of the statement itself. After any other error,
+            // its file may be gone or broken.
             let is_sound = matches!(
                 result,
                 Ok(_)
@@ -304,8 +315,8 @@ impl QueryEngine {
                         | QueryError::Sql { .. }
                         | QueryError::Memory(_))
             );
-            // Do not reuse a connection whose views' secret names may have been revealed. EXPLAIN shows them, and so
-            // might an error.
+            // The views that filter a user's rows have secret names. EXPLAIN reveals those and an error might, so such
+            // a connection is not reused.
             let has_shown_names = scope.has_own_views() && (is_explain || result.is_err());
             if is_sound && !has_shown_names {
                 idle.put(scope, connection);
@@ -317,7 +328,10 @@ impl QueryEngine {
 }
 
 /// Prepares a statement, and refuses it unless it is a read-only query.
-fn select<'a>(connection: &'a RestrictedConnection, translation: &Translation) -> Result<Statement<'a>, Failure> {
+fn prepare_select<'a>(
+    connection: &'a RestrictedConnection,
+    translation: &Translation,
+) -> Result<Statement<'a>, Failure> {
     let statement = connection.prepare(translation)?;
     if statement.column_count() == 0 {
         return Err(Failure::Query(QueryError::Refused { what: "it is not a SELECT".into() }));
@@ -355,7 +369,8 @@ fn collect(
         if sink.size() > limits.bytes {
             return Err(over_limit(format!("the answer has more than {} bytes; select less", limits.bytes)));
         }
-        // A buffer doubles its capacity when it grows, and the Arrow format copies its cells at the end.
+        // Reserve twice the size of the output: a buffer doubles its capacity when it grows, and the Arrow format
+        // copies its cells at the end.
         if 2 * sink.size() > memory.bytes() {
             memory.resize(2 * sink.size() + RESERVATION_STEP).map_err(|refusal| Failure::Query(refusal.into()))?;
         }

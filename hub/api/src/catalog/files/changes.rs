@@ -31,6 +31,7 @@ impl Scan for Changes {
         Ok(Self { scope: Scope::new(&reading, conditions, None)?, reading, comparisons: Vec::new() })
     }
 
+    /// Returns the next changed file. When the comparisons of one dataset are used up, prepares those of the next.
     fn next_row(&mut self) -> Result<Option<ChangeRow>, Failure> {
         loop {
             if let Some(running) = self.comparisons.last_mut() {
@@ -55,14 +56,16 @@ impl Scan for Changes {
 }
 
 impl Changes {
-    /// The pairs of old and new versions to compare. By default, the current version is compared with the one before
-    /// it. A dataset that is newer than the requested time has no old version.
+    /// Returns the `(old, new)` pairs of versions that the query compares for one dataset.
+    ///
+    /// By default, the current version is compared with the one before it. `old` is `None` if the query asks for a time
+    /// before the dataset's first version.
     fn pairs<'a>(
         &mut self,
         head: &Head,
         status: &'a DatasetStatus,
     ) -> Result<Vec<(Option<&'a Version>, &'a Version)>, Failure> {
-        let is_new = self.scope.asks_for_earlier_time("from_version", status);
+        let is_newer_than_requested = self.scope.asks_for_earlier_time("from_version", status);
         let mut requested_versions =
             |column| self.scope.asks_for(column).then(|| self.scope.versions(column, head, status)).transpose();
         let old_versions = requested_versions("from_version")?;
@@ -71,7 +74,7 @@ impl Changes {
         for to in new_versions.unwrap_or_else(|| status.current_version().into_iter().collect()) {
             let previous = status.versions.iter().rfind(|version| version.number < to.number);
             pairs.extend(old_versions.as_deref().unwrap_or(previous.as_slice()).iter().map(|from| (Some(*from), to)));
-            pairs.extend(is_new.then_some((None, to)));
+            pairs.extend(is_newer_than_requested.then_some((None, to)));
         }
         Ok(pairs)
     }
@@ -85,8 +88,10 @@ struct Side {
 }
 
 impl Side {
-    /// A manifest with digests shares no page with a manifest without digests, so comparing them would read both in
-    /// full. If only `version` has digests, its first manifest is compared instead, as long as the hubs still have it.
+    /// Chooses the manifest of `version` to compare with the version `other`.
+    ///
+    /// A manifest with digests shares no page with one without, so comparing the two would read both in full. If only
+    /// `version` has digests, its original manifest without them is used, as long as the hubs still have it.
     fn new(reading: &Reading, version: &Version, other: &Version) -> Result<Self, HashError> {
         let root = version.digests().root.parse()?;
         let alias = if version.digested && !other.digested { version.aliases.first() } else { None };
@@ -95,9 +100,9 @@ impl Side {
         Ok(Self { root, compared: alias.unwrap_or(version.root.parse()?) })
     }
 
-    /// Completes an entry of the compared manifest with its digest, if the version has digests. Returns `None` for a
-    /// directory.
-    fn complete(&self, reading: &Reading, path: &str, entry: Option<Entry>) -> Result<Option<Entry>, ReadError> {
+    /// Returns `entry` as the version's own manifest has it, which adds the digest if another manifest was compared.
+    /// Returns `None` for a directory or a missing entry.
+    fn with_digest(&self, reading: &Reading, path: &str, entry: Option<Entry>) -> Result<Option<Entry>, ReadError> {
         match entry.filter(|entry| !entry.is_directory()) {
             Some(_) if self.compared != self.root => reading.find(self.root.block(), path),
             entry => Ok(entry),
@@ -114,6 +119,8 @@ struct Comparison {
 }
 
 impl Comparison {
+    /// Starts to compare the version `to`, which is called `name`, with `from`. Without `from`, it is compared with an
+    /// empty tree, so that all its files count as added.
     fn new(
         reading: &Reading,
         name: &Arc<VersionName>,
@@ -142,8 +149,8 @@ impl Comparison {
                 Change::Changed { before, after, .. } => (Some(before), Some(after)),
             };
             let path = String::from(path);
-            let old = self.old.complete(reading, &path, old)?;
-            let new = self.new.complete(reading, &path, new)?;
+            let old = self.old.with_digest(reading, &path, old)?;
+            let new = self.new.with_digest(reading, &path, new)?;
             if old.is_some() || new.is_some() {
                 return Ok(Some(ChangeRow { from: self.from, to: Arc::clone(&self.to), path, old, new }));
             }

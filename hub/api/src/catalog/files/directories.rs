@@ -26,16 +26,19 @@ impl Prefix {
         Self { first: text.clone(), last: text }
     }
 
-    /// Whether a match can be at or below `directory`, which ends with a slash.
+    /// Whether `directory`, or a directory below it, can have this prefix: the two agree as far as both go. `directory`
+    /// ends with a slash.
     fn allows(&self, directory: &str) -> bool {
         let spellings = self.first.bytes().zip(self.last.bytes());
         spellings.zip(directory.bytes()).all(|((first, last), byte)| byte == first || byte == last)
     }
 
-    /// Whether a match can be at or below those entries of `directory` whose names are at least `from`, and less than
-    /// `until`.
+    /// Whether a path with this prefix can lie at or below an entry of `directory` whose name is in the range
+    /// `from..until`. Without `until`, the range has no end.
     fn allows_names(&self, directory: &str, from: &str, until: Option<&str>) -> bool {
+        // The part of the prefix after `directory`, in the spellings that sort first and last.
         let [first, last] = [&self.first, &self.last].map(|text| text.get(directory.len()..).unwrap_or_default());
+        // A slash in the prefix ends the name. Without one, any name that begins with the prefix can match.
         let begins_early_enough = match last.split_once('/') {
             Some((name, _)) => from <= name,
             None => from <= last || from.starts_with(last),
@@ -67,7 +70,7 @@ impl Wanted {
                     max_depth = max_depth.min(depth as f64);
                     prefixes.push(Prefix::exact(directory));
                 }
-                // SQLite ends a pattern at a NUL.
+                // SQLite ends a pattern at a NUL, so derive no prefix from such a pattern.
                 _ if value.contains('\0') => {}
                 ("path" | "parent", Test::Like) => {
                     let text = patterns::prefix(value);
@@ -142,14 +145,16 @@ impl Scan for Directories {
 }
 
 impl Directories {
-    /// Visits a block next, unless it has no directories or they lie too deep.
+    /// Pushes a block onto the stack, so that it is visited next. Skips it if it has no directories, or if `depth`
+    /// exceeds what the query asks for.
     fn descend(&mut self, block: BlockRef, directory: String, depth: u32) {
         if block.totals.dirs > 0 && f64::from(depth) <= self.wanted.max_depth {
             self.stack.push(Frame { hash: block.hash, node: None, next: 0, directory, depth });
         }
     }
 
-    /// The next directory of the version that may match.
+    /// Continues the depth-first walk of a version's manifest, and returns the next directory that may match the query.
+    /// `None` at the end of the version.
     fn walk(&mut self, version: &Arc<VersionName>) -> Result<Option<DirectoryRow>, ReadError> {
         while let Some(frame) = self.stack.last_mut() {
             let node = frame.node.take().map_or_else(|| self.reading.node(frame.hash), Ok)?;
@@ -158,6 +163,8 @@ impl Directories {
             let depth = frame.depth;
             frame.next += 1;
             match &*node {
+                // A large directory is split over child blocks by name. Enter only those whose range of names may
+                // match.
                 Node::Index { children, .. } if at < children.len() => {
                     let directory = frame.directory.clone();
                     let until = children.get(at + 1).map(|next| next.first.as_str());
@@ -180,6 +187,7 @@ impl Directories {
                         }));
                     }
                 }
+                // All entries of this block have been visited.
                 _ => drop(self.stack.pop()),
             }
         }
