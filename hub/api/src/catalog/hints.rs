@@ -5,7 +5,8 @@ use fluvial_kinds::catalog::{TABLES, Table};
 /// The commands that list or describe tables in other databases and their shells.
 const LISTING_COMMANDS: &[&str] = &["show", "desc", ".", "\\"];
 
-/// The tables, columns or functions that the author of `sql` may have been looking for.
+/// Returns advice to append to SQLite's error `message`: the existing tables, the columns of the tables that `sql`
+/// names, or where to find functions. Returns `None` for other errors.
 pub(super) fn hint(sql: &str, message: &str) -> Option<String> {
     let sql = sql.trim_start().to_ascii_lowercase();
     if message.starts_with("no such table") || LISTING_COMMANDS.iter().any(|command| sql.starts_with(command)) {

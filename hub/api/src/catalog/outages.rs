@@ -67,22 +67,29 @@ pub(super) fn create_table(connection: &Connection, name: &str, outages: &[Pendi
     outages.iter().try_for_each(|outage| insert.execute([&outage.storage, &outage.message, &outage.since]).map(drop))
 }
 
-/// The SQL expression that computes `column` from the stored row `t` and the temporary table `outages`. `None` if the
-/// column does not depend on outages.
+/// Returns the SQL expression that computes `column` from the stored row `t` and the temporary table `outages`. Returns
+/// `None` if the column does not depend on outages.
 pub(super) fn column(table: &str, column: &str, outages: &str) -> Option<String> {
     let is_down = |row: &str| format!("{row}.storage IN (SELECT storage FROM {outages})");
     let of_outage =
         |field: &str| format!("coalesce(t.{column}, (SELECT {field} FROM {outages} o WHERE o.storage = t.storage))");
+
+    // SQL fragments for the copies whose stored rows still say `Ready` although their Storage is down. The `lost`
+    // fragments narrow these to the current copies of the dataset `t`.
     let still_counted = format!(
         "FROM main.fv_row_copies c WHERE c.namespace = t.namespace AND +c.state = 'Ready' AND {}",
         is_down("c")
     );
     let lost = format!("{still_counted} AND c.dataset = t.name AND c.current");
     let lost_places = format!("(SELECT count(DISTINCT c.storage || ' ' || c.uri) {lost})");
-    // After a cutover, one of the dataset's places is its source, which does not count as a copy.
+    // After a cutover, one of the locations that hold the dataset has become its source, so it does not count as a
+    // copy.
     let is_copy =
         "c.uri NOT IN (SELECT s.uri FROM main.fv_row_sources s WHERE s.namespace = t.namespace AND s.dataset = t.name)";
     let lost_copies = format!("(SELECT count(DISTINCT c.storage || ' ' || c.uri) {lost} AND {is_copy})");
+
+    // The outage puts a dataset at risk if fewer copies remain than it wants. If it wants no particular number, it is
+    // at risk when at most one location remains.
     let has_new_risk = format!(
         "{lost_places} > 0 AND iif(t.wanted_copies IS NULL, t.places - {lost_places} <= 1, t.copies - {lost_copies} < t.wanted_copies)"
     );

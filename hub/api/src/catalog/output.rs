@@ -26,7 +26,7 @@ pub struct Column {
     pub logical: Option<&'static str>,
 }
 
-/// The columns of a statement. A repeated name gets a number.
+/// Describes the result columns of a statement. A repeated name is made unique with a suffix: `a`, `a_2`, `a_3`.
 pub fn columns(statement: &Statement<'_>, translation: &Translation) -> Vec<Column> {
     let mut taken = BTreeSet::new();
     let mut columns = Vec::new();
@@ -50,8 +50,9 @@ pub fn columns(statement: &Statement<'_>, translation: &Translation) -> Vec<Colu
 /// Encodes rows into a result.
 pub trait Sink {
     fn row(&mut self, cells: &[ValueRef<'_>]) -> Result<(), QueryError>;
-    /// Bytes held so far.
+    /// The number of bytes that the sink has buffered so far.
     fn size(&self) -> usize;
+    /// Returns the encoded result and its content type.
     fn finish(self: Box<Self>) -> Result<(Vec<u8>, &'static str), QueryError>;
 }
 
@@ -92,6 +93,7 @@ fn json_text(value: &impl ToString) -> Vec<u8> {
     value.to_string().into_bytes()
 }
 
+/// Encodes each column's name as a quoted JSON key.
 fn keys(columns: &[Column]) -> Vec<Vec<u8>> {
     columns.iter().map(|column| json_text(&Value::String(column.name.clone()))).collect()
 }
@@ -132,6 +134,7 @@ struct TableSink {
 }
 
 impl TableSink {
+    /// Starts the JSON document: writes the names and types of the columns, and opens the array of rows.
     fn new(columns: &[Column]) -> Self {
         let kind = |column: &Column| match column.declared {
             Some(DataType::Int64) => "integer",

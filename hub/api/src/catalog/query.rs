@@ -14,7 +14,8 @@ pub trait CatalogSource: Send + Sync + 'static {
     fn path(&self) -> PathBuf;
     fn generation(&self) -> u64;
 
-    /// Whether long statements must end, because the write-ahead log that they hold is filling the disk.
+    /// Whether long statements must end, because they keep the write-ahead log from being emptied while the disk is
+    /// nearly full.
     fn is_held_by_readers(&self) -> bool {
         false
     }
@@ -30,7 +31,7 @@ pub struct Limits {
     pub bytes: usize,
     /// The maximum size in bytes of one value, and of one row that is sorted.
     pub value_bytes: i32,
-    /// How many statements run at once.
+    /// How many statements may run concurrently.
     pub connections: usize,
 }
 
@@ -41,14 +42,15 @@ impl Default for Limits {
             rows: 100_000,
             bytes: 64 * 1024 * 1024,
             value_bytes: 1024 * 1024,
-            // There are at least four, so that two users with slow statements still leave a connection for the others.
+            // Allow two more connections than cores. The minimum is four, so that two users with slow statements still
+            // leave a connection for the others.
             connections: std::thread::available_parallelism().map_or(0, |cores| cores.get() + 2).clamp(4, 32),
         }
     }
 }
 
 impl Limits {
-    /// How long a statement waits for a connection: longer than two statements that run to their time limit.
+    /// How long a statement waits for a free connection: twice the time limit of a statement, plus a second.
     pub(super) fn wait(&self) -> Duration {
         self.time * 2 + Duration::from_secs(1)
     }
@@ -68,6 +70,8 @@ pub struct Deadline {
 }
 
 impl Deadline {
+    /// A deadline that passes when `limit` has elapsed from now, or earlier if `cancelled` is set or `source` needs
+    /// disk space.
     pub fn after(limit: Duration, cancelled: Arc<AtomicBool>, source: Arc<dyn CatalogSource>) -> Self {
         Self { limit, cancelled, source: Some(source), ..Self::passed() }
     }

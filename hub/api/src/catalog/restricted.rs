@@ -22,9 +22,9 @@ use super::outages::PendingOutage;
 use super::query::{Deadline, Limits, QueryError};
 use super::row_filter::{FilterViews, RESERVED, RowFilter, TABLE_FUNCTIONS};
 
-/// SQLite VM steps between deadline checks: tens of microseconds.
+/// The number of SQLite VM steps between deadline checks. They take tens of microseconds.
 const STEPS: i32 = 1_000;
-/// The page cache of a connection, KiB. It also bounds how much is sorted in memory.
+/// The size of a connection's page cache in KiB. It also bounds how much is sorted in memory.
 const CACHE_KIB: i32 = 4096;
 /// How long a statement waits for a lock that the store's writer holds.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(2);
@@ -177,13 +177,14 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// Whether a connection with this scope reads through temporary views with secret names.
+    /// Whether a connection with this scope needs its own temporary views, to hide rows from the caller or to apply
+    /// Storage outages.
     pub fn has_own_views(&self) -> bool {
         self.row_filter != RowFilter::All || !self.outages.is_empty()
     }
 }
 
-/// A restricted connection.
+/// A read-only SQLite connection whose authorizer allows only the public tables and the listed functions.
 pub struct RestrictedConnection {
     connection: Connection,
     /// The first action that the authorizer denied in the current statement.
@@ -200,7 +201,7 @@ impl RestrictedConnection {
     /// Opens a catalog for reading the rows of a scope.
     ///
     /// # Errors
-    /// If the file cannot be opened, or SQLite does not take a setting.
+    /// If the file cannot be opened, or SQLite rejects a setting.
     pub fn open(path: &Path, scope: &Scope, index: Option<Arc<FileIndex>>) -> Result<Self, QueryError> {
         Self::prepare_connection(path, scope, index)
             .map_err(|source| QueryError::Open { path: path.to_owned(), source })
@@ -214,6 +215,8 @@ impl RestrictedConnection {
         connection.busy_timeout(BUSY)?;
         // Sorting and intermediate tables go to files: memory stays bounded, and the deadline bounds the files.
         connection.pragma_update(None, "temp_store", "FILE")?;
+
+        // Add the functions, virtual tables and views while the schema may still be changed.
         let deadline = Arc::new(Mutex::new(Deadline::passed()));
         let shared_deadline = Arc::clone(&deadline);
         let is_late = move || shared_deadline.locked().has_passed();
@@ -224,6 +227,8 @@ impl RestrictedConnection {
         }
         let create_views = || FilterViews::put(&connection, &scope.row_filter, scope.is_inlined, &scope.outages);
         let filter_views = scope.has_own_views().then(create_views).transpose()?;
+
+        // Forbid writes, and bound the connection's resources.
         connection.pragma_update(None, "query_only", true)?;
         connection.pragma_update(None, "trusted_schema", false)?;
         connection.pragma_update(None, "cell_size_check", true)?;
@@ -236,6 +241,8 @@ impl RestrictedConnection {
         }
         // Load the schema before the authorizer is installed.
         connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get::<_, i64>(0))?;
+
+        // Install the authorizer. It records its first denial, so that the error can say what was refused.
         let denied = Arc::new(Mutex::new(None));
         let first_denial = Arc::clone(&denied);
         connection.authorizer(Some(move |context: AuthContext<'_>| {
@@ -251,7 +258,7 @@ impl RestrictedConnection {
         Ok(Self { connection, denied, deadline, files })
     }
 
-    /// Resets the connection for a query that must finish by `deadline`, and whose values may have `value_bytes`.
+    /// Resets the connection for a query that must finish by `deadline`. No value in it may exceed `value_bytes` bytes.
     pub fn begin(&self, deadline: Deadline, value_bytes: i32) {
         // This fails only for a negative limit.
         let _ = self.connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, value_bytes);
@@ -361,12 +368,12 @@ fn may_read(accessor: Option<&str>, table: &str, column: &str) -> bool {
     }
     let stored_table = table.strip_prefix("fv_row_");
     if column.is_empty() {
-        // A count reads no column. Its table may be a view, the stored table behind a view, or a subquery or CTE with
-        // any name that the user chose.
-        let contract = |name: &str| TABLES.iter().any(|contract| contract.name == name);
-        return stored_table.is_some_and(contract) || !RESERVED.iter().any(|prefix| table.starts_with(prefix));
+        // SQLite passes an empty column name for a read such as `count(*)`. The table may be a subquery or CTE with any
+        // name that the user chose, so refuse only reserved names that are not behind a public view.
+        let is_public = |name: &str| TABLES.iter().any(|public| public.name == name);
+        return stored_table.is_some_and(is_public) || !RESERVED.iter().any(|prefix| table.starts_with(prefix));
     }
     let name = stored_table.filter(|name| accessor == Some(name)).unwrap_or(table);
-    let Some(contract) = TABLES.iter().find(|contract| contract.name == name) else { return false };
-    !contract.stored || contract.columns.iter().any(|known| known.name == column)
+    let Some(public) = TABLES.iter().find(|public| public.name == name) else { return false };
+    !public.stored || public.columns.iter().any(|known| known.name == column)
 }

@@ -22,7 +22,8 @@ pub(super) const TABLE_FUNCTIONS: &[&str] = &["json_each", "json_tree"];
 
 /// Name prefixes of internal tables.
 pub(super) const RESERVED: &[&str] = &["fv_", "sqlite_", "pragma_", "dbstat"];
-/// A caller's row-level filter.
+
+/// Which rows of the SQL tables a caller may see.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowFilter {
     /// All rows are visible.
@@ -34,7 +35,7 @@ pub enum RowFilter {
 /// What a caller may see.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Visible {
-    /// The objects of each resource, by group and plural name.
+    /// For each resource, keyed by API group and plural name, the objects whose rows are visible.
     objects: BTreeMap<(&'static str, &'static str), Reach>,
     /// The datasets whose files may be listed.
     trees: Reach,
@@ -54,26 +55,31 @@ impl Visible {
         }
     }
 
+    /// The objects that the caller may see of the resource that `rows` belong to.
     fn objects(&self, rows: &Rows) -> Option<&Reach> {
         self.objects.get(&(rows.group, rows.resource))
     }
 }
 
 impl RowFilter {
-    /// Computes the filter for a caller.
+    /// Computes from a caller's permissions which rows they may see. An anonymous caller sees none, and a member of
+    /// `system:masters` sees all.
     pub fn of(rights: &AuthorizationCache, caller: &Caller) -> Self {
         let Some(who) = caller.user_info() else { return Self::Some(Visible::default()) };
         if who.is_master() {
             return Self::All;
         }
         let policy = rights.policy();
-        let reach = |verb: Verb, rows: &Rows, part| policy.reach(who, verb.as_str(), rows.group, rows.resource, part);
+        let reach = |verb: Verb, rows: &Rows, subresource| {
+            policy.reach(who, verb.as_str(), rows.group, rows.resource, subresource)
+        };
         let mut objects = BTreeMap::new();
         for rows in TABLES.iter().flat_map(|table| table.rows) {
             objects.entry((rows.group, rows.resource)).or_insert_with(|| {
                 let listable = reach(Verb::List, rows, "");
                 let gettable = reach(Verb::Get, rows, "");
-                // The right to `get` every object does not include the right to learn the objects' names.
+                // A caller sees the objects in a scope that they may `list`, and those that they may `get` by name. A
+                // `get` on all objects does not count, because it does not include the right to learn their names.
                 let named = gettable.entries().filter(|(_, name)| !name.is_empty());
                 let entries = listable.entries().filter(|(_, name)| name.is_empty()).chain(named);
                 // Cluster-scoped rows require a cluster-wide binding.
@@ -106,7 +112,7 @@ impl RowFilter {
         visible.objects(&Rows::DATASET).is_some_and(|reach| reach.contains(namespace, dataset))
     }
 
-    /// Whether the caller may list a dataset's files and read them, and so see its columns and its README.
+    /// Whether the caller may both list and read a dataset's files. Only then may they see its columns and its README.
     pub fn shows_contents(&self, namespace: &str, dataset: &str) -> bool {
         let Self::Some(visible) = self else { return true };
         self.shows_files(namespace, dataset) && visible.files.contains(namespace, dataset)
@@ -152,6 +158,8 @@ impl FilterViews {
         if views.has_outages {
             outages::create_table(connection, &views.outages(), outages)?;
         }
+
+        // Store the caller's rights, which the views' conditions look up.
         let mut insert = connection.prepare(&format!("INSERT INTO {seen} VALUES (?1 || '/' || ?2, ?3, ?4)"))?;
         for ((group, resource), reach) in &visible.objects {
             for (namespace, name) in reach.entries() {
@@ -172,6 +180,7 @@ impl FilterViews {
 
     /// The query of a table's hidden view, which selects only the rows that the caller may see.
     fn visible_rows(&self, table: &Table, visible: &Visible) -> String {
+        // Select each column as stored, except those that depend on a pending outage or on the caller's rights.
         let shown = |Column { name, kind, .. }: &Column| {
             match self.has_outages.then(|| outages::column(table.name, name, &self.outages())).flatten() {
                 // The cast gives the computed value the stored column's affinity, so that SQLite compares it in the
@@ -183,8 +192,8 @@ impl FilterViews {
         };
         let columns: Vec<String> = table.columns.iter().map(shown).collect();
         let select = format!("SELECT {} FROM main.fv_row_{} t", columns.join(", "), table.name);
-        // This condition reads a column and cannot be constant-folded. Otherwise a count would read no column, and
-        // the authorizer would see only the table, not the accessing view.
+        // `always` is true for every row, but reads a column. Without it, `count(*)` would read no column, and the
+        // authorizer would see only the table and not the view that accesses it.
         let always = format!("(t.\"{0}\" IS NULL OR t.\"{0}\" IS NOT NULL)", table.columns[0].name);
         if table.rows.iter().all(|rows| visible.objects(rows).is_some_and(|reach| reach.contains("", ""))) {
             return format!("{select} WHERE {always}");
@@ -195,14 +204,16 @@ impl FilterViews {
         if self.is_inlined && !conditions.is_empty() {
             return format!("{select} WHERE ({condition}) AND {always}");
         }
-        // SQLite moves no condition of the outer query into a materialized table.
+        // Materialize the visible rows, so that SQLite never evaluates the caller's expressions on a hidden row.
         format!("WITH {0} AS MATERIALIZED ({select} WHERE {condition}) SELECT * FROM {0}", self.hidden(table.name))
     }
 
-    /// An SQL condition for each form of permission in `reach`: on all objects, on a namespace, on a name, or on a name
-    /// in a namespace.
+    /// Returns the SQL conditions that select the rows in `reach`, one for each form of permission that it has: on all
+    /// objects, on a namespace, on a name, or on a name in a namespace.
     fn conditions(&self, rows: &Rows, reach: &Reach) -> Vec<String> {
         let rights = format!("FROM {} WHERE resource = '{}/{}'", self.seen(), rows.group, rows.resource);
+
+        // A form is the pair (names a namespace, names an object).
         let forms: BTreeSet<_> =
             reach.entries().map(|(namespace, name)| (!namespace.is_empty(), !name.is_empty())).collect();
         let condition = |form| {
@@ -245,16 +256,18 @@ impl FilterViews {
         format!("{}{table}", self.secret)
     }
 
-    /// Whether a column may be read through the accessing view.
+    /// The authorizer's decision on reading `column` of `table`. `accessor` is the view that reads it, if any, and
+    /// `in_main` says whether the table is in the catalog's own database.
     pub(super) fn may_read(&self, accessor: Option<&str>, in_main: bool, table: &str, column: &str) -> bool {
-        let contract = |name: &str| TABLES.iter().find(|contract| contract.name == name);
-        let hidden = accessor.and_then(|accessor| accessor.strip_prefix(&self.secret)).and_then(contract);
-        if hidden.is_some() {
+        let public_table = |name: &str| TABLES.iter().find(|known| known.name == name);
+        let filtered_table = accessor.and_then(|accessor| accessor.strip_prefix(&self.secret)).and_then(public_table);
+        if filtered_table.is_some() {
             // The accessor has a secret name, so its query comes from this file or from `outages`, not from the caller.
             return table == self.seen() || table == self.outages() || table.starts_with("fv_row_");
         }
         if table.starts_with(&self.secret) {
-            // A count over the materialized rows reads no column, and names no view.
+            // Only the public view may read the columns of its hidden view. `count(*)` reads no column and names no
+            // view, so it is allowed too.
             return column.is_empty() || accessor.is_some_and(|accessor| table == self.hidden(accessor));
         }
         if TABLE_FUNCTIONS.contains(&table) {
@@ -263,9 +276,11 @@ impl FilterViews {
         if RESERVED.iter().any(|prefix| table.starts_with(prefix)) {
             return false;
         }
-        match contract(table) {
+        match public_table(table) {
             // The tables that are computed from manifests filter their rows themselves.
             Some(known) if !known.stored => true,
+            // Outside the main database, a public name is the filtering view. Inside it, the name is the unfiltered
+            // view, which is refused below.
             Some(known) if !in_main => column.is_empty() || known.columns.iter().any(|one| one.name == column),
             // A count over a subquery or CTE reads no column.
             None => column.is_empty(),

@@ -47,6 +47,8 @@ impl Scan for Entries {
         Ok(Self { scope: Scope::new(&reading, conditions, None)?, reading, reports: Vec::new() })
     }
 
+    /// Returns the next report line that applies to its copy. When a dataset's reports are used up, opens those of the
+    /// next dataset. Returns `None` after the last dataset.
     fn next_row(&mut self) -> Result<Option<EntryRow>, Failure> {
         loop {
             let Some(report) = self.reports.last_mut() else {
@@ -82,6 +84,9 @@ impl Entries {
                 storage: dataset_copy.storage.clone(),
                 uri: dataset_copy.uri.clone(),
             });
+
+            // If the copy was made from another copy, two more reports apply to it in part: metadata that was lost on
+            // the way to that copy, and source files that both copies lack.
             let is_loss: Filter = |reason| reason == FileReason::MetadataDropped;
             let is_left_out: Filter = FileReason::is_left_out;
             let inherited = account.inherited_losses.keys().map(|root| (root, Some(is_loss)));

@@ -24,20 +24,21 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// The name of this dataset's version `number`.
+    /// Returns the full name (namespace, dataset and number) of this dataset's version `number`.
     pub fn version(&self, number: Option<u64>) -> Arc<VersionName> {
         let (namespace, dataset) = self.name.clone();
         Arc::new(VersionName { namespace, dataset, number })
     }
 }
 
-/// Converts a row with the columns of `SELECT`.
+/// Converts a row with the columns of `SELECT` into a dataset's name and current version.
 fn head(row: &Row<'_>) -> rusqlite::Result<Head> {
     let number = row.get::<_, Option<i64>>(2)?.map(i64::unsigned_abs);
     let contents = row.get::<_, Option<i64>>(4)?.map(i64::unsigned_abs).zip(row.get(5)?);
     Ok(Head { name: (row.get(0)?, row.get(1)?), number, root: row.get(3)?, contents })
 }
 
+/// Reads the name and current version of one dataset. Returns `None` if the dataset does not exist.
 pub(super) fn get(catalog: &CatalogReader, (namespace, name): &DatasetName) -> rusqlite::Result<Option<Head>> {
     let sql = format!("{SELECT} WHERE namespace = ?1 AND name = ?2");
     catalog.tables().prepare_cached(&sql)?.query_row([namespace, name], head).optional()
@@ -48,14 +49,15 @@ pub(super) fn dataset(catalog: &CatalogReader, (namespace, name): &DatasetName) 
     Ok(catalog.value(&Dataset::INFO.key(namespace, name))?.and_then(|value| Dataset::from_bytes(&value).ok()))
 }
 
-/// The datasets of this name in all namespaces.
+/// Reads the name and current version of every dataset that is called `name`, in any namespace.
 pub(super) fn named(catalog: &CatalogReader, name: &str) -> rusqlite::Result<Vec<Head>> {
     catalog.tables().prepare_cached(&format!("{SELECT} WHERE name = ?1"))?.query_map([name], head)?.collect()
 }
 
 /// The next page of datasets after the given dataset, ordered by namespace and name.
 pub(super) fn after(catalog: &CatalogReader, (namespace, name): &DatasetName) -> rusqlite::Result<Vec<Head>> {
-    // Use two queries: with a single comparison of row values, SQLite would read the namespace from its start.
+    // Query the rest of this namespace first, and then the later namespaces. A single comparison of row values would
+    // make SQLite read the namespace from its start.
     for condition in ["namespace = ?1 AND name > ?2", "namespace > ?1 AND ?2 IS NOT NULL"] {
         let sql = format!("{SELECT} WHERE {condition} ORDER BY namespace, name LIMIT 256");
         let page: Vec<Head> =

@@ -20,6 +20,8 @@ use super::heads::{self, DatasetName};
 use super::{patterns, words};
 use crate::catalog::query::{CatalogSource, Deadline};
 
+/// The tables of the file index.
+///
 /// File names are stored in ASCII lower case, as `LIKE` compares them. A row of `heads` without a block is a dataset
 /// whose current version could not be indexed. Block ids are never reused, so a row that outlives its block is
 /// harmless.
@@ -48,8 +50,10 @@ pub(super) const SCHEMA: &str = "
     );";
 /// The version of [`SCHEMA`]. An index with another version is rebuilt.
 pub(super) const FORMAT: i64 = 3;
+/// How long a connection to the index waits for a lock that another connection holds.
 pub(super) const BUSY: Duration = Duration::from_secs(1);
-/// With more matches than this, the index would save little work, and a search does without it.
+/// The maximum number of matches that a lookup collects. With more, the index would save little work, so the search
+/// reads the manifests without it.
 const MAX_MATCHES: usize = 100_000;
 /// SQLite VM steps between deadline checks.
 const STEPS: i32 = 10_000;
@@ -92,19 +96,22 @@ impl FileIndex {
         self.position.locked().as_ref().filter(|(path, _)| path == catalog).map(|(_, revision)| *revision)
     }
 
-    /// Whether every current version is indexed. Blocking.
+    /// Whether the current version of every dataset is indexed. Any error counts as `false`. Blocks the thread.
     pub(in crate::catalog) fn is_ready(&self) -> bool {
         let path = self.source.path();
         let check = || {
             let revision = self.revision_in(&path)?;
             let catalog = CatalogReader::open(&path).ok()?;
             let index = database::open_reader(&self.path, BUSY).ok()?;
-            // Datasets that were written since then count as indexed if their top block is in the index.
+            // A dataset that changed after `revision` counts as indexed if the top block of its version is in the
+            // index. A missing block ends the check with `None`.
             for name in heads::changed(&catalog, revision).ok()?? {
                 if let Some(root) = heads::get(&catalog, &name).ok()?.and_then(|head| head.root) {
                     block_id(&index, &root.parse().ok()?).ok()??;
                 }
             }
+
+            // Finally, no dataset may be recorded as one that could not be indexed.
             Some(datasets_at(&index, None).ok()?.is_empty())
         };
         check().unwrap_or(false)
@@ -115,7 +122,8 @@ pub(super) fn is_damage(error: &rusqlite::Error) -> bool {
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
 }
 
-/// The index key of a digest, taken from its first six bytes. A false match only costs one block read.
+/// Returns the index key of a digest: its first 47 bits. Two digests may share a key, which only costs one needless
+/// block read.
 pub(super) fn digest_key(digest: &Digest) -> i64 {
     digest.as_bytes()[..6].iter().fold(0, |key, byte| key << 8 | i64::from(*byte)) >> 1
 }
@@ -144,7 +152,8 @@ pub(super) enum Key {
     Digest(Digest),
     /// Names that match one of these `LIKE` patterns.
     Patterns(Vec<String>),
-    /// Pages whose folded names contain all of these texts. With a limit, only that many pages and datasets are found.
+    /// Manifest pages whose names, normalized for searching, contain all of these texts. The optional number limits how
+    /// many pages and datasets are found.
     Parts(Vec<String>, Option<usize>),
 }
 
@@ -180,6 +189,7 @@ impl IndexReader {
         &self.0
     }
 
+    /// Whether this manifest block is indexed.
     pub fn has(&self, block: &BlockHash) -> rusqlite::Result<bool> {
         Ok(block_id(&self.0, block)?.is_some())
     }
@@ -206,6 +216,8 @@ impl IndexReader {
                     found.datasets.truncate(limit);
                     return Ok(Some(Candidates { is_partial: true, ..found }));
                 }
+
+                // Continue with the block's parents, but give up if the walk has found too many matches.
                 match self.ids("SELECT parent FROM edges WHERE child = ?1", [id])? {
                     Some(parents) if seen.len() + found.datasets.len() <= MAX_MATCHES => waiting.extend(parents),
                     _ => return Ok(None),
@@ -250,10 +262,14 @@ impl IndexReader {
         let mut pages = Vec::new();
         let mut seeks = 0;
         for pattern in patterns.iter().map(|pattern| pattern.to_ascii_lowercase()) {
+            // Each item holds a prefix of indexed names and the part of the pattern that is still to be matched.
             let mut waiting = vec![(String::new(), pattern.as_str())];
             while let Some((start, rest)) = waiting.pop() {
                 let (literal, rest) = rest.split_at(patterns::prefix(rest).len());
                 let start = start + literal;
+
+                // At a `_`, branch to every possible next character. At the pattern's end, look up the exact name. At a
+                // `%`, scan all names with the prefix.
                 let found = if let Some(rest) = rest.strip_prefix('_') {
                     waiting.extend(self.continuations(&start)?.into_iter().map(|longer| (longer, rest)));
                     Some(Vec::new())

@@ -73,6 +73,7 @@ impl<'a> IndexWriter<'a> {
         Ok(Self { db, index, stopped, names: Vec::new(), digests: Vec::new() })
     }
 
+    /// Writes the buffered changes of names and digests, and commits the transaction.
     pub fn commit(&mut self) -> Result<(), IndexError> {
         let names = std::mem::take(&mut self.names);
         let digests = std::mem::take(&mut self.digests);
@@ -98,7 +99,8 @@ impl<'a> IndexWriter<'a> {
         if self.stopped.load(Ordering::Relaxed) { Err(IndexError::Stopped) } else { Ok(()) }
     }
 
-    /// Records the texts of a dataset. `dataset` is `None` if it is gone.
+    /// Replaces the searchable texts of a dataset in the index. `dataset` is `None` if it was deleted, which removes
+    /// its texts.
     pub fn set_texts(&self, name: &DatasetName, dataset: Option<&Dataset>) -> Result<(), IndexError> {
         let described = dataset
             .and_then(|dataset| dataset.status.as_ref()?.described_version()?.contents_root.as_ref()?.parse().ok());
@@ -107,7 +109,8 @@ impl<'a> IndexWriter<'a> {
         Ok(words::set(self.db, name, &texts)?)
     }
 
-    /// Records a dataset's current version. `root` is `None` if the dataset has no version or is gone.
+    /// Indexes a dataset's current version, and removes the blocks that only its earlier versions used. `root` is
+    /// `None` if the dataset has no version or was deleted.
     pub fn set_head(&mut self, (namespace, name): &DatasetName, root: Option<&str>) -> Result<(), IndexError> {
         self.check_running()?;
         let db = self.db;
@@ -124,11 +127,12 @@ impl<'a> IndexWriter<'a> {
         db.prepare_cached("DELETE FROM heads WHERE namespace = ?1 AND dataset = ?2")?.execute([namespace, name])?;
         if let Some(block) = new {
             let old = old.flatten();
-            // The twin is the last version of the other sort (with or without digests), and stays indexed.
+            // Choose the twin: the dataset's last version of the other sort (with or without digests). It stays
+            // indexed, because the next version of that sort will share most of its blocks.
             let twin = match (self.is_digested(old)?, self.is_digested(block)?) {
                 (Some(true), Some(false)) => old,
-                // Keep the old version only if the dataset already has a twin. A dataset that is copied just once needs
-                // none.
+                // The old version becomes the twin only if the dataset already has one, because a dataset that is
+                // copied just once needs no twin.
                 (Some(false), Some(true)) => twin.and(old),
                 _ => twin,
             };
@@ -137,7 +141,7 @@ impl<'a> IndexWriter<'a> {
         self.release(old.flatten().into_iter().chain(twin).collect())
     }
 
-    /// Whether all files below a block have digests.
+    /// Whether all files below the block `id` have digests. Returns `None` if there is no such block.
     fn is_digested(&self, id: Option<i64>) -> rusqlite::Result<Option<bool>> {
         self.db
             .prepare_cached("SELECT is_digested FROM blocks WHERE id = ?1")?
@@ -152,6 +156,7 @@ impl<'a> IndexWriter<'a> {
         self.release(unused)
     }
 
+    /// Reads and decodes a manifest block. Returns `None` if it is missing or invalid.
     fn node(&self, hash: &BlockHash) -> Option<Node> {
         decode(&(self.index.block)(hash)?).ok()
     }
@@ -164,6 +169,7 @@ impl<'a> IndexWriter<'a> {
         let mut waiting = vec![(top, None::<Node>)];
         while let Some((hash, node)) = waiting.pop() {
             if let Some(node) = node {
+                // Second visit: insert the block. It is digested if its own files and all of its children have digests.
                 let lacks_digest = |item: &Item| matches!(item, Item::File(file) if file.digest.is_none());
                 let mut is_digested =
                     !matches!(&node, Node::Page(entries) if entries.iter().any(|entry| lacks_digest(&entry.item)));
@@ -179,6 +185,7 @@ impl<'a> IndexWriter<'a> {
                 }
                 self.edit_keys(id, node, Edit::Insert)?;
             } else if block_id(self.db, &hash)?.is_none() {
+                // First visit: read the block, and schedule its children before its second visit.
                 let Some(node) = self.node(&hash) else { return Ok(None) };
                 let below = node.below();
                 waiting.push((hash, Some(node)));

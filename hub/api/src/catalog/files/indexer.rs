@@ -47,6 +47,8 @@ pub fn run_indexer(index: Arc<FileIndex>, mut shutdown: BoxFuture<'static, ()>) 
         let mut indexer = Indexer::new(index);
         let mut pause = INTERVAL;
         while tokio::time::timeout(pause, &mut shutdown).await.is_err() {
+            // Run one pass on a blocking thread, which returns the indexer with its outcome. A shutdown asks the pass
+            // to stop, and waits a limited time for it.
             let stopped = Arc::clone(&stop.0);
             let mut pass = pin!(fluvial_runtime::spawn_blocking(move || (indexer.pass(&stopped), indexer)));
             let ended = tokio::select! {
@@ -70,6 +72,8 @@ pub fn run_indexer(index: Arc<FileIndex>, mut shutdown: BoxFuture<'static, ()>) 
                 );
             }
         }
+
+        // Write the checksum, so that the next run can reuse the index.
         let closing = fluvial_runtime::spawn_blocking(move || indexer.close());
         if let Ok(Ok(Err(error))) = tokio::time::timeout(STOP_TIMEOUT, closing).await {
             tracing::info!(%error, "the file index was not closed cleanly: it will be rebuilt");
@@ -90,6 +94,7 @@ impl Indexer {
 
     /// Brings the index up to date with the catalog. Rebuilds an index that is damaged or has another format.
     pub fn pass(&mut self, stopped: &AtomicBool) -> Result<(), IndexError> {
+        // Try to update the existing index, unless it is marked as damaged, is missing, or fails its checksum.
         if !self.index.is_damaged.swap(false, Ordering::Relaxed) && self.index.path.exists() && self.verify() {
             match self.update(stopped) {
                 Err(IndexError::Format(_)) => {}
@@ -114,7 +119,8 @@ impl Indexer {
         self.update(stopped)
     }
 
-    /// Whether the file may be used. The first call compares it with its shutdown checksum.
+    /// Whether the index file may be used. The first call compares the file with the checksum that was written at the
+    /// last shutdown, and records the result in `is_verified`.
     fn verify(&self) -> bool {
         let path = &self.index.path;
         let is_intact =
@@ -126,7 +132,8 @@ impl Indexer {
         is_intact
     }
 
-    /// Writes the shutdown checksum. A file that this run has not used keeps the checksum that it has.
+    /// Writes the checksum of the index file at shutdown. Writes none if this run has not verified the file, the file
+    /// is damaged, or a reader prevents the final checkpoint.
     fn close(mut self) -> Result<(), IndexError> {
         if !self.index.is_verified.load(Ordering::Acquire) || self.index.is_damaged.load(Ordering::Relaxed) {
             return Ok(());
@@ -146,6 +153,8 @@ impl Indexer {
         let path = self.index.source.path();
         let catalog = CatalogReader::open(&path)?;
         let revision = catalog.revision()?;
+
+        // `changed` is `None` if the changes are unknown: the index has no position yet, or the history is too short.
         let changed = self.index.revision_in(&path).map_or(Ok(None), |since| heads::changed(&catalog, since))?;
         let mut writer = IndexWriter::begin(&db, &self.index, stopped)?;
         let started = Instant::now();
@@ -188,6 +197,8 @@ fn refresh_all(catalog: &CatalogReader, db: &Connection, writer: &mut IndexWrite
         }
         page = heads::after(catalog, &last.name)?;
     }
+
+    // Remove the datasets that are in the index but no longer in the catalog.
     let mut deleted = Vec::new();
     for name in db
         .prepare("SELECT namespace, dataset FROM documents UNION SELECT namespace, dataset FROM heads")?

@@ -6,7 +6,8 @@ use regex::Regex;
 
 pub(super) const WILDCARDS: [char; 2] = ['%', '_'];
 
-/// A `LIKE` pattern for a `GLOB` pattern.
+/// Converts a `GLOB` pattern into a `LIKE` pattern that matches at least the same texts. `LIKE` has no character
+/// classes, so everything from the first `[` on becomes `%`.
 pub(super) fn from_glob(glob: &str) -> String {
     let like = glob.replace('*', "%").replace('?', "_");
     like.split_once('[').map_or_else(|| like.clone(), |(before, _)| format!("{before}%"))
@@ -20,8 +21,11 @@ pub(super) fn prefix(pattern: &str) -> &str {
 /// Derives patterns for a file's name from a pattern for its path: if the path matches `pattern`, the name matches at
 /// least one of the results. There can be several, because a wildcard may also match a slash.
 pub(super) fn of_name(pattern: &str) -> Vec<String> {
+    // The name can only match what follows the last slash, and of that only the part from the last `%` on.
     let last = pattern.rsplit('/').next().unwrap_or_default();
     let last = &last[last.rfind('%').unwrap_or(0)..];
+
+    // Each `_` may match a slash, in which case the name begins after it.
     let shorter = last.match_indices('_').map(|(at, _)| &last[at + 1..]);
     std::iter::once(last).chain(shorter).map(str::to_owned).collect()
 }

@@ -20,7 +20,7 @@ pub(super) enum Test {
     Greater,
     Like,
     Glob,
-    /// A join compares the version with a value that is not known yet when this scan runs.
+    /// A join compares the version column with a value that is not yet known when this scan runs.
     Later,
 }
 
@@ -51,6 +51,7 @@ impl Conditions {
     }
 }
 
+/// Whether `column` holds a version number, as all columns whose name ends in `version` do.
 pub(super) fn is_version(column: &str) -> bool {
     column.ends_with("version")
 }
@@ -59,8 +60,8 @@ fn is_number(column: &str) -> bool {
     is_version(column) || column == "depth"
 }
 
-/// The `idxNum` that marks a plan whose statement reads a version column but passes no condition on a version to the
-/// scan.
+/// The plan number (SQLite's `idxNum`) of a scan whose statement reads a version column without choosing a version in a
+/// condition.
 pub(super) const READS_UNCHOSEN_VERSION: c_int = 1;
 
 /// A condition before its value is known: the column's position, the test, and whether the value is literal.
@@ -92,24 +93,32 @@ fn test(column: &str, operator: &Op) -> Option<Test> {
 /// Implements SQLite's `xBestIndex`: picks the constraints that the scan applies, and estimates the cost.
 pub(super) fn choose(table: &Table, info: &mut IndexInfo) -> rusqlite::Result<()> {
     let name = |column: usize| table.columns[column].name;
+
+    // Collect the constraints that can narrow the scan, each with its position among SQLite's constraints.
     let mut chosen: Vec<(usize, Term)> = Vec::new();
-    for (at, constraint) in info.constraints().enumerate() {
+    for (constraint_index, constraint) in info.constraints().enumerate() {
         let Ok(column) = usize::try_from(constraint.column()) else { continue };
         let Some(test) = test(name(column), &constraint.operator()) else { continue };
-        if constraint.is_usable() && (is_version(name(column)) || info.collation(at)? == "BINARY") {
-            chosen.push((at, (column, test, info.rhs_value(at)?.is_some())));
+        if constraint.is_usable() && (is_version(name(column)) || info.collation(constraint_index)? == "BINARY") {
+            chosen.push((constraint_index, (column, test, info.rhs_value(constraint_index)?.is_some())));
         } else if is_version(name(column)) {
-            chosen.push((at, (column, Test::Later, false)));
+            chosen.push((constraint_index, (column, Test::Later, false)));
         }
     }
     // Put the conditions on versions first: SQLite can omit its own check only for the first 16 arguments.
     chosen.sort_by_key(|(_, (column, test, _))| (*test == Test::Later, !is_version(name(*column))));
-    for (argument, (at, (column, test, _))) in (1..).zip(&chosen).filter(|(_, (_, (_, test, _)))| *test != Test::Later)
+
+    // Ask SQLite to pass the known values as arguments. It must not check `=` on a version again, because the value may
+    // be a tag.
+    for (argument, (constraint_index, (column, test, _))) in
+        (1..).zip(&chosen).filter(|(_, (_, (_, test, _)))| *test != Test::Later)
     {
-        let mut usage = info.constraint_usage(*at);
+        let mut usage = info.constraint_usage(*constraint_index);
         usage.set_argv_index(argument);
         usage.set_omit(is_version(name(*column)) && *test == Test::Equal);
     }
+
+    // Record the plan for `bind`, and report its cost.
     let terms: Vec<Term> = chosen.into_iter().map(|(_, term)| term).collect();
     let reads_version = (0..table.columns.len()).any(|at| info.col_used() & (1 << at) != 0 && is_version(name(at)));
     if reads_version && !terms.iter().any(|(column, ..)| is_version(name(*column))) {
@@ -132,14 +141,18 @@ fn estimate(terms: &[(&str, Test)]) -> (f64, i64) {
     let is_lookup = ["path", "name", "parent", "digest"].into_iter().any(is_fixed);
     let has_pattern = terms.iter().any(|(_, test)| matches!(test, Test::Like | Test::Glob));
     if terms.iter().any(|(column, test)| *test == Test::Later && !is_fixed(column)) {
+        // This plan needs a version before the join supplies it, so it gets a prohibitive cost.
         return (if is_lookup { 1e40 } else { 1e45 }, 1_000_000);
     }
     if terms.iter().any(|(column, _)| is_version(column)) {
+        // The plan has a condition on the version. Its relative size is 15, less 2 for each narrowing condition.
         let savings = [(is_lookup, 2), (is_fixed("dataset"), 2), (is_fixed("namespace"), 2)];
         let size = 15 - savings.iter().filter(|(applies, _)| *applies).map(|(_, saving)| saving).sum::<i32>();
         // SQLite keeps four significant bits of a cost below 2e9, but only one bit of a higher cost.
         return (f64::from(size << 26), i64::from(size << 6));
     }
+
+    // The plan reads current versions. The more its conditions narrow the scan, the lower its cost.
     let (cost, rows) = match (is_fixed("dataset"), is_lookup, has_pattern) {
         (true, true, _) => (1e11, 2),
         (false, true, _) => (1e12, 10),
@@ -151,7 +164,8 @@ fn estimate(terms: &[(&str, Test)]) -> (f64, i64) {
     (if is_fixed("namespace") { cost / 2.0 } else { cost }, rows)
 }
 
-/// Combines the terms of a plan with their values. Returns `None` if no row can meet the conditions.
+/// Combines the terms that `choose` serialized into `plan` with the values that SQLite passes to the scan. Returns
+/// `None` if no row can meet the conditions.
 pub(super) fn bind(table: &Table, plan: &str, values: &Filters<'_>) -> rusqlite::Result<Option<Conditions>> {
     let terms: Vec<Term> =
         serde_json::from_str(plan).map_err(|error| rusqlite::Error::ModuleError(error.to_string()))?;
@@ -160,6 +174,7 @@ pub(super) fn bind(table: &Table, plan: &str, values: &Filters<'_>) -> rusqlite:
     for (column, test, is_literal) in terms {
         let column = table.columns[column].name;
         let value = match values.next() {
+            // Only `Test::Later` terms have no value, and they come last.
             None => String::new(),
             Some(ValueRef::Null) => return Ok(None),
             Some(ValueRef::Text(text)) => String::from_utf8_lossy(text).into_owned(),

@@ -23,12 +23,12 @@ use super::words::{self, Document};
 use crate::catalog::query::{Failure, QueryError};
 
 const DEFAULT_LIMIT: u16 = 50;
-/// The index ranks datasets only by the fields in which the words occur. This many candidates beyond the limit are also
-/// read, so that the final ranking can consider how well the words match.
+/// How many candidates beyond the limit are read. The index ranks datasets only by the fields in which the words occur,
+/// so the final ranking needs spare candidates to pick the closest matches from.
 const SPARE_CANDIDATES: usize = 100;
 /// The first search for files looks only at this many pages of manifests, which is enough for a common word.
 const FIRST_PAGES: usize = 500;
-/// How many missing manifests a search names.
+/// The maximum number of warnings about missing manifests that one search returns.
 const MOST_WARNINGS: usize = 5;
 
 /// Searches for datasets, files or both, and cuts each list of hits to the request's limit.
@@ -67,7 +67,7 @@ impl Searcher<'_> {
         let query = Query::new(&self.request.text);
         let mut hits = Vec::new();
         let mut seen = BTreeSet::new();
-        // Returns the number of hits so far.
+        // `check` adds a dataset to `hits` if it matches, and returns the number of hits so far.
         let mut check = |name: DatasetName| {
             self.reading.check_deadline()?;
             if self.is_searched(&name) && seen.insert(name.clone()) {
@@ -75,6 +75,8 @@ impl Searcher<'_> {
             }
             Ok::<_, Failure>(hits.len())
         };
+
+        // Use the index only if the datasets that changed since its last update are known too.
         let indexed = self.reading.changed_datasets().and_then(|changed| {
             Some((changed, self.reading.ask_index(|index| Candidates::find(index.connection(), &query))?))
         });
@@ -82,6 +84,8 @@ impl Searcher<'_> {
             let mut hit_count = 0;
             // The index does not cover the latest writes, so those datasets are always checked.
             changed.iter().try_for_each(|name| check(name.clone()).map(|total| hit_count = total))?;
+
+            // Then check the index's candidates, best first, until there are enough hits.
             let enough = hit_count + self.limit + SPARE_CANDIDATES;
             while hit_count < enough {
                 let next = self.reading.ask_index(|index| candidates.next(index.connection(), self));
@@ -89,6 +93,7 @@ impl Searcher<'_> {
                 hit_count = check(name)?;
             }
         } else {
+            // There is no usable index, so check all datasets page by page.
             let mut page = heads::after(&self.reading.catalog.locked(), &DatasetName::default())?;
             while let Some(last) = page.last().map(|head| head.name.clone()) {
                 page.into_iter().try_for_each(|head| check(head.name).map(drop))?;
@@ -139,6 +144,9 @@ impl Searcher<'_> {
         let is_path = text.contains('/');
         let quality = |row: &FileRow| query.quality(if is_path { &row.path } else { file_name(row) });
         let mut rows = Vec::new();
+
+        // Search a limited number of manifest pages first. Search all pages only if the limit cut the search short,
+        // more hits are needed, and time remains.
         for page_limit in [Some(FIRST_PAGES), None] {
             let (search, is_partial) = Search::for_words(self.reading, self.conditions(), &query, is_path, page_limit)?;
             rows = self.collect(search, |row| quality(row).is_some(), warnings)?;
@@ -147,7 +155,7 @@ impl Searcher<'_> {
             }
         }
         rows.sort_by_cached_key(|row| (Reverse(quality(row)), file_name(row).len()));
-        // In a line of `b3sum`, the file's name follows its digest.
+        // Only the first word is parsed as a digest, so that a pasted line of `b3sum` (a digest and a file name) works.
         if let Ok(digest) = text.split_whitespace().next().unwrap_or(text).to_ascii_lowercase().parse::<Digest>() {
             let mut conditions = self.conditions();
             conditions.0.push(Condition {
@@ -164,7 +172,8 @@ impl Searcher<'_> {
         Ok(rows.into_iter().map(file_hit).collect())
     }
 
-    /// The first matching rows. If time runs out, those that were found until then are returned with a warning.
+    /// Collects the rows of `search` that pass `matches`, up to the limit plus `SPARE_CANDIDATES`. If time runs out or
+    /// a manifest is missing, adds a warning instead of failing.
     fn collect(
         &self,
         mut search: Search,
@@ -197,7 +206,8 @@ impl Searcher<'_> {
         Ok(rows)
     }
 
-    /// Says how many datasets a search by digest could not cover.
+    /// Returns a warning that says how many of the searched datasets have files without digests, which a search by
+    /// digest cannot find. Returns `None` if there is no such dataset.
     fn missing_digests(&self) -> Result<Option<String>, Failure> {
         const LACKING: &str = "SELECT namespace, name FROM datasets WHERE lacks_digests = 1";
         let catalog = self.reading.catalog.locked();
@@ -236,8 +246,9 @@ fn file_hit(FileRow { version, path, entry }: FileRow) -> FileHit {
 /// The datasets that the index has found, highest weight first. Among datasets of equal weight, shorter names come
 /// first, because they are likely to be closer matches.
 struct Candidates {
-    /// For each word, the fields in which each dataset has it.
+    /// For each word of the query, maps each dataset to a bit mask of the fields that may contain the word.
     fields: Vec<HashMap<Document, u16>>,
+    /// The candidates not yet returned, each with its weight and the length of its name.
     waiting: BinaryHeap<(u32, Reverse<i64>, Reverse<Document>)>,
 }
 
@@ -248,6 +259,8 @@ impl Candidates {
         let mut candidates = Self { fields, waiting: BinaryHeap::new() };
         let with_rarest_word =
             candidates.fields.iter().min_by_key(|found| found.len()).into_iter().flat_map(HashMap::keys);
+
+        // The caller's rights are not known yet, so weigh all fields. `next` lowers the weight where necessary.
         let entry = |document: &Document| {
             Some((candidates.weight(*document, true)?, Reverse(document.name_length()), Reverse(*document)))
         };
@@ -255,12 +268,13 @@ impl Candidates {
         Ok(candidates)
     }
 
-    /// The sum over all words of the weight of the best field that has the word. `None` if the dataset lacks a word.
+    /// Computes a dataset's rank: for each word, takes the weight of the best field that has the word, and sums these.
+    /// Returns `None` if no field that the caller may see has one of the words.
     fn weight(&self, document: Document, may_see_contents: bool) -> Option<u32> {
         self.fields.iter().map(|found| words::weight(*found.get(&document)?, may_see_contents)).sum()
     }
 
-    /// The remaining candidate with the highest weight among those that the caller may see.
+    /// Removes and returns the candidate with the highest weight among those that the caller may see.
     fn next(&mut self, db: &Connection, searcher: &Searcher<'_>) -> rusqlite::Result<Option<DatasetName>> {
         while let Some((weight, length, Reverse(document))) = self.waiting.pop() {
             let Some(name) = document.name(db)?.filter(|name| searcher.is_searched(name)) else { continue };

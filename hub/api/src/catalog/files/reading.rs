@@ -23,7 +23,8 @@ use crate::catalog::row_filter::RowFilter;
 /// How many decoded blocks a statement caches, since a join often looks up nearby paths. They take a few megabytes.
 const CACHED_BLOCKS: usize = 64;
 
-/// The state of the file tables of one connection.
+/// What the virtual tables of one connection share: the index, the caller's row filter and the current statement's
+/// snapshots.
 pub struct FileAccess {
     index: Arc<FileIndex>,
     filter: Arc<RowFilter>,
@@ -46,8 +47,8 @@ impl FileAccess {
         })
     }
 
-    /// Prepares for the next statement. `has_indirect_condition` says that the statement has a condition on a version
-    /// that SQLite cannot pass to a scan.
+    /// Prepares for the next statement. `has_indirect_condition` is true if the statement tests a version in a way that
+    /// SQLite cannot pass to a scan, such as in `HAVING`.
     pub fn begin(&self, has_indirect_condition: bool) {
         self.has_indirect_condition.store(has_indirect_condition, Ordering::Relaxed);
     }
@@ -64,8 +65,8 @@ impl FileAccess {
         if let Some(open) = &*reading {
             return Ok(Arc::clone(open));
         }
-        // Read the position first, then open the index, then the catalog. The index is then no older than the position
-        // and no newer than the catalog.
+        // `position` is the revision that the index has reached. Read it first, then open the index, then the catalog.
+        // The index is then no older than `position` and no newer than the catalog.
         let deadline = self.deadline.locked().clone();
         let path = self.index.source.path();
         let position = self.index.revision_in(&path);
@@ -98,7 +99,7 @@ struct Cache {
 pub(super) struct Reading {
     pub filter: Arc<RowFilter>,
     pub catalog: Mutex<CatalogReader>,
-    /// The version references in the statement's text that at least one dataset is known to have.
+    /// The tags and other version references in the statement that were already found in at least one dataset.
     pub known_references: Mutex<HashSet<String>>,
     index: Arc<FileIndex>,
     deadline: Deadline,
@@ -119,7 +120,8 @@ impl Reading {
         Ok(())
     }
 
-    /// The error for a manifest that cannot be read.
+    /// Builds the error for a manifest that cannot be read. If the deadline has passed, returns that error instead,
+    /// because reads fail after the deadline.
     pub fn unreadable(&self, version: &VersionName, why: &dyn std::error::Error) -> Failure {
         let VersionName { namespace, dataset, number } = version;
         let version = format!("{namespace}/{dataset}{}", number.map(|number| format!("@{number}")).unwrap_or_default());
@@ -132,7 +134,7 @@ impl Reading {
         self.check_deadline().ok().and_then(|()| (self.index.block)(hash))
     }
 
-    /// Reads the description of a version.
+    /// Reads the description of a version's contents, such as its tables, from the blocks under the hash `root`.
     pub fn contents(&self, root: &str) -> Result<Contents, Box<dyn std::error::Error>> {
         Ok(Contents::read(root.parse()?, |hash| self.block(hash))?)
     }
@@ -155,11 +157,14 @@ impl Reading {
         Ok(node)
     }
 
-    /// The file or link at `path` below `block`.
+    /// Looks up the file or link at `path` in the directory tree under `block`. Returns `None` if the path does not
+    /// exist or is a directory.
     pub fn find(&self, mut block: BlockHash, mut path: &str) -> Result<Option<Entry>, ReadError> {
         loop {
             let (name, rest) = path.split_once('/').map_or((path, None), |(name, rest)| (name, Some(rest)));
             match &*self.node(block)? {
+                // A large directory is split into several blocks. Descend into the last one that begins at or before
+                // `name`.
                 Node::Index { children, .. } => {
                     let before = &children[..children.partition_point(|child| child.first.as_str() <= name)];
                     let Some(child) = before.last() else { return Ok(None) };
@@ -207,11 +212,13 @@ impl Reading {
         answer.ok()
     }
 
+    /// Whether `block` is in the index. Returns `false` if the index cannot be read.
     pub fn is_indexed(&self, block: &BlockHash) -> bool {
         self.ask_index(|index| index.has(block)).unwrap_or(false)
     }
 
-    /// The blocks and datasets where `key` can match, or `None` if the index cannot narrow the search.
+    /// Looks up the blocks and datasets where `key` can match. Returns `None` if the index cannot narrow the search.
+    /// The result for the last key is cached.
     pub fn candidates(&self, key: &Key) -> Option<Arc<Candidates>> {
         let cached = &mut self.cache.locked().candidates;
         cached.take_if(|(cached_key, _)| cached_key != key);

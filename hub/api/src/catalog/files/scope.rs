@@ -33,8 +33,8 @@ fn invalid(message: String) -> Failure {
 }
 
 impl Scope {
-    /// A scope over the datasets that the caller may see and the conditions allow. If `among` is given and no condition
-    /// names a dataset, only those datasets are considered.
+    /// Creates a scope over the datasets that the caller may see and the conditions allow. If `among` is given and no
+    /// condition names a dataset, only the datasets in `among` are considered.
     pub fn new(
         reading: &Arc<Reading>,
         conditions: Conditions,
@@ -51,6 +51,8 @@ impl Scope {
                     page.extend(heads::get(&catalog, name)?);
                 }
             }
+
+            // Read the catalog page by page, from the start of the namespace if one is named.
             (namespace, None, None) => after = Some((namespace.unwrap_or_default().to_owned(), String::new())),
         }
         Ok(Self {
@@ -76,6 +78,8 @@ impl Scope {
                     return Ok(Some(head));
                 }
             } else if let Some(after) = self.after.take() {
+                // Load the next page. Another one follows unless this one is empty or ends beyond the requested
+                // namespace.
                 let page = heads::after(&self.reading.catalog.locked(), &after)?;
                 let namespace = self.conditions.value("namespace", Test::Equal);
                 let last = page.last().filter(|last| namespace.is_none_or(|namespace| namespace == last.name.0));
@@ -92,11 +96,13 @@ impl Scope {
         self.conditions.on(column).all(|condition| (condition.value == value) == (condition.test == Test::Equal))
     }
 
+    /// Whether the statement has a condition on `column`.
     pub fn asks_for(&self, column: &str) -> bool {
         self.conditions.on(column).next().is_some()
     }
 
-    /// The versions of a dataset that the conditions on `version` choose, newest first, with the roots to read.
+    /// Returns the versions of a dataset that meet the conditions on `version`, each with the root hash of its
+    /// manifest. Without such a condition, returns only the current version.
     pub fn manifests(&mut self, head: &Head) -> Result<Vec<(Arc<VersionName>, String)>, Failure> {
         if !self.asks_for("version") {
             return Ok(head.root.iter().map(|root| (head.version(head.number), root.clone())).collect());
@@ -106,7 +112,8 @@ impl Scope {
         Ok(versions.iter().rev().map(|version| (head.version(Some(version.number)), version.digests().root)).collect())
     }
 
-    /// The versions of a dataset that meet the conditions on `column`.
+    /// Returns the versions of a dataset that meet the conditions on `column`. Also records which version references
+    /// the dataset has, for `check_references`.
     pub fn versions<'a>(
         &mut self,
         column: &str,
@@ -117,6 +124,7 @@ impl Scope {
         for Condition { test, value, .. } in
             self.conditions.on(column).filter(|condition| condition.test != Test::Later)
         {
+            // An inequality compares version numbers.
             if *test != Test::Equal {
                 let bound: f64 = value.parse().map_err(|_| {
                     invalid(format!(
@@ -127,6 +135,8 @@ impl Scope {
                 versions.retain(|version| is_within(version.number, *test, bound));
                 continue;
             }
+
+            // An equality names one version by a reference, such as a number, a tag or a time.
             let message = |error| format!("dataset {}/{} {error}", head.name.0, head.name.1);
             let now = jiff::Timestamp::now();
             match status.resolve_listing(value, now) {
@@ -144,6 +154,7 @@ impl Scope {
                     return Err(invalid(format!("{}; {advice}", message(error))));
                 }
                 Err(error) => {
+                    // Skip this dataset. The scan fails at its end only if no other dataset has the version.
                     self.references.entry(value.clone()).or_insert_with(|| Some(message(error)));
                     versions.clear();
                 }
@@ -152,8 +163,8 @@ impl Scope {
         Ok(versions)
     }
 
-    /// Whether a condition on `column` names a time before the dataset's first version. If so, the scan no longer
-    /// reports that time as an unknown version.
+    /// Whether a condition on `column` names a time before the dataset's first version. If so, records that time as a
+    /// known reference, so that the scan does not fail over it at its end.
     pub fn asks_for_earlier_time(&mut self, column: &str, status: &DatasetStatus) -> bool {
         let value = self.conditions.value(column, Test::Equal);
         let earlier = value.filter(|value| status.is_newer_than(value, jiff::Timestamp::now()));
@@ -168,7 +179,8 @@ impl Scope {
             conditions.on("namespace").chain(conditions.on("dataset")).any(|condition| !condition.is_literal);
         for (reference, error) in std::mem::take(&mut self.references) {
             let Some(error) = error else { continue };
-            // A join runs a separate scan for each dataset, and a tag in the statement need not exist in all of them.
+            // A join runs a separate scan for each dataset. A tag that is written in the statement is therefore
+            // accepted if any other dataset of the join has it.
             let is_literal = conditions.0.iter().any(|condition| condition.is_literal && condition.value == reference);
             if !(is_joined && is_literal && self.is_known_elsewhere(reference)?) {
                 return Err(invalid(error));

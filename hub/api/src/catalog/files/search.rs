@@ -17,9 +17,9 @@ use super::scope::Scope;
 use super::virtual_table::Scan;
 use crate::catalog::query::Failure;
 
-/// How many blocks without a match a scan remembers: about 8 MB.
+/// The maximum number of blocks without a match that a scan remembers. Their hashes take about 8 MB.
 const MAX_FRUITLESS: usize = 200_000;
-/// SQLite refuses a longer pattern.
+/// The longest `LIKE` pattern that SQLite accepts on a query's connection.
 const MAX_PATTERN_BYTES: usize = 256;
 
 /// What the statement's conditions require of a file.
@@ -60,12 +60,13 @@ impl Wanted {
         }
     }
 
-    /// Whether, for a single dataset, walking its manifest is faster than a lookup in the index of all datasets.
+    /// Whether walking one dataset's manifest is faster than a lookup in the index of all datasets. That is the case
+    /// for an exact path, and for a name pattern that begins with `%`.
     fn is_found_by_walking(&self) -> bool {
         self.path.is_some() || matches!(&self.key, Some(Key::Patterns(names)) if names[0].starts_with('%'))
     }
 
-    /// Whether a file's name or digest can match.
+    /// Whether a manifest entry can match, judged by its name or digest alone. SQLite checks the other conditions.
     fn may_be(&self, PageEntry { name, item }: &PageEntry) -> bool {
         match &self.key {
             Some(Key::Name(wanted)) => name == wanted,
@@ -75,13 +76,14 @@ impl Wanted {
         }
     }
 
-    /// Whether a match can be below `directory`, judged by the path prefix.
+    /// Whether a match can be below `directory`: it and the wanted path prefix agree, ignoring case, as far as the
+    /// shorter one goes.
     fn may_be_in(&self, directory: &str) -> bool {
         self.prefix.bytes().zip(directory.bytes()).all(|(a, b)| a.eq_ignore_ascii_case(&b))
     }
 }
 
-/// A block that is being read.
+/// A manifest block on the stack of a walk, with the position of its next entry.
 struct Frame {
     hash: BlockHash,
     node: Arc<Node>,
@@ -89,7 +91,7 @@ struct Frame {
     /// The path of the block's directory: empty at the top, and otherwise ending with a slash.
     directory: String,
     is_indexed: bool,
-    /// The value of [`Search::leads`] when the block was opened.
+    /// The value of [`Search::leads`], the count of possible matches, when the block was opened.
     leads_before: u64,
 }
 
@@ -102,8 +104,8 @@ pub(super) struct Search {
     versions: Vec<(Arc<VersionName>, String)>,
     version: Option<Arc<VersionName>>,
     stack: Vec<Frame>,
-    /// Counts the matches, and the directories that were skipped only because of their path. If the count does not grow
-    /// while a block is read, the block has no match at any path.
+    /// Counts possible matches: matching files, and directories that were skipped only because of their path. If the
+    /// count does not grow while a block is read, the block has no match at any path.
     leads: u64,
     /// The blocks that have no match below them. This speeds up older versions, which are not indexed but share most
     /// blocks with each other.
@@ -129,6 +131,8 @@ impl Scan for Search {
         Ok(Self::new(Scope::new(&reading, conditions, among)?, reading, wanted, candidates))
     }
 
+    /// Returns the next matching file. Continues in the version that is being read, then starts the dataset's next
+    /// version, and then moves on to the next dataset.
     fn next_row(&mut self) -> Result<Option<FileRow>, Failure> {
         loop {
             let (version, found) = if let Some(version) = self.version.take() {
@@ -169,8 +173,10 @@ impl Search {
         }
     }
 
-    /// A scan for the files whose names have the words of a query. If the words are about paths, it returns all files of
-    /// the datasets that may have them. Also returns whether `page_limit` has left some files out.
+    /// Starts a scan for the files whose names contain the words of `query`. The returned flag is true if `page_limit`
+    /// has left some files out.
+    ///
+    /// With `is_path`, the scan returns every file of the candidate datasets, and the caller must match the paths.
     pub fn for_words(
         reading: &Arc<Reading>,
         conditions: Conditions,
@@ -193,7 +199,8 @@ impl Search {
 
     /// Starts on the manifest whose top block is `top`, and returns its first match.
     fn first_below(&mut self, top: BlockHash) -> Result<Option<(String, Entry)>, ReadError> {
-        if self.can_skip(&top, false) {
+        let is_below_indexed = false;
+        if self.can_skip(&top, is_below_indexed) {
             return Ok(None);
         }
         if let Some(path) = &self.wanted.path {
@@ -203,8 +210,10 @@ impl Search {
         self.walk()
     }
 
-    /// Whether `block` is known to hold no match: either this scan has already read it, or it is indexed and is not
-    /// among the index's candidates.
+    /// Whether `block` is known to hold no match: either this scan has read it without a match, or it is indexed and is
+    /// not among the index's candidates.
+    ///
+    /// `is_below_indexed` says that the block's parent is indexed. The block is then indexed too, which saves a lookup.
     fn can_skip(&self, block: &BlockHash, is_below_indexed: bool) -> bool {
         let is_no_candidate = self.candidates.as_ref().is_some_and(|candidates| !candidates.blocks.contains(block));
         self.fruitless.contains(block) || (is_no_candidate && (is_below_indexed || self.reading.is_indexed(block)))
@@ -218,12 +227,15 @@ impl Search {
         Ok(())
     }
 
-    /// The next match in the version that is being read.
+    /// Continues the depth-first walk of the current manifest, and returns the path and entry of the next match.
     fn walk(&mut self) -> Result<Option<(String, Entry)>, ReadError> {
         while let Some(frame) = self.stack.last_mut() {
             let at = frame.next;
             let is_indexed = frame.is_indexed;
             frame.next += 1;
+
+            // Take the block's next entry. Return it if it is a matching file, or get the child block that it points
+            // to.
             let (below, directory) = match &*frame.node {
                 Node::Index { children, .. } if at < children.len() => {
                     (children[at].block.hash, frame.directory.clone())
@@ -239,6 +251,7 @@ impl Search {
                     _ => continue,
                 },
                 _ => {
+                    // The block is finished. If it had no possible match, remember to skip it in other versions.
                     if frame.leads_before == self.leads && self.fruitless.len() < MAX_FRUITLESS {
                         self.fruitless.insert(frame.hash);
                     }
@@ -246,6 +259,9 @@ impl Search {
                     continue;
                 }
             };
+
+            // Descend into the child block unless it cannot hold a match. One that is skipped for its path counts as a
+            // possible match, because the same block may appear at another path.
             if !self.wanted.may_be_in(&directory) {
                 self.leads += 1;
             } else if !self.can_skip(&below, is_indexed) {

@@ -19,7 +19,7 @@ pub(super) struct Tables {
     scope: Scope,
     /// The versions of the current dataset that are still to be read, with the roots of their descriptions.
     versions: Vec<(Arc<VersionName>, String)>,
-    /// The rest of the current version's tables, the next one last.
+    /// The current version's remaining tables with their columns, in reverse order so that `pop` returns the next.
     tables: Vec<(TableRow, Vec<Column>)>,
 }
 
@@ -37,6 +37,7 @@ impl Scan for Tables {
 }
 
 impl Tables {
+    /// Returns the next table with its columns, moving on to the next version or dataset when necessary.
     fn next_table(&mut self) -> Result<Option<(TableRow, Vec<Column>)>, Failure> {
         loop {
             if let Some(table) = self.tables.pop() {
@@ -74,6 +75,7 @@ impl Tables {
             .collect())
     }
 
+    /// Reads the description of a version's tables. An error names the dataset and says how to query without it.
     fn contents(&self, version: &VersionName, root: &str) -> Result<Contents, Failure> {
         self.reading.contents(root).map_err(|why| {
             let VersionName { namespace, dataset, .. } = version;
@@ -88,7 +90,7 @@ impl Tables {
 
 pub(super) struct Columns {
     tables: Tables,
-    /// The rest of the current table's columns, the next one last.
+    /// The current table's remaining columns, in reverse order so that `pop` returns the next.
     columns: Vec<ColumnRow>,
 }
 

@@ -30,6 +30,7 @@ pub(super) trait Scan: Sized + 'static {
     fn next_row(&mut self) -> Result<Option<Self::Row>, Failure>;
 }
 
+/// Registers the scan `S` as a virtual table on the connection.
 pub(super) fn register<S: Scan>(connection: &Connection, access: &Arc<FileAccess>) -> rusqlite::Result<()> {
     let module = const { &Module::<VirtualTable<S>>::eponymous_only_module() };
     connection.create_module(S::TABLE.name, module, Some(Arc::clone(access)))?;
@@ -50,6 +51,7 @@ unsafe impl<S: Scan> VTab<'_> for VirtualTable<S> {
     type Aux = Arc<FileAccess>;
     type Cursor = Cursor<S>;
 
+    /// Implements SQLite's `xConnect`: returns the `CREATE TABLE` statement that declares the columns, and the table.
     fn connect(
         _connection: &mut VTabConnection,
         access: Option<&Self::Aux>,
@@ -108,6 +110,8 @@ impl<S: Scan> Cursor<S> {
 unsafe impl<S: Scan> VTabCursor for Cursor<S> {
     /// Implements SQLite's `xFilter`: starts a scan with the plan that `best_index` chose, and moves to the first row.
     fn filter(&mut self, number: c_int, plan: Option<&str>, values: &Filters<'_>) -> rusqlite::Result<()> {
+        // Refuse a condition on a version that SQLite cannot pass to the scan. The scan would read only current
+        // versions, and the result would silently lack the others.
         if number == plan::READS_UNCHOSEN_VERSION && self.access.has_indirect_condition.load(Ordering::Relaxed) {
             let Table { name: table, columns, .. } = S::TABLE;
             let column =
@@ -133,6 +137,7 @@ unsafe impl<S: Scan> VTabCursor for Cursor<S> {
         self.row.is_none()
     }
 
+    /// Implements SQLite's `xColumn`: returns the value of one column of the current row through `context`.
     fn column(&self, context: &mut Context, column: c_int) -> rusqlite::Result<()> {
         match self.row.as_ref().zip(usize::try_from(column).ok()).map_or(Cell::Null, |(row, at)| row.cell(at)) {
             Cell::Null => context.set_result(Null),

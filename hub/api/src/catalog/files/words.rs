@@ -21,6 +21,7 @@ const LENGTH_BITS: u32 = 6;
 pub(super) struct Document(i64);
 
 impl Document {
+    /// Packs a dataset's row number in `documents` and the length of its name, capped to `LENGTH_BITS`, into one id.
     fn new(number: i64, name: &str) -> Self {
         Self(number << LENGTH_BITS | name.len().min((1 << LENGTH_BITS) - 1) as i64)
     }
@@ -29,23 +30,26 @@ impl Document {
         self.0 & ((1 << LENGTH_BITS) - 1)
     }
 
+    /// The id of the row in the table `words` that holds this dataset's text for `field`.
     const fn row(self, field: Field) -> i64 {
         self.0 << FIELD_BITS | field as i64
     }
 
+    /// Looks up the dataset's namespace and name. Returns `None` if it is not in the index.
     pub fn name(self, db: &Connection) -> Result<Option<DatasetName>> {
         let mut select = db.prepare_cached("SELECT namespace, dataset FROM documents WHERE id = ?1")?;
         select.query_row([self.0 >> LENGTH_BITS], |row| row.try_into()).optional()
     }
 }
 
-/// A text as a string of the query language of full-text search.
+/// Quotes a text as a string literal for a query of SQLite's full-text search.
 pub(super) fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('"', "\"\""))
 }
 
-/// Replaces a dataset's texts. A dataset that is gone has none.
+/// Replaces a dataset's searchable texts in the index. Empty `texts` remove the dataset from it.
 pub(super) fn set(db: &Connection, (namespace, name): &DatasetName, texts: &[(Field, String)]) -> Result<()> {
+    // Delete the old rows, unless the stored hash (`stamp`) shows that the texts are unchanged.
     let stamp = short_hash(&format!("{texts:?}"), 32);
     let mut select = db.prepare_cached("SELECT id, stamp FROM documents WHERE namespace = ?1 AND dataset = ?2")?;
     if let Some((number, stored_stamp)) =
@@ -62,6 +66,8 @@ pub(super) fn set(db: &Connection, (namespace, name): &DatasetName, texts: &[(Fi
     if texts.is_empty() {
         return Ok(());
     }
+
+    // Insert the dataset, and one row of normalized text for each field.
     let mut insert = db.prepare_cached("INSERT INTO documents (namespace, dataset, stamp) VALUES (?1, ?2, ?3)")?;
     let document = Document::new(insert.insert((namespace, name, stamp))?, name);
     let mut by_field: BTreeMap<Field, String> = BTreeMap::new();
@@ -84,6 +90,8 @@ pub(super) fn find(db: &Connection, word: &Word) -> Result<HashMap<Document, u16
         }
         phrases => ("SELECT rowid FROM words WHERE words MATCH ?1", phrases),
     };
+
+    // Each row id encodes a dataset and a field. Keep only the fields that the word applies to.
     let mut found = HashMap::new();
     let mut select = db.prepare_cached(sql)?;
     let mut rows = select.query([value])?;
@@ -97,7 +105,8 @@ pub(super) fn find(db: &Connection, word: &Word) -> Result<HashMap<Document, u16
     Ok(found)
 }
 
-/// The greatest weight among the fields that `find` has returned.
+/// Returns the greatest ranking weight among the fields in the bit mask `fields`, or `None` if no field counts. Fields
+/// from a dataset's contents count only if `may_see_contents`.
 pub(super) fn weight(fields: u16, may_see_contents: bool) -> Option<u32> {
     let present = Field::ALL.into_iter().filter(|field| fields & (1 << *field as u16) != 0);
     present.filter(|field| may_see_contents || !field.is_contents()).map(Field::weight).max()
