@@ -1,4 +1,5 @@
-//! ① Warns users of what will stop when the AccessGrant `open` is deleted.
+//! ① Warns users when a write is allowed only by the AccessGrant `open`, and so would stop working if that grant were
+//! deleted.
 
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::admission::places::{DECLARED_SITE, added_needs, declares_site};
@@ -34,8 +35,10 @@ impl OtherGrants {
         }
     }
 
-    /// The warnings for a write that was admitted. If the AccessGrant `open` exists, they list the uses that no other
-    /// grant allows. Otherwise, the only warning is for a new dataset whose namespace is granted no cluster.
+    /// Returns the warnings about grants for an admitted write.
+    ///
+    /// If the AccessGrant `open` exists, they list what the object uses that no other grant allows. Otherwise, the only
+    /// warning is for a new dataset in a namespace that may use no cluster.
     pub(super) fn warnings(&self, info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<String> {
         let grants = &self.grants;
         let namespace = stored::meta(object, "namespace");

@@ -1,4 +1,4 @@
-//! ① Checks and marks that a write gets on its way to the store.
+//! ① The checks that a write passes on its way to the store, and the annotations that they add to it.
 
 pub(crate) mod creator;
 pub mod escalation;

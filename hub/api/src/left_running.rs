@@ -32,14 +32,14 @@ fn is_running(info: &KindInfo, object: &Value) -> bool {
     !stored::is_deleting(object) && spec["cancel"] != true && (!is_operation || recurs || !has_ended)
 }
 
-/// Adds a warning for each operation, schedule, mount, rule and hook that `user` created and that still runs. Objects
-/// that the caller may not list are only counted.
+/// Adds a warning to `response` for each operation, mount, rule or hook of `user` that still runs. Objects beyond
+/// `MAX_NAMED`, and those that the caller may not list, are only counted.
 pub async fn warn_of_work(objects: &Objects, extensions: &Extensions, user: &str, response: &mut Response) {
     let mut lines = Vec::new();
     let mut unnamed = 0;
     let others = [DatasetMount::INFO, CopyRule::INFO, SourceHook::INFO];
     for info in OPERATIONS.iter().chain(&others) {
-        let pages = |page: Vec<KeyValue>| {
+        let warn_of_page = |page: Vec<KeyValue>| {
             let all = page.iter().filter_map(|kv| serde_json::from_slice::<Value>(&kv.value).ok());
             for object in
                 all.filter(|object| object["metadata"]["annotations"][CREATOR] == user && is_running(info, object))
@@ -59,8 +59,8 @@ pub async fn warn_of_work(objects: &Objects, extensions: &Extensions, user: &str
                 }
             }
         };
-        // Only warn if the listing fails: the revocation has succeeded, and must not appear to have failed.
-        if let Err(error) = visit_all(&*objects.store, &info.prefix(), Consistency::Stale, pages).await {
+        // A failed listing is a warning and not an error, because the revocation itself has succeeded.
+        if let Err(error) = visit_all(&*objects.store, &info.prefix(), Consistency::Stale, warn_of_page).await {
             lines.push(format!("the user's {} could not be listed: {error}", info.plural));
         }
     }

@@ -80,7 +80,7 @@ pub fn routes() -> Vec<(&'static str, MethodRouter<ApiState>)> {
     ]
 }
 
-/// Handles unmatched paths.
+/// Answers an unknown path with 404, or with an authorization error if the caller may not get that path.
 pub async fn not_found(request: Request) -> Response {
     if let Err(error) = allowed(request.extensions(), Verb::Get, ActionTarget::Path(request.uri().path()), None) {
         return error.into_response();
@@ -131,6 +131,7 @@ async fn query(State(state): State<ApiState>, request: Request) -> Response {
     answer.await.unwrap_or_else(ApiError::into_response)
 }
 
+/// Serves the list of SQL tables and their columns to a caller who may run queries.
 async fn query_schema(State(state): State<ApiState>, request: Request) -> Response {
     let extensions = request.into_parts().0.extensions;
     let (caller, rights) = caller(&extensions);
@@ -140,6 +141,8 @@ async fn query_schema(State(state): State<ApiState>, request: Request) -> Respon
     }
 }
 
+/// Serves the paths under `/api`, `/apis` and `/openapi` within the caller's memory budget, and turns errors into
+/// responses.
 async fn serve(State(state): State<ApiState>, request: Request) -> Response {
     answer(&state.for_caller(request.extensions()), request).await.unwrap_or_else(ApiError::into_response)
 }
@@ -152,10 +155,12 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     if parts.extensions.get::<Caller>().is_none_or(|caller| caller.0.is_none()) {
         return Err(ApiError::Unauthorized);
     }
+
+    // Serve discovery documents and access reviews, which concern no stored object.
     let may_discover = || allowed(&parts.extensions, Verb::Get, ActionTarget::Path(&path), None);
     let segments = path::segments(&path)?;
     let texts: Vec<&str> = segments.iter().map(String::as_str).collect();
-    let (group, version, skip) = match texts.as_slice() {
+    let (group, version, prefix_segments) = match texts.as_slice() {
         ["apis", describing::definitions::GROUP, describing::definitions::VERSION, describing::definitions::PLURAL] => {
             may_discover()?;
             return describe(&parts, &path, &texts);
@@ -167,11 +172,12 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
             return describe(&parts, &path, other);
         }
     };
-    let rest = segments.get(skip..).unwrap_or_default();
-    if let Some(review) = describing::reviews::requested_review(group, version, &texts[skip..]) {
+    let rest = segments.get(prefix_segments..).unwrap_or_default();
+    if let Some(review) = describing::reviews::requested_review(group, version, &texts[prefix_segments..]) {
         return describing::reviews::answer(review, &parts, body, &state.memory).await;
     }
-    // Only a caller who may use discovery learns that a path does not exist.
+    // Find the object or collection and the verb. Only a caller who may use discovery learns that a path does not
+    // exist.
     let target = path::target(group, version, rest, &path).or_else(|error| may_discover().and(Err(error)))?;
     let options = Options::parse(parts.uri.query())?;
     let verb = verb(&parts.method, &target, &options)?;
@@ -190,7 +196,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     };
     tracing::debug!(verb = verb.as_str(), kind = target.kind.info.kind, name = ?target.name, "API call");
     let recorded = verb.changes().then(|| state.recorded(&parts.extensions, verb, &target));
-    // The warning lists the Datasets that go with the cluster, so it must be made before the removal begins.
+    // The warning lists the Datasets that are deleted with the cluster, so build it before the removal begins.
     let removes_cluster = verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::Cluster>(&target.kind.info);
     let warning = if removes_cluster {
         Box::pin(warnings::cluster_datasets::removal_warning(state, &parts.extensions, name)).await
@@ -200,7 +206,8 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     let mut response = act(recorded.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await?;
     verbs::write::warn(&mut response, warning.as_slice());
     if verb.changes() && AuthorizationCache::holds(&target.kind.info.prefix()) {
-        // The caller's next request must already see the rights that this one has changed.
+        // The request has changed access rules. Wait until the cache has them, so that the caller's next request sees
+        // them, and end the mounts of shares that no longer exist.
         caller(&parts.extensions).1.catch_up(&*state.objects.store).await;
         if verb != Verb::Create
             && let Err(error) = Box::pin(shares::end_mounts(&state.objects, state.clock.now())).await
@@ -208,6 +215,8 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
             tracing::debug!(%error, "the mounts of ended shares are left to garbage collection");
         }
     }
+
+    // After a user is deleted, warn of their running work and of the roles that are still bound to their name.
     if verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::User>(&target.kind.info) {
         Box::pin(left_running::warn_of_work(&state.objects, &parts.extensions, name, &mut response)).await;
         let roles = Box::pin(warnings::left_bindings::warnings(&state.objects, &parts.extensions, name)).await;

@@ -56,8 +56,8 @@ impl NamespaceCache {
 
     /// If `key` belongs to a Quota, updates the number of Quotas in its namespace.
     fn quota(&mut self, key: &str, existed: bool, exists: bool) {
-        let place = key.strip_prefix(&Quota::INFO.prefix()).and_then(|place| place.split_once('/'));
-        let Some((namespace, _)) = place else { return };
+        let namespace_and_name = key.strip_prefix(&Quota::INFO.prefix()).and_then(|rest| rest.split_once('/'));
+        let Some((namespace, _)) = namespace_and_name else { return };
         let quotas = self.quotas.entry(namespace.to_owned()).or_default();
         *quotas = (*quotas + usize::from(exists)).saturating_sub(usize::from(existed));
         if *quotas == 0 {
@@ -73,6 +73,7 @@ pub struct Namespaces {
 }
 
 impl Namespaces {
+    /// Calls `question` with the cache. Returns `None` while the cache is not loaded.
     fn with_cache<T>(&self, question: impl FnOnce(&NamespaceCache) -> T) -> Option<T> {
         self.known.read().ignore_poison().as_ref().map(question)
     }
@@ -87,12 +88,13 @@ impl Namespaces {
         self.with_cache(|known| !known.quotas.contains_key(name)).unwrap_or_default()
     }
 
-    /// Returns warnings about what a written object needs that is not explicitly granted to its namespace.
+    /// Returns warnings about the clusters, folders or Storages that a written object uses without an explicit grant
+    /// for its namespace. Returns none while the cache is not loaded.
     pub(super) fn grant_warnings(&self, info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<String> {
         self.with_cache(|known| known.grants.warnings(info, object, old)).unwrap_or_default()
     }
 
-    /// Watches the store forever.
+    /// Keeps the cache up to date forever. After a store error, it clears the cache, pauses and loads it again.
     pub fn run(self, store: Arc<dyn Store>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             loop {

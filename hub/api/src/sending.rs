@@ -1,7 +1,7 @@
 //! ① Sends responses within the memory budget, however slowly their clients read.
 //!
-//! Invariant: a connection gets copies of small chunks, so a client that has stopped reading pins almost no memory once
-//! its response has been given up.
+//! Invariant: a connection receives only copies of small chunks. Once the hub abandons a stalled response, its client
+//! therefore pins almost no memory.
 
 use std::convert::Infallible;
 

@@ -38,8 +38,9 @@ enum Freshness {
     Stale,
 }
 
-/// `POST` of a query: `{"sql", "consistency": "linearizable|stale", "format": "json|csv|arrow|table"}`. `row_filter` is
-/// the caller's row-level filter.
+/// Runs a posted SQL query on the rows that `row_filter` shows to the caller.
+///
+/// The body is `{"sql", "consistency": "linearizable|stale", "format": "json|csv|arrow|table"}`.
 ///
 /// # Errors
 /// 400 for a forbidden or invalid statement, 422 if it exceeds a limit, 429 if too many queries are running.
@@ -74,7 +75,8 @@ pub async fn query(
     Ok(response)
 }
 
-/// `GET` of the tables and their columns. Administrators also learn the state of the file index.
+/// Responds with the SQL tables and their columns. A caller who sees all rows also learns whether the file index is up
+/// to date.
 pub async fn schema(state: &ApiState, row_filter: &RowFilter) -> Response {
     let mut schema = state.catalog.schema();
     if *row_filter == RowFilter::All {

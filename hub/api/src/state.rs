@@ -19,9 +19,10 @@ use super::namespaces::Namespaces;
 use super::watches::Watches;
 use crate::catalog::QueryEngine;
 
-/// Checks that an engine can serve the dataset after a write of an object, given the object that it replaces, if any.
-/// Returns warnings, or refuses the write. The planner provides this function, since this crate does not know the
-/// engines.
+/// A function that checks whether an engine can still serve a dataset after a write. It receives the new object and the
+/// old one, if any, and returns warnings or refuses the write.
+///
+/// The planner provides it, because this crate does not know the engines.
 pub type RuntimeCheck = for<'a> fn(
     &'a Objects,
     &'a KindInfo,
@@ -29,12 +30,12 @@ pub type RuntimeCheck = for<'a> fn(
     Option<&'a Value>,
 ) -> BoxFuture<'a, Result<Vec<String>, AdmissionError>>;
 
-/// The extension that marks a request that arrives before the hub has loaded its access rules and revocations.
+/// A request extension that marks the request as having arrived before the hub loaded its access rules and revocations.
 #[derive(Debug, Clone, Copy)]
 pub struct Starting;
 
 impl Starting {
-    /// The error message for requests that are refused while the hub starts. Probes are not refused.
+    /// The error message for requests that are refused while the hub starts. Health checks are still answered.
     pub const MESSAGE: &'static str = "this hub is starting: try again";
 }
 
@@ -53,13 +54,13 @@ pub struct ApiState {
 }
 
 impl ApiState {
-    /// A per-request copy that reserves memory in the caller's name.
+    /// Returns this state with the caller's memory budget, so that the request's allocations count against its user.
     pub(super) fn for_caller(self, extensions: &Extensions) -> Self {
         let user = extensions.get::<Caller>().and_then(Caller::user_info).map_or("", |who| who.user);
         Self { memory: self.memory.budget().account(user), ..self }
     }
 
-    /// A per-request copy whose writes are audited as `verb` on `target`.
+    /// Returns a copy of this state that records each write in the audit log, as the caller's `verb` on `target`.
     pub(super) fn recorded(&self, extensions: &Extensions, verb: Verb, target: &Target) -> Self {
         let origin = Origin::of(extensions);
         let part = match target.part {

@@ -1,4 +1,4 @@
-//! ① `Table` and `PartialObjectMetadata` answers, from the columns in the table of kinds.
+//! ① Renders objects as Kubernetes' `Table`, with the columns that their kind defines, or as `PartialObjectMetadata`.
 
 use fluvial_kinds::display::{age, fluid_bytes};
 use fluvial_kinds::readiness::{self, Server};
@@ -41,6 +41,8 @@ pub fn format_sizes(table: &mut Value, headers: &HeaderMap) {
     }
     for at in 0..table["columnDefinitions"].as_array().map_or(0, Vec::len) {
         let column = &mut table["columnDefinitions"][at];
+
+        // A column's description names its field. An integer field with "bytes" in its name is a size or a rate.
         let field = column["description"].as_str().unwrap_or_default().to_ascii_lowercase();
         if column["type"] != "integer" || !field.contains("bytes") {
             continue;
@@ -88,6 +90,7 @@ pub fn table(info: &KindInfo, objects: &[Value], list_metadata: &Value, include:
     })
 }
 
+/// A column's description, which names its field: "The value at status.phase."
 fn describe(column: &PrinterColumn) -> String {
     format!("The value at {}.", column.pointer.trim_start_matches('/').replace('/', "."))
 }
@@ -120,7 +123,7 @@ fn cell(column: &PrinterColumn, object: &Value, now: Timestamp) -> Value {
     }
 }
 
-/// Only an object's metadata.
+/// Reduces an object to Kubernetes' `PartialObjectMetadata`, without the hub's private part of `managedFields`.
 pub fn metadata(object: &Value) -> Value {
     let mut partial =
         json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object.get("metadata") });
@@ -128,7 +131,7 @@ pub fn metadata(object: &Value) -> Value {
     partial
 }
 
-/// A list with only metadata.
+/// Reduces a list of objects to Kubernetes' `PartialObjectMetadataList`.
 pub fn metadata_list(objects: &[Value], list_metadata: &Value) -> Value {
     let items: Vec<Value> = objects.iter().map(metadata).collect();
     json!({ "kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1", "metadata": list_metadata, "items": items })

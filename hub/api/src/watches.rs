@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use fluvial_base::poison::Locked as _;
 use fluvial_hub_core::status::ApiError;
 
-/// Maximum watches per user: a client has one per kind (about 20) and namespace (some tens).
+/// The maximum number of open watches per user. A client may need one for each of about 20 kinds in each of dozens of
+/// namespaces.
 const PER_USER: usize = 512;
-/// Maximum watches in total: 80 MB at about 10 KB each, excluding unread events.
+/// The maximum number of open watches on a hub. At about 10 KB each, they take 80 MB, not counting unread events.
 const MAX: usize = 8192;
 
 /// The number of open watches on this hub, by user.

@@ -17,6 +17,7 @@ pub(crate) fn resource() -> Value {
     })
 }
 
+/// The response to a list request for CustomResourceDefinitions, which is always empty.
 pub(crate) fn list() -> Value {
     json!({
         "kind": "CustomResourceDefinitionList", "apiVersion": format!("{GROUP}/{VERSION}"),

@@ -49,12 +49,13 @@ pub fn core_versions() -> Value {
     json!({ "kind": "APIVersions", "apiVersion": "v1", "versions": ["v1"], "serverAddressByClientCIDRs": [] })
 }
 
+/// Describes an API group with its only version, in the JSON form of Kubernetes' `APIGroup`.
 fn group_value(group: &str, version: &str) -> Value {
     let entry = json!({ "groupVersion": format!("{group}/{version}"), "version": version });
     json!({ "name": group, "versions": [entry], "preferredVersion": entry })
 }
 
-/// The response to `/apis`: all other API groups.
+/// The response to `/apis`: all API groups except the core group.
 pub fn group_list() -> Value {
     let groups: Vec<Value> = groups().iter().map(|(group, version)| group_value(group, version)).collect();
     json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups })

@@ -24,6 +24,7 @@ pub fn index() -> &'static Value {
     &INDEX
 }
 
+/// Builds the index of OpenAPI v3: the URL of each group's document, with the document's hash as a parameter.
 fn make_index() -> Value {
     let paths: Map<String, Value> = std::iter::once(("", "v1"))
         .chain(groups())
@@ -37,7 +38,7 @@ fn make_index() -> Value {
     json!({ "paths": paths })
 }
 
-/// The document of one group and version, if there is such a version.
+/// Builds the OpenAPI v3 document of one API group and version. Returns `None` if they have no kinds.
 pub fn document(group: &str, version: &str) -> Option<Value> {
     let mut schemas = Map::new();
     let mut paths = Map::new();
@@ -104,7 +105,8 @@ pub const VERSION_2_MESSAGE: &str = "application/com.github.proto-openapi.spec.v
 /// The content type of the response. It differs from the requested type because `@` is illegal in a media type.
 pub const VERSION_2_ANSWER: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
-/// The first fields of gnostic's `openapi.v2.Document`.
+/// The first fields of the protobuf message `openapi.v2.Document`, as Google's gnostic library defines it for
+/// `kubectl`.
 #[derive(Message)]
 struct Document {
     #[prost(string, tag = "1")]
@@ -136,10 +138,12 @@ fn schema_name(info: &KindInfo) -> String {
     format!("{}.{}.{}", reversed.join("."), info.version, info.kind)
 }
 
+/// The group, version and kind as JSON, for the extension `x-kubernetes-group-version-kind`.
 fn gvk(info: &KindInfo, kind: &str) -> Value {
     json!({ "group": info.group, "version": info.version, "kind": kind })
 }
 
+/// The OpenAPI schema of a kind, marked with its group, version and kind.
 fn schema(kind: &Kind) -> Value {
     let mut schema = readiness::schema(kind);
     openapi(&mut schema);
@@ -164,6 +168,7 @@ fn list_schema(info: &KindInfo) -> Value {
     })
 }
 
+/// Describes a query parameter in OpenAPI. `kind` is its JSON type, such as `string`.
 fn parameter(name: &str, kind: &str, description: &str) -> Value {
     json!({ "name": name, "in": "query", "description": description, "schema": { "type": kind, "uniqueItems": true } })
 }
@@ -217,7 +222,7 @@ fn operation(info: &KindInfo, verb: &str) -> Value {
         "delete" | "deletecollection" => json!({ "type": "object" }),
         _ => reference.clone(),
     };
-    // The action names of Kubernetes' own documents.
+    // Kubernetes' own documents name these two actions after their HTTP methods.
     let action = match verb {
         "create" => "post",
         "update" => "put",
@@ -254,6 +259,8 @@ fn add_paths(info: &KindInfo, paths: &mut Map<String, Value>) {
         Scope::Cluster => format!("{base}/{}", info.plural),
     };
     let path_parameter = |name: &str| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string", "uniqueItems": true } });
+
+    // Listing and getting work for every kind. A namespaced kind can also be listed across all namespaces.
     let mut common = Vec::new();
     if info.scope == Scope::Namespaced {
         common.push(path_parameter("namespace"));
@@ -262,6 +269,8 @@ fn add_paths(info: &KindInfo, paths: &mut Map<String, Value>) {
     let mut on_collection = json!({ "get": operation(info, "list"), "parameters": common });
     common.push(path_parameter("name"));
     let mut on_object = json!({ "get": operation(info, "get"), "parameters": common });
+
+    // Add the writing verbs that this kind supports.
     for (verb, method, is_on_collection) in [
         ("create", "post", true),
         ("deletecollection", "delete", true),

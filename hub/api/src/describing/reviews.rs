@@ -48,7 +48,8 @@ impl Review<'_> {
     }
 }
 
-/// The review that a path asks for.
+/// Returns the access or identity review that a URL asks for, if any. `rest` holds the path's segments after the
+/// version.
 pub fn requested_review<'a>(group: &str, version: &str, rest: &[&'a str]) -> Option<Review<'a>> {
     if version != "v1" {
         return None;
@@ -94,10 +95,10 @@ struct Path {
     verb: String,
 }
 
-/// Answers a review.
+/// Answers an access or identity review: returns the posted object with the answer in its `status`.
 ///
 /// # Errors
-/// 403 without permission to create it, 400 if it is malformed.
+/// 403 without permission to create the review, 400 if it is malformed.
 pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Account) -> Result<Response, ApiError> {
     let (group, resource, kind) = review.names();
     if parts.method != Method::POST {
@@ -106,6 +107,8 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Acco
     let namespace = if let Review::LocalAccess { namespace } = review { namespace } else { "" };
     let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name: "" };
     allowed(&parts.extensions, Verb::Create, on, None)?;
+
+    // Parse the body, which may be protobuf or a text format.
     let bytes = body::read_document(body, &parts.headers, memory).await?;
     let media_type = content_type(&parts.headers);
     let mut object = if media_type == protobuf::MEDIA_TYPE {
@@ -120,10 +123,12 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Acco
     let spec = object.get("spec").filter(|spec| !spec.is_null()).cloned().unwrap_or_else(|| json!({}));
     let spec: Spec = serde_json::from_value(spec)
         .map_err(|error| ApiError::BadRequest(format!("the body is not a valid {kind}: spec: {error}")))?;
+
+    // Compute the answer from the current roles and bindings.
     let (caller, rights) = caller(&parts.extensions);
     let caller_info = caller.user_info().ok_or(ApiError::Unauthorized)?;
     let status = match review {
-        Review::SelfAccess => may(&rights, caller_info, &spec, None)?,
+        Review::SelfAccess => access_status(&rights, caller_info, &spec, None)?,
         Review::Access | Review::LocalAccess { .. } => {
             if spec.user.is_empty() && spec.groups.is_empty() {
                 return Err(ApiError::BadRequest(
@@ -131,7 +136,7 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Acco
                 ));
             }
             let who = UserInfo { user: &spec.user, groups: &spec.groups };
-            may(&rights, who, &spec, (!namespace.is_empty()).then_some(namespace))?
+            access_status(&rights, who, &spec, (!namespace.is_empty()).then_some(namespace))?
         }
         Review::SelfRules => rules(&rights, caller_info, &spec.namespace),
         Review::Myself => {
@@ -148,8 +153,14 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Acco
     Ok(json_response(StatusCode::CREATED, &object))
 }
 
-/// Whether `who` may perform the spec's action, which must be in namespace `inside` if given.
-fn may(rights: &AuthorizationCache, who: UserInfo<'_>, spec: &Spec, inside: Option<&str>) -> Result<Value, ApiError> {
+/// Decides whether `who` may perform the action in `spec`, and returns the status of the access review. If `inside` is
+/// given, the action must be in that namespace.
+fn access_status(
+    rights: &AuthorizationCache,
+    who: UserInfo<'_>,
+    spec: &Spec,
+    inside: Option<&str>,
+) -> Result<Value, ApiError> {
     let bad = |message: &str| Err(ApiError::BadRequest(message.to_owned()));
     let action = match (&spec.resource_attributes, &spec.non_resource_attributes) {
         (Some(attributes), None) => {

@@ -15,11 +15,13 @@ use serde_json::{Map, Value};
 
 use crate::request::body::drop_nulls;
 
-/// The key in an entry of `managedFields` that holds the values that storing has lost. Clients never see this key.
+/// The key in an entry of `managedFields` under which the hub keeps a manifest's explicit defaults and its spellings of
+/// numbers. Clients never see this key.
 pub(crate) const KEY: &str = "asWritten";
 
-/// The parts of a manifest that the stored object lacks or spells differently, or null if there are none. In a list,
-/// unaffected items become null, so that the other items keep their positions.
+/// Returns the parts of a manifest that the stored object lacks or spells differently, or null if there are none.
+///
+/// In a list, unaffected items become null, so that the other items keep their positions.
 pub(crate) fn lost(manifest: &Value, stored: &Value) -> Value {
     match (manifest, stored) {
         (Value::Object(fields), Value::Object(_) | Value::Null) if !fields.is_empty() => {
@@ -56,6 +58,7 @@ pub(crate) fn hide(object: &mut Value) -> Vec<Value> {
 /// Writes the manifests' own spellings and explicit defaults back into an object. A manifest is ignored if it would
 /// change what the object decodes to.
 pub(crate) fn restore(kind: &Kind, object: &mut Value) {
+    // Gather the manifests: the annotation of a client-side apply, and the values kept for server-side applies.
     let last_applied = object["metadata"]["annotations"][LAST_APPLIED].as_str();
     let mut manifests = Vec::from_iter(last_applied.and_then(|text| serde_json::from_str::<Value>(text).ok()));
     manifests.extend(hide(object));
@@ -69,6 +72,8 @@ pub(crate) fn restore(kind: &Kind, object: &mut Value) {
             metadata.remove("namespace");
         }
         drop_nulls(&mut manifest);
+
+        // Use the merged object only if it decodes to the same value as the stored one.
         let mut shown = object.clone();
         add_missing(&mut shown, manifest);
         if shown != *object && (kind.decode)(&shown).is_ok_and(|decoded| (kind.decode)(object) == Ok(decoded)) {

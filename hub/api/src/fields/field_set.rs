@@ -13,12 +13,13 @@ const MAX_DEPTH: usize = 32;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FieldSet(BTreeMap<String, FieldSet>);
 
+/// The field name in a key of the form `f:NAME`.
 fn name(key: &str) -> &str {
     key.strip_prefix("f:").unwrap_or(key)
 }
 
 impl FieldSet {
-    /// The fields that have a value.
+    /// The set of all fields in `object` that are not null.
     pub(crate) fn of(object: &Value) -> Self {
         Self::changed(&Value::Null, object)
     }
@@ -31,13 +32,15 @@ impl FieldSet {
     /// The fields that differ, down to `depth` levels, or `None` if none does. An empty set means that the value
     /// differs as a whole.
     fn diff(old: &Value, new: &Value, depth: usize) -> Option<Self> {
-        if depth == 0 || [old, new].iter().any(|value| !value.is_object() && !value.is_null()) {
+        let is_leaf = [old, new].iter().any(|value| !value.is_object() && !value.is_null());
+        if depth == 0 || is_leaf {
             return (old != new).then(Self::default);
         }
         let old_keys = old.as_object().into_iter().flat_map(|fields| fields.keys());
         let added = new.as_object().into_iter().flat_map(|fields| fields.keys()).filter(|key| old.get(key).is_none());
         let below = |key: &String| Some((format!("f:{key}"), Self::diff(&old[key], &new[key], depth - 1)?));
-        Some(Self(old_keys.chain(added).filter_map(below).collect())).filter(|set| !set.is_empty())
+        let differing = Self(old_keys.chain(added).filter_map(below).collect());
+        (!differing.is_empty()).then_some(differing)
     }
 
     /// Keeps only the keys that name fields. Kubernetes' libraries also write `.` for an object itself, and keys for
@@ -57,8 +60,8 @@ impl FieldSet {
         }
     }
 
-    /// Removes the fields of `other`. A field stays only if both sets list fields below it, and some of this set's
-    /// remain.
+    /// Removes the fields that `other` has. A field that both sets have stays only if both list fields below it, and
+    /// some of those remain after the same subtraction.
     pub(crate) fn subtract(&mut self, other: &Self) {
         self.0.retain(|key, below| {
             other.0.get(key).is_none_or(|other| {
@@ -68,6 +71,7 @@ impl FieldSet {
         });
     }
 
+    /// The fields that both sets have, computed as `self - (self - other)`.
     pub(crate) fn intersection(&self, other: &Self) -> Self {
         let mut both = self.clone();
         let mut only_here = self.clone();

@@ -28,8 +28,9 @@ pub(crate) const MEDIA_TYPE: &str = "application/apply-patch+yaml";
 const MAX_NAME: usize = 128;
 /// The maximum number of managers per object. Beyond it, the earliest managers lose the ownership of their fields.
 const MAX_MANAGERS: usize = 32;
-/// The managers of `kubectl apply`, with and without `--server-side`.
+/// The manager name of `kubectl apply --server-side`.
 const KUBECTL: &str = "kubectl";
+/// The manager name of `kubectl apply` without `--server-side`.
 const KUBECTL_CLIENT_SIDE: &str = "kubectl-client-side-apply";
 const APPLY: &str = "Apply";
 const UPDATE: &str = "Update";
@@ -43,7 +44,8 @@ struct Entry {
     api_version: String,
     fields_type: String,
     fields_v1: FieldSet,
-    /// See [`as_written::KEY`].
+    /// The explicit defaults and spellings of the applied manifest that the stored object lacks. See
+    /// [`as_written::KEY`].
     #[serde(default, skip_serializing_if = "Value::is_null")]
     as_written: Value,
 }
@@ -68,11 +70,12 @@ impl Entry {
     }
 }
 
+/// The field set that holds only kubectl's last-applied annotation.
 fn last_applied_field() -> FieldSet {
     FieldSet::of(&json!({ "metadata": { "annotations": { LAST_APPLIED: "" } } }))
 }
 
-/// The author of a write.
+/// The author of a write, called a field manager in Kubernetes.
 #[derive(Debug)]
 pub(crate) struct Manager {
     name: String,
@@ -100,8 +103,8 @@ fn entries(object: &Value) -> Vec<Entry> {
     entries
 }
 
-/// The `managedFields` that an update asks for, or `None` to keep the stored entries. As in Kubernetes, `[{}]` clears
-/// them, and an empty or invalid list changes nothing.
+/// Parses the `managedFields` that an update asks for. Returns `None` to keep the stored entries, `before`. As in
+/// Kubernetes, `[{}]` clears them, and an empty or invalid list changes nothing.
 fn edited(requested: &Value, before: &[Entry]) -> Option<Vec<Entry>> {
     if *requested == json!([{}]) {
         return Some(Vec::new());
@@ -112,13 +115,16 @@ fn edited(requested: &Value, before: &[Entry]) -> Option<Vec<Entry>> {
             return None;
         }
         entry.fields_v1.normalize();
+
+        // Clients never see `as_written`, so carry it over from the stored entry.
         let same = before.iter().find(|old| old.manager == entry.manager && old.operation == entry.operation);
         entry.as_written = same.map(|old| old.as_written.clone()).unwrap_or_default();
     }
     Some(entries)
 }
 
-/// The part of an object that can have owners.
+/// Copies the part of an object whose fields a manager can own. That leaves out the type, the status, and all metadata
+/// except labels and the user's annotations.
 fn ownable(object: &Value) -> Value {
     let mut fields = object.as_object().cloned().unwrap_or_default();
     fields.retain(|key, _| !matches!(key.as_str(), "apiVersion" | "kind" | "status"));
@@ -174,14 +180,14 @@ impl Manager {
 
     /// Whether this apply replaces `entry`. An apply replaces its manager's own entry, and
     /// `kubectl apply --server-side` also replaces the entry of a client-side apply.
-    fn succeeds(&self, entry: &Entry) -> bool {
+    fn replaces(&self, entry: &Entry) -> bool {
         self.applied.is_some() && (self.is(entry) || (self.name == KUBECTL && entry.applies_client_side()))
     }
 
     /// Removes the fields that an apply no longer lists and that no other manager owns.
     pub(crate) fn prune(&self, object: &mut Value) {
         let Some((_, applied)) = &self.applied else { return };
-        let (own, others): (Vec<_>, Vec<_>) = entries(object).into_iter().partition(|entry| self.succeeds(entry));
+        let (own, others): (Vec<_>, Vec<_>) = entries(object).into_iter().partition(|entry| self.replaces(entry));
         for Entry { fields_v1: mut dropped, .. } in own {
             dropped.subtract(applied);
             others.iter().for_each(|other| dropped.subtract(&other.fields_v1));
@@ -195,17 +201,21 @@ impl Manager {
     /// # Errors
     /// The description of a conflict.
     pub(crate) fn record(&self, old: &Value, requested: &Value, new: &mut Value) -> Result<(), String> {
+        // Ownership is not tracked until a write names its manager.
         if !self.is_named && old["metadata"]["managedFields"].is_null() {
             return Ok(());
         }
+
+        // Start from the stored entries, or from those that an update sets. Drop other entries that this apply
+        // replaces.
         let mut entries = entries(old);
         if self.applied.is_none()
             && let Some(edited) = edited(requested, &entries)
         {
             entries = edited;
         }
-        entries.retain(|entry| self.is(entry) || !self.succeeds(entry));
-        // The changed fields leave their earlier owners. Without `force`, taking one from another manager is a
+        entries.retain(|entry| self.is(entry) || !self.replaces(entry));
+        // Take the changed fields from their earlier owners. Without `force`, taking one from another manager is a
         // conflict.
         let content = ownable(new);
         let changed = FieldSet::changed(&ownable(old), &content);
@@ -222,6 +232,9 @@ impl Manager {
             }
             entry.fields_v1.subtract(&changed);
         }
+
+        // Record what this manager owns: all applied fields after an apply, or the changed fields in addition after an
+        // update.
         let own = entries.iter().position(|entry| self.is(entry)).unwrap_or_else(|| {
             entries.push(Entry::new(&self.name, self.operation(), new, FieldSet::default()));
             entries.len() - 1

@@ -9,7 +9,8 @@ use fluvial_kinds::resource::{KindInfo, Scope};
 use http::Extensions;
 use serde_json::Value;
 
-/// Records the caller as the creator of a new object.
+/// Sets the annotation that names the caller as the creator of a new object. On kinds that record no creator, removes
+/// the annotation instead.
 pub(crate) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Value) {
     // Only Fluvial's kinds are annotated. On Kubernetes' own kinds, tools such as Terraform report an annotation that
     // they did not set as drift.

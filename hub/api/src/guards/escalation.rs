@@ -39,6 +39,8 @@ pub(crate) fn check(
     let same = |field: &str| old.is_some_and(|old| old.get(field) == new.get(field));
     let (caller, rights) = caller(extensions);
     let namespace = target.namespace_text();
+
+    // A role, a binding and a User each grant permissions. Check them only if the granting fields change.
     if is(&Role::INFO) || is(&ClusterRole::INFO) {
         let rules: Vec<PolicyRule> =
             serde_json::from_value(new.get("rules").cloned().unwrap_or_default()).unwrap_or_default();
@@ -59,11 +61,13 @@ pub(crate) fn check(
     Ok(())
 }
 
+/// The role or cluster role `name` as the target of an authorization check.
 fn role_on<'a>(plural: &'a str, namespace: &'a str, name: &'a str) -> ActionTarget<'a> {
     ActionTarget::Resource { group: RBAC_GROUP, resource: plural, subresource: "", namespace, name }
 }
 
-/// Checks that the caller may write a role with these rules.
+/// Checks that the caller may write a role with these rules: they need the verb `escalate` on the role, or must hold
+/// every permission in the rules.
 fn check_may_write_role(
     rights: &AuthorizationCache,
     caller: &Caller,
@@ -76,10 +80,11 @@ fn check_may_write_role(
     if authorize(rights, caller, Verb::Escalate, role_on(target.kind.info.plural, namespace, name)).is_ok() {
         return Ok(());
     }
-    within(rights, caller, namespace, rules).map_err(|missing| refused(target, name, caller, &missing))
+    check_caller_holds(rights, caller, namespace, rules).map_err(|missing| refused(target, name, caller, &missing))
 }
 
-/// Checks that the caller may bind this role.
+/// Checks that the caller may create a binding to `role`: they need the verb `bind` on the role, or must hold every
+/// permission in it.
 fn check_may_bind(
     rights: &AuthorizationCache,
     caller: &Caller,
@@ -100,11 +105,11 @@ fn check_may_bind(
         return Err(ApiError::NotFound(Subject::new(&info, &role.name)));
     };
     let name = stored::meta(object, "name");
-    within(rights, caller, namespace, &rules).map_err(|missing| refused(target, name, caller, &missing))
+    check_caller_holds(rights, caller, namespace, &rules).map_err(|missing| refused(target, name, caller, &missing))
 }
 
 /// Checks that the caller's permissions in `namespace` cover `rules`.
-fn within(
+fn check_caller_holds(
     rights: &AuthorizationCache,
     caller: &Caller,
     namespace: &str,
@@ -161,7 +166,7 @@ pub fn authorize_impersonation(
     Ok(())
 }
 
-/// An impersonated caller.
+/// Builds the caller that a request acts as when it impersonates `user` with `groups`.
 pub(crate) fn impersonated(user: String, groups: Vec<String>) -> Caller {
     Caller(Some(Identity::User { name: user, groups }))
 }

@@ -18,9 +18,10 @@ use serde_json::Value;
 
 use crate::request::checks::allowed;
 
-/// Whether to allow a request for a single Secret in the system namespace that the roles deny. A caller who may write
-/// Storages or repositories has the same rights there as in the namespace `default`, for which their roles were
-/// written. This adds no power, because a Storage can name any Secret.
+/// Whether to allow a request for a single Secret in the system namespace, although the roles deny it.
+///
+/// A caller who may write Storages or backup repositories gets the rights there that they have on Secrets in the
+/// namespace `default`. This adds no power, because a Storage can name any Secret.
 pub(crate) fn allows(extensions: &Extensions, target: &Target, verb: Verb) -> bool {
     let may = |verb, KindInfo { group, plural: resource, .. }, namespace: &str, name: &str| {
         allowed(extensions, verb, ActionTarget::Resource { group, resource, subresource: "", namespace, name }, None)
@@ -34,8 +35,10 @@ pub(crate) fn allows(extensions: &Extensions, target: &Target, verb: Verb) -> bo
         && may(verb, Secret::INFO, DEFAULT_NAMESPACE, target.name.as_deref().unwrap_or_default())
 }
 
-/// Whether `value` refers to `secret`, a namespace and a name, anywhere below a field with "secret" in its name. This
-/// also finds the references in embedded Kubernetes types. A reference without a namespace matches every namespace.
+/// Whether `value` refers to `secret`, given as (namespace, name), anywhere below a field with "secret" in its name.
+///
+/// `is_reference` says that `value` is itself below such a field. Matching by field name also finds the references in
+/// embedded Kubernetes types. A reference without a namespace matches every namespace.
 fn names(value: &Value, secret: (&str, &str), is_reference: bool) -> bool {
     let (secret_namespace, secret_name) = secret;
     match value {
@@ -53,7 +56,8 @@ fn names(value: &Value, secret: (&str, &str), is_reference: bool) -> bool {
     }
 }
 
-/// Whether a stored value under `prefix` names the Secret below the JSON pointer `part`.
+/// Whether any stored value under the key `prefix` refers to `secret`, given as (namespace, name). Only the part of
+/// each value at the JSON pointer `part` is searched.
 async fn is_named(objects: &Objects, prefix: &str, part: &str, secret: (&str, &str)) -> Result<bool, ApiError> {
     let (_, secret_name) = secret;
     let names_secret = |kv: &KeyValue| {
@@ -68,11 +72,11 @@ async fn is_named(objects: &Objects, prefix: &str, part: &str, secret: (&str, &s
     Ok(is_found)
 }
 
-/// The check for a deletion with `requireUnused`.
+/// Checks that nothing refers to a Secret, before a deletion with the option `requireUnused`.
 ///
 /// # Errors
-/// 422 if a spec names the Secret. 409 if only an assignment or a cutover still names it; these catch up with the specs
-/// later.
+/// 422 if a spec names the Secret. 409 if only an assignment or a cutover still names it, which is temporary because
+/// those follow the specs with a delay.
 pub(crate) async fn require_unused(objects: &Objects, namespace: &str, name: &str) -> Result<(), ApiError> {
     let subject = Subject::new(&Secret::INFO, name);
     let secret = (namespace, name);

@@ -40,6 +40,7 @@ pub(crate) fn check(
 
 /// Whether an update does no more than pause, suspend or cancel.
 fn only_stops(mut old: DataFlowSpec, mut new: DataFlowSpec) -> bool {
+    // Copy the stop flags that `new` sets into `old`. Any difference that remains is another change.
     old.common.pause |= new.common.pause;
     old.common.cancel |= new.common.cancel;
     old.common.trigger.get_or_insert_default().suspend |= new.common.trigger.get_or_insert_default().suspend;

@@ -32,7 +32,8 @@ use crate::state::ApiState;
 /// The start of a `${…}` reference in a flow's step.
 const REFERENCE: &str = "${";
 
-/// A location that an object names. The options are translated to Fluvial's own option names.
+/// A location that an object reads or writes, and for which it may want an agent's cloud identity. The options are
+/// translated to Fluvial's own option names.
 #[derive(PartialEq)]
 struct Wanted {
     borrower: Borrower,
@@ -45,13 +46,14 @@ struct Wanted {
 }
 
 impl Wanted {
+    /// Creates a location without a borrower, and translates the names of its options and secrets to Fluvial's own.
     fn new(uri: Uri, options: &BTreeMap<String, String>, secrets: &[EncryptOption], access: Access) -> Self {
         let secrets = dialect::translate(uri.scheme(), secrets.iter().map(|option| (option.name.clone(), ())));
         let options = dialect::options(uri.scheme(), options);
         Self { borrower: Borrower::default(), uri, options, secrets, access, source_of: None }
     }
 
-    /// A source of `dataset`, borrowed in that dataset's name.
+    /// The location of one of a dataset's sources. That dataset is the borrower of the cloud identity.
     fn source(dataset: &Dataset, (mount, uri): (Mount, Uri), access: Access) -> Self {
         let meta = &dataset.metadata;
         let wanted = Self::new(uri, &mount.options, &mount.encrypt_options, access);
@@ -84,8 +86,10 @@ impl Wanted {
     }
 }
 
-/// Checks that grants cover the locations for which `object` newly asks for an identity. `old` is the object that it
-/// replaces, if any. If the hub creates a grant for the object, returns the write of that grant.
+/// Checks that IdentityGrants cover the locations at which `object` newly asks for an agent's cloud identity.
+///
+/// `old` is the object that it replaces, if any. For the administrator of a local fleet, a missing grant is created
+/// instead: the function then returns the write of that grant, which the caller must commit.
 ///
 /// # Errors
 /// 422 for options that no grant can allow; 403 with the command that makes the missing grant.
@@ -107,16 +111,16 @@ pub(crate) async fn admit(
         _ => Vec::new(),
     };
     for new in all.iter().filter(|wanted| !before.contains(wanted)) {
-        // This option controls the environment of a program that the agent runs. A Storage needs no grant that could
-        // limit it, so only an administrator may set the option there.
+        // `DIGEST_OPTION` controls the environment of a program that the agent runs. A Storage has no namespace, so no
+        // grant limits it, and only an administrator may set the option on it.
         if new.borrower.namespace.is_empty() && new.options.contains_key(DIGEST_OPTION) && !is_administrator(extensions)
         {
             let message = format!("{}forbidden: {}", subject().described(), new.request().refusal(None));
             return Err(ApiError::Forbidden { subject: Some(subject()), message });
         }
         let Some(why) = lending::misuse(&new.uri, &new.options, new.secrets.keys()) else { continue };
-        // For a Dataset this may be only a warning, because `credentials` may mean something else to an external
-        // engine.
+        // Misused options are refused. A Dataset that does not ask for the agent's identity only gets a warning,
+        // because `credentials` may mean something else to an external engine.
         if !is::<Dataset>(info) || lending::is_agent(&new.options) {
             return Err(ApiError::invalid(subject(), "spec", why));
         }
@@ -132,6 +136,7 @@ pub(crate) async fn admit(
         return Ok(None);
     }
 
+    // Find the first new location that no grant covers.
     let stored = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
     let grants = stored.iter().map(|stored| &stored.object.spec);
     let uid = stored::meta(object, "uid");
@@ -159,8 +164,8 @@ pub(crate) async fn admit(
     Ok(Some(Op::Put { key: grant.key(), value: state.objects.encode(&grant)? }))
 }
 
-/// The clusters of `fluvial up`, which have a local identity. Empty unless the caller is an administrator, who could
-/// create the grant manually.
+/// Returns the clusters whose identity the hub may grant automatically: those that `fluvial up` runs. Returns none
+/// unless the caller is an administrator, who could also create the grant manually.
 async fn local_clusters(state: &ApiState, extensions: &Extensions) -> Result<Vec<String>, ApiError> {
     if !is_administrator(extensions) {
         return Ok(Vec::new());
@@ -192,7 +197,8 @@ fn mentions_option(value: &Value) -> bool {
     }
 }
 
-/// The locations of a valid object that may ask for an identity.
+/// Lists the locations at which a valid object may ask for an agent's cloud identity: a Dataset's sources, the URI of a
+/// Storage or repository, or the ends of migrations, also in a flow.
 async fn wanted(state: &ApiState, info: &KindInfo, object: &Value) -> Result<Vec<Wanted>, ApiError> {
     let spec = &object["spec"];
     let mut locations = Vec::new();
@@ -255,8 +261,10 @@ fn external_ends(migrate: &DataMigrate) -> Result<Vec<Wanted>, &'static str> {
     Ok(locations)
 }
 
-/// The dataset's source that an import writes into. `None` after a cutover, when the Storage lends the identity
-/// instead.
+/// Finds the source of a dataset that an import writes into. Returns `None` if the migration is not an import or the
+/// dataset is missing.
+///
+/// Also returns `None` after a cutover, because the dataset's Storage then lends the identity.
 async fn import_target(state: &ApiState, migrate: &DataMigrate) -> Result<Option<Wanted>, ApiError> {
     let Some(into) = &migrate.spec.to.dataset else { return Ok(None) };
     let found =
@@ -264,6 +272,8 @@ async fn import_target(state: &ApiState, migrate: &DataMigrate) -> Result<Option
     let Some(dataset) = found.map(|stored| stored.object).filter(|dataset| dataset.cutover().is_none()) else {
         return Ok(None);
     };
+
+    // Choose the source that is mounted deepest above the import's path.
     let path = std::path::Path::new(into.path.trim_matches('/'));
     let above = dataset.spec.readable_mounts().into_iter().filter(|(mount, _)| path.starts_with(mount.tree_path()));
     let source = above.max_by_key(|(mount, _)| mount.tree_path().len());

@@ -16,7 +16,7 @@ const GROUP: &str = "impersonate-group";
 /// The prefix of all impersonation headers.
 const ANY: &str = "impersonate-";
 
-/// Returns the effective caller after impersonation.
+/// Returns the user and groups that the impersonation headers name, or `caller` if there are no such headers.
 ///
 /// # Errors
 /// 400 for invalid headers, 403 without permission.

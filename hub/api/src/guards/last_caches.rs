@@ -29,7 +29,8 @@ struct Affected {
 }
 
 impl Affected {
-    /// The versions whose last copy is in a Placement's cache, split by whether they would outlive the Placement.
+    /// Finds the versions whose last copy is in a Placement's cache. They count as kept if the cache would hold them
+    /// after the Placement is gone, and otherwise as lost.
     async fn of_placement(state: &ApiState, placement: &Placement) -> Result<Self, ApiError> {
         let mut affected = Self::default();
         if placement.spec.version.is_empty() {
@@ -73,6 +74,7 @@ impl Affected {
         Ok(Self { lost, kept: Vec::new() })
     }
 
+    /// The warning that caches keep the last copies of some versions, or `None` if they keep none.
     fn kept_warning(&self) -> Option<String> {
         (!self.kept.is_empty()).then(|| {
             format!(
@@ -84,7 +86,8 @@ impl Affected {
     }
 }
 
-/// Calls `visit` with each dataset under a key prefix that has a version whose files exist only in caches.
+/// Calls `visit` with the datasets under a key prefix. Skips those whose stored JSON lacks `onlyCached`, the mark of a
+/// version that exists only in caches.
 async fn visit_datasets(
     state: &ApiState,
     prefix: &str,
@@ -107,7 +110,8 @@ fn list(names: &[String]) -> String {
     if names.len() > MAX_NAMED { format!("{named} and {} more", names.len() - MAX_NAMED) } else { named }
 }
 
-/// Returns warnings about the versions that a deletion affects. Call this before deleting anything.
+/// Checks whether deleting a cluster, namespace, dataset or Placement would drop the last copy of a version, and
+/// returns warnings about such versions. Call this before deleting anything.
 ///
 /// # Errors
 /// If a version would be lost, and the request forbids that.
@@ -150,10 +154,11 @@ pub(crate) async fn check_deletion(
         .collect())
 }
 
-/// The warning for a change of an object from `old` to `new`.
+/// Checks that editing a Placement from `old` to `new` loses no version. Returns a warning if its cache must keep a
+/// version's last copy. Other kinds always pass.
 ///
 /// # Errors
-/// If it is the edit of a Placement that would drop a version's last copy.
+/// If the edit would drop a version's last copy.
 pub(crate) async fn check_edit(
     state: &ApiState,
     info: &KindInfo,

@@ -22,7 +22,7 @@ use serde_json::Value;
 use super::creator::annotate;
 use crate::request::checks::caller;
 
-/// Records the allowed namespaces in a new restore, or in a new flow that has a restore step.
+/// Annotates a new restore, or a new flow with a restore step, with the namespaces whose snapshots it may read.
 ///
 /// # Errors
 /// 403 if a `fromDataset` names a namespace in which the caller may not restore.
@@ -47,6 +47,9 @@ pub(crate) fn record(extensions: &Extensions, target: &Target, object: &mut Valu
             ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name: "" };
         authorize(&rights, &caller, Verb::Create, on)
     };
+
+    // The object's own namespace is always allowed. Each other namespace that a `fromDataset` names needs the right to
+    // restore there. One with a `${…}` reference is not known yet, and is not added.
     let mut namespaces = BTreeSet::from([own]);
     for (namespace, _) in restores.iter().filter_map(|restore| restore["spec"]["fromDataset"].as_str()?.split_once('/'))
     {
@@ -57,7 +60,7 @@ pub(crate) fn record(extensions: &Extensions, target: &Target, object: &mut Valu
             })?;
         }
     }
-    // A caller who may restore in all namespaces needs no limit.
+    // The empty namespace stands for all. A caller who may restore in all namespaces gets no limit.
     let scope = may_restore_in("").is_err().then(|| Vec::from_iter(namespaces).join(","));
     annotate(object, RESTORE_SCOPE, scope.as_deref());
     Ok(())

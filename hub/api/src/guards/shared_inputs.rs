@@ -23,7 +23,7 @@ use crate::request::checks::caller;
 /// annotation, it is replaced or removed.
 ///
 /// # Errors
-/// 403 if the caller may not read the files of one of the datasets, and otherwise 404 if it does not exist.
+/// 403 if the caller may not read the files of one of the datasets. 404 if they may, but it does not exist.
 pub(crate) async fn record(
     objects: &Objects,
     extensions: &Extensions,

@@ -20,8 +20,9 @@ use serde_json::{Value, json};
 use crate::request::checks::caller;
 use crate::request::{body, negotiate};
 
-/// Checks whether a share allows a request that the ordinary rules deny. If so, returns the body with which to process
-/// the request.
+/// Checks whether a dataset share lets the caller create, get or delete a mount although the ordinary rules deny it.
+///
+/// Returns the body with which to process the request, or `None` if the request stays denied.
 pub(crate) async fn admit(
     objects: &Objects,
     parts: &Parts,
@@ -63,6 +64,7 @@ pub(crate) async fn admit(
             Ok(Some(Body::from(json!(mount).to_string())))
         }
         (Verb::Get | Verb::Delete, Some(name)) if shared_dataset(name).is_some() => {
+            // A guest may get or delete only their own mount. A missing mount passes, so that they receive a 404.
             let found = objects.get::<DatasetMount>(namespace, name, Consistency::Linearizable).await?;
             let is_own = |mount: DatasetMount| mount.metadata.annotations.get(MOUNTED_BY).is_some_and(|by| by == user);
             Ok(found.is_none_or(|stored| is_own(stored.object)).then_some(request))

@@ -1,9 +1,9 @@
 //! ① Marks the objects that an administrator wrote as trusted. Trusted objects need no AccessGrant, and their programs
 //! need no IdentityGrant.
 //!
-//! An object loses the mark when anybody else changes the places that it uses. What a job or a flow runs cannot be
-//! changed, so only its creator matters. An engine also takes options from the Dataset and from Secrets, so a runtime
-//! loses the mark when anybody else changes the runtime, its Dataset or one of those Secrets.
+//! An object loses the mark when anybody else changes the clusters, folders or Storages that it uses. What a job or a
+//! flow runs cannot be changed, so only its creator matters. An engine also takes options from the Dataset and from
+//! Secrets, so a runtime loses the mark when anybody else changes the runtime, its Dataset or one of those Secrets.
 
 use fluvial_base::store::{Compare, Op, Txn};
 use fluvial_hub_core::access::Verb;
@@ -37,7 +37,10 @@ fn is_runtime(info: &KindInfo) -> bool {
     info.kind.ends_with("Runtime")
 }
 
-/// Sets or withdraws the trusted mark of an object that is being written. `old` is the object that it replaces, if any.
+/// Sets the annotation that says whether an object is trusted. `old` is the object that it replaces, if any.
+///
+/// A new object is trusted if an administrator creates it. It loses that trust when anybody else changes the clusters,
+/// folders or Storages that it uses, or the spec of a runtime.
 pub(crate) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Value, old: Option<&Value>) {
     match old {
         None => {
@@ -53,8 +56,8 @@ pub(crate) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Valu
     }
 }
 
-/// When a non-administrator's write of a Dataset or a Secret would reconfigure the engine of a trusted runtime, adds a
-/// write to `txn` that withdraws the runtime's mark.
+/// Adds writes to `txn` that mark runtimes as no longer trusted, if a non-administrator's write of a Dataset or a
+/// Secret would reconfigure their engines.
 pub async fn withdraw(
     objects: &Objects,
     extensions: &Extensions,
@@ -63,9 +66,9 @@ pub async fn withdraw(
     txn: &mut Txn,
 ) -> Result<(), ApiError> {
     let differs = |old: &Value| ENGINE_INPUTS.iter().any(|field| old["spec"][field] != object["spec"][field]);
-    let is_dataset = is::<Dataset>(info) && old.is_none_or(differs);
-    let is_secret = is::<Secret>(info) && old.is_none_or(|old| old["data"] != object["data"]);
-    if !(is_dataset || is_secret) || is_administrator(extensions) {
+    let changes_dataset = is::<Dataset>(info) && old.is_none_or(differs);
+    let changes_secret = is::<Secret>(info) && old.is_none_or(|old| old["data"] != object["data"]);
+    if !(changes_dataset || changes_secret) || is_administrator(extensions) {
         return Ok(());
     }
     let namespace = stored::meta(object, "namespace");
@@ -73,7 +76,8 @@ pub async fn withdraw(
     // A linearizable read makes sure that this replica has every runtime that was created before the request.
     objects.store.get(&info.key(namespace, name), Consistency::Linearizable).await?;
     for kind in KINDS.iter().filter(|kind| is_runtime(&kind.info)) {
-        let runtimes = if is_dataset {
+        // A Dataset configures only the runtime of the same name. A Secret may configure any runtime in its namespace.
+        let runtimes = if changes_dataset {
             Vec::from_iter(objects.store.get(&kind.info.key(namespace, name), Consistency::Stale).await?)
         } else {
             let prefix = kind.info.namespace_prefix(namespace);
@@ -83,7 +87,7 @@ pub async fn withdraw(
         for kv in runtimes {
             let mut runtime = stored::decode(objects, kind, &kv, kv.mod_revision)?;
             if runtime["metadata"]["annotations"][TRUSTED] == "true"
-                && (is_dataset || takes_secret(objects, &runtime, name).await?)
+                && (changes_dataset || takes_secret(objects, &runtime, name).await?)
             {
                 annotate(&mut runtime, TRUSTED, Some("false"));
                 txn.ops.push(Op::Put { key: kv.key.clone(), value: stored::encode(objects, kind, &kv.key, &runtime)? });
@@ -94,7 +98,7 @@ pub async fn withdraw(
     Ok(())
 }
 
-/// Whether a runtime's Dataset has an option from this Secret.
+/// Whether the Dataset of a runtime reads one of its options from the Secret named `secret`.
 async fn takes_secret(objects: &Objects, runtime: &Value, secret: &str) -> Result<bool, ApiError> {
     let namespace = stored::meta(runtime, "namespace");
     let name = stored::meta(runtime, "name");

@@ -33,10 +33,10 @@ use super::patch::depth;
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bodies up to this size are read immediately. Larger bodies are rare and need a permit.
 const SMALL: usize = 64 * 1024;
-/// Maximum large bodies received concurrently: 24 MiB in total.
+/// The maximum number of large bodies that are received concurrently. Together they take at most 24 MiB.
 const MAX_CONCURRENT_BODIES: usize = 16;
-/// Maximum large bodies processed concurrently: one, because decoding occupies a shared thread and much memory. A list
-/// of numbers grows 16-fold when parsed and is held three times during decoding: about 75 MB.
+/// The maximum number of large bodies that are decoded concurrently. Decoding occupies a shared thread and up to 75 MB,
+/// because a list of numbers grows 16-fold when parsed and is held three times.
 const MAX_CONCURRENT_LARGE_BODIES: usize = 1;
 /// How many copies of a parsed body are in memory while it is decoded.
 const COPIES: usize = 3;
@@ -70,6 +70,8 @@ impl Deref for Received {
 pub async fn read(body: Body) -> Result<Received, ApiError> {
     let received = tokio::time::timeout(BODY_TIMEOUT, receive(body)).await;
     let (bytes, receiving) = received.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })??;
+
+    // A large body holds a permit for receiving. It now needs a second one, for decoding.
     let permit = if receiving.is_some() { Some(permit(&LARGE_BODY_PERMITS).await?) } else { None };
     Ok(Received { bytes, _permit: permit, memory: None })
 }
@@ -77,9 +79,11 @@ pub async fn read(body: Body) -> Result<Received, ApiError> {
 /// Reads a body that will be parsed, and reserves the memory for that.
 ///
 /// # Errors
-/// As [`read`], and 413 or 429 if the user's memory has no room.
+/// As [`read`], and 413 or 429 if the parsed body does not fit into the user's memory budget.
 pub async fn read_document(body: Body, headers: &HeaderMap, memory: &Account) -> Result<Received, ApiError> {
     let received = read(body).await?;
+
+    // YAML that is nested too deeply is not parsed to measure it, because `parse` refuses it anyway.
     let is_yaml = content_type(headers).contains("yaml") && bracket_beyond(&received, MAX_OPEN).is_none();
     let footprint = if is_yaml { measure_yaml(&received)? } else { Footprint::of_json(&received) };
     let memory = memory.reserve(received.len() + COPIES * footprint.memory, "request bodies")?;
@@ -148,7 +152,7 @@ impl BodyFormat {
     }
 }
 
-/// Parses a body.
+/// Parses a JSON or YAML body. With `secret`, the body may hold a Secret's values, and errors do not quote it.
 ///
 /// # Errors
 /// 400 with what is wrong, and where; 413 if aliases make the body too large.
@@ -237,6 +241,8 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     if fields.iter().any(|(name, field)| name != "metadata" && depth(field) > MAX_OBJECT_DEPTH) {
         return Err(bad(format!("the object is nested deeper than the maximum of {MAX_OBJECT_DEPTH} levels")));
     }
+
+    // Decode into the kind's type, which also reports the fields that it does not know.
     drop_nulls(&mut value);
     let decoded = (kind.decode)(&value).map_err(|error| refused(kind, name, error))?;
     if let Some(path) = list_for_object(&value, &decoded.object) {
@@ -250,6 +256,8 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     unknown.retain(|path| !readiness::is_derived_field(info.kind, path));
     unknown.sort_unstable();
     unknown.dedup();
+
+    // Unknown fields are an error, a warning or ignored, as the request asks.
     let warnings: Vec<String> = unknown.iter().map(|path| format!("unknown field \"{path}\"")).collect();
     let mut warnings = match validation {
         FieldValidation::Strict if !warnings.is_empty() => {
@@ -264,6 +272,8 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
         FieldValidation::Strict | FieldValidation::Ignore => Vec::new(),
         FieldValidation::Warn => warnings,
     };
+
+    // Normalize a Secret, and warn about questionable options of sources and Storages.
     let mut object = decoded.object;
     if info.secret {
         fold_secret(name, kind, &mut object)?;
@@ -276,7 +286,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     Ok(Incoming { object, warnings })
 }
 
-/// Converts a Serde error into an API error.
+/// Converts a decoding error into an API error: 422 for a missing field or an unknown enum value, and otherwise 400.
 fn refused(kind: &Kind, name: &str, error: DecodeError) -> ApiError {
     let DecodeError::Type { path, problem } = error;
     let subject = Subject::new(&kind.info, name);
@@ -293,8 +303,11 @@ fn refused(kind: &Kind, name: &str, error: DecodeError) -> ApiError {
     ApiError::BadRequest(format!("the body cannot be handled as a {kind}: {path}: {problem}"))
 }
 
-/// Returns the path of a list that Serde accepted as a struct's positional fields, which no client intends. The kinds'
-/// types reject such a list themselves, unless they are flattened.
+/// Finds a place where the request (`given`) has a list but the decoded object (`read`) has an object, and returns its
+/// path.
+///
+/// Serde accepts a list as a struct's fields in order, which no client intends. The kinds' types reject such a list
+/// themselves, unless they are flattened.
 fn list_for_object(given: &Value, read: &Value) -> Option<String> {
     // Build the path while the recursion returns, since usually none is needed.
     let under = |step: String, rest: String| match rest.chars().next() {

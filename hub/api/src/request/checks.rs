@@ -34,6 +34,7 @@ pub fn allowed(
     })
 }
 
+/// The 405 error for an HTTP method that `resource` does not support.
 pub(crate) fn wrong_method(method: &Method, resource: &str) -> ApiError {
     let message = format!("the server does not allow {method} on {}", printable(resource));
     ApiError::MethodNotAllowed { message }

@@ -22,12 +22,13 @@ pub struct Continuation {
     pub after: String,
 }
 
+/// The context under which a token is encrypted. It binds the token to the collection under `prefix`.
 fn context(prefix: &str) -> String {
     format!("continue {prefix}")
 }
 
 impl Continuation {
-    /// Encodes the token for the collection under `prefix`.
+    /// Encrypts this position into a continue token that is valid only for the collection under `prefix`.
     pub fn seal(&self, vault: &Vault, prefix: &str) -> Result<String, ApiError> {
         let failed = |why: String| ApiError::Internal { message: format!("encrypting a continue token: {why}") };
         let plain = serde_json::to_vec(self).map_err(|error| failed(error.to_string()))?;
@@ -35,7 +36,7 @@ impl Continuation {
         Ok(URL_SAFE_NO_PAD.encode(sealed))
     }
 
-    /// Decodes a token.
+    /// Decrypts a continue token of the collection under `prefix`.
     ///
     /// # Errors
     /// 400 unless a hub of this fleet issued the token for this collection.

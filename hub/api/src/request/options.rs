@@ -57,7 +57,7 @@ impl Options {
         self.values.get(key).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// A boolean parameter; `watch` and `watch=` are true.
+    /// Reads a boolean parameter. It is false if absent, and true if present without a value, as in `?watch`.
     ///
     /// # Errors
     /// If the value is not a boolean.
@@ -73,7 +73,7 @@ impl Options {
         self.text(key).map(|text| text.parse().map_err(|_| bad(key, text, "a number of at least 0"))).transpose()
     }
 
-    /// `limit`, or `None` (unlimited) if absent or 0.
+    /// Reads the page size from the parameter `limit`. Returns `None`, meaning unlimited, if it is absent or 0.
     ///
     /// # Errors
     /// If the value is not a number.
@@ -84,7 +84,7 @@ impl Options {
     /// `resourceVersion`, if given.
     ///
     /// # Errors
-    /// If the value is not a number, as this API's resource versions are.
+    /// If the value is not a number. All resource versions of this API are numbers.
     pub fn resource_version(&self) -> Result<Option<Revision>, ApiError> {
         Ok(self.number("resourceVersion")?.map(Revision))
     }
@@ -99,7 +99,7 @@ impl Options {
         }
     }
 
-    /// `timeoutSeconds`, if given.
+    /// Reads the parameter `timeoutSeconds`. Returns `None` if it is absent or 0.
     ///
     /// # Errors
     /// If the value is not a number.
@@ -119,7 +119,7 @@ impl Options {
         }
     }
 
-    /// `fieldValidation`; strict by default.
+    /// Reads the parameter `fieldValidation`, which says how to treat unknown fields. The default is to refuse them.
     pub fn field_validation(&self) -> Result<FieldValidation, ApiError> {
         match self.text("fieldValidation") {
             None | Some("Strict") => Ok(FieldValidation::Strict),
@@ -130,6 +130,7 @@ impl Options {
     }
 }
 
+/// The 400 error for a query parameter with an invalid value.
 fn bad(key: &str, value: &str, expected: &str) -> ApiError {
     ApiError::BadRequest(format!("query parameter {key}: \"{}\" must be {expected}", printable(value)))
 }

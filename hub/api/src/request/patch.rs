@@ -11,7 +11,8 @@ use thiserror::Error;
 pub const MAX_DEPTH: usize = 127;
 /// Maximum operations in a JSON patch, as in Kubernetes.
 pub const MAX_OPERATIONS: usize = 10_000;
-/// Maximum bytes that the copies in one JSON patch may add: twice the body limit.
+/// The maximum number of bytes that the `copy` operations of one JSON patch may add to an object. It is twice the size
+/// limit of a body.
 pub const MAX_COPIED_BYTES: usize = 3 * 1024 * 1024;
 
 /// Which rules a patch follows.
@@ -79,30 +80,33 @@ fn apply_json(object: &mut Value, patch: &Value) -> Result<(), PatchError> {
     }
     let mut copied = 0;
     for (position, operation) in operations.iter().enumerate() {
-        let at = |message: String| PatchError::DoesNotFit(format!("operation {position}: {message}"));
-        let moved_depth = match operation {
+        let does_not_fit = |message: String| PatchError::DoesNotFit(format!("operation {position}: {message}"));
+        let value_depth = match operation {
             PatchOperation::Add(add) => depth(&add.value),
             PatchOperation::Replace(replace) => depth(&replace.value),
             PatchOperation::Copy(copy) => {
                 let source = object.pointer(copy.from.as_str());
                 copied += source.map_or(0, size);
                 if copied > MAX_COPIED_BYTES {
-                    return Err(at(format!("copies add more than {MAX_COPIED_BYTES} bytes")));
+                    return Err(does_not_fit(format!("copies add more than {MAX_COPIED_BYTES} bytes")));
                 }
                 source.map_or(0, depth)
             }
             PatchOperation::Move(moved) => object.pointer(moved.from.as_str()).map_or(0, depth),
             PatchOperation::Remove(_) | PatchOperation::Test(_) => 0,
         };
-        if operation.path().as_str().matches('/').count() + moved_depth > MAX_DEPTH {
-            return Err(at(format!("the result would be nested deeper than {MAX_DEPTH}")));
+
+        // The result's depth is that of the target path plus that of the value that is put there.
+        if operation.path().as_str().matches('/').count() + value_depth > MAX_DEPTH {
+            return Err(does_not_fit(format!("the result would be nested deeper than {MAX_DEPTH}")));
         }
         json_patch::patch(object, std::slice::from_ref(operation))
-            .map_err(|error| at(format!("{}: {}", operation.path(), error.kind)))?;
+            .map_err(|error| does_not_fit(format!("{}: {}", operation.path(), error.kind)))?;
     }
     Ok(())
 }
 
+/// The nesting depth of a JSON value. A scalar or an empty container has depth 1.
 pub(crate) fn depth(value: &Value) -> usize {
     match value {
         Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
@@ -131,6 +135,8 @@ fn merge_strategic(object: &mut Value, patch: &Value, field: &str) -> Result<(),
         *object = patch.clone();
         return Ok(());
     };
+
+    // The directive `$patch` can replace or empty the whole object instead of merging into it.
     match patch.get("$patch").and_then(Value::as_str) {
         Some("replace") => {
             *object = Value::Object(without_directives(patch));
@@ -156,6 +162,8 @@ fn merge_strategic(object: &mut Value, patch: &Value, field: &str) -> Result<(),
             }
         }
     }
+
+    // Merge the ordinary fields. Null removes a field, and only the lists in `MERGED_LISTS` are merged by item.
     for (key, value) in patch.iter().filter(|(key, _)| !key.starts_with('$')) {
         let merged = MERGED_LISTS.iter().find(|(name, _)| name == key);
         match (value, merged) {
@@ -191,6 +199,7 @@ fn merge_list(list: &mut Value, items: &[Value], key: Option<&str>) {
     }
 }
 
+/// Copies the fields of a strategic patch without its directives, whose keys begin with `$`.
 fn without_directives(fields: &Map<String, Value>) -> Map<String, Value> {
     fields.iter().filter(|(key, _)| !key.starts_with('$')).map(|(key, value)| (key.clone(), value.clone())).collect()
 }

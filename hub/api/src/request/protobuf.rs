@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 /// The prefix of every Kubernetes protobuf body.
 const MAGIC: &[u8] = b"k8s\0";
 
-/// The media type.
+/// The media type of Kubernetes' protobuf bodies.
 pub const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
 
 #[derive(Message)]
@@ -116,13 +116,14 @@ struct SecretBody {
     immutable: Option<bool>,
 }
 
-/// Whether protobuf bodies are supported for a kind.
+/// Whether a request may send this kind as protobuf. That is true of Namespaces, Secrets, roles and bindings.
 pub fn is_read(info: &KindInfo) -> bool {
     let core = info.plural == Namespace::INFO.plural || info.plural == Secret::INFO.plural;
     info.group == RBAC_GROUP || (info.group.is_empty() && core)
 }
 
-/// Decodes a body to JSON, or `None` if it is malformed. Gives no details because the body may hold a secret.
+/// Decodes a protobuf body into JSON. Returns `None` if it is malformed, with no details because the body may hold a
+/// secret.
 pub fn parse(info: &KindInfo, bytes: &[u8]) -> Option<Value> {
     let envelope = Envelope::decode(bytes.strip_prefix(MAGIC)?).ok()?;
     let type_meta = envelope.type_meta?;

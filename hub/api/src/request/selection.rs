@@ -73,7 +73,8 @@ impl Selection {
         self.fields.iter().all(field) && self.labels.as_ref().is_none_or(|selector| selector.matches(&labels(object)))
     }
 
-    /// The narrowest key prefix that can match, so that selecting by name does not scan the collection.
+    /// Returns the narrowest store key prefix that covers all selected objects, so that selecting by name does not scan
+    /// the whole collection.
     pub fn prefix(&self, target: &Target) -> String {
         let equal = |pointer: &str| {
             self.fields.iter().find(|term| term.equal && term.pointer == pointer).map(|term| term.value.as_str())

@@ -28,7 +28,8 @@ use crate::warnings::copies;
 
 /// How many objects a namespace deletion removes before responding; the leader removes the rest.
 const MAX_INLINE_DELETES: usize = 200;
-/// How many warnings about last copies the deletion of a collection gets, because clients limit the size of headers.
+/// The maximum number of warnings about lost last copies in the response to a collection's deletion. Clients limit the
+/// size of headers.
 const MAX_LOSS_WARNINGS: usize = 10;
 
 /// The fields of `DeleteOptions` that matter here.
@@ -78,6 +79,7 @@ pub(crate) fn parse_deletion(options: &Options, headers: &HeaderMap, bytes: &[u8
     Ok(Deletion { preconditions: body.preconditions.unwrap_or_default(), orphan, dry_run })
 }
 
+/// Fails with 405 if users may not delete objects of this kind.
 fn may_delete(kind: &Kind) -> Result<(), ApiError> {
     let info = &kind.info;
     if matches!(info.writers, Writers::Users | Writers::HubUntilDeleted) {
@@ -88,8 +90,10 @@ fn may_delete(kind: &Kind) -> Result<(), ApiError> {
     })
 }
 
-/// Refuses the deletion of an object if the request's options forbid what it would lose. Otherwise returns warnings about
-/// that.
+/// Runs the checks before a deletion, and returns warnings about versions whose last copy is in a cache.
+///
+/// With `requireUnused`, it refuses to delete a Secret that is in use. With `allowLoss=false`, it refuses to lose a
+/// version.
 async fn check_guards(
     state: &ApiState,
     info: &KindInfo,
@@ -115,12 +119,15 @@ pub async fn delete(
     may_delete(target.kind)?;
     let deletion = parse_deletion(options, headers, bytes)?;
     let now = state.clock.now();
+
+    // Collect the warnings, and the runtimes that are deleted with a Dataset, while the object still exists.
     let mut remaining_copies = copies::within(state, &target.kind.info, name).await;
     let info = &target.kind.info;
     let namespace = target.namespace_text();
     let loss_warnings = Box::pin(check_guards(state, info, namespace, name, options)).await?;
-    let is_dataset = admission::is::<Dataset>(info) && !deletion.dry_run && !deletion.orphan;
-    let runtimes = if is_dataset { admission::runtimes_of(&state.objects, namespace, name).await? } else { Vec::new() };
+    let deletes_runtimes = admission::is::<Dataset>(info) && !deletion.dry_run && !deletion.orphan;
+    let runtimes =
+        if deletes_runtimes { admission::runtimes_of(&state.objects, namespace, name).await? } else { Vec::new() };
     let is_namespace = admission::is::<Namespace>(info);
     let namespace_warnings =
         if is_namespace { namespaces::deletion_warnings(&state.objects, name).await? } else { Vec::new() };
@@ -132,6 +139,8 @@ pub async fn delete(
         outcome => outcome?,
     };
     state.deleted_runtimes.remember(runtimes);
+
+    // Respond with a status if the object is gone, or with the object if it is only marked for deletion.
     let (DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) = &outcome;
     remaining_copies.extend(describe_copies(&target.kind.info, object));
     let mut response = match outcome {
@@ -186,6 +195,9 @@ pub async fn delete_collection(
         let omitted = loss_warnings.split_off(MAX_LOSS_WARNINGS).len();
         loss_warnings.push(format!("{omitted} more warnings about last copies in caches are left out"));
     }
+
+    // Delete each object. The response lists it in full if the memory budget allows, and otherwise only by name and
+    // uid.
     let mut memory = state.memory.empty("deleted objects");
     let mut items = Vec::new();
     let mut remaining_copies = Vec::new();

@@ -18,7 +18,7 @@ use crate::request::continuation::Continuation;
 use crate::request::selection::Selection;
 use crate::state::ApiState;
 
-/// The stored size at which a page ends. Decoded, it takes about ten times as much.
+/// A page ends once its objects reach this many stored bytes. Decoded, they take about ten times as much.
 const PAGE_BYTES: usize = 256 * 1024;
 
 /// How far a collection has been read.
@@ -44,7 +44,8 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    /// Pages of at most `limit` objects in all, which begin where `first` says.
+    /// Prepares to read a collection, starting with the store request `first`. All pages together hold at most `limit`
+    /// objects.
     pub fn new(
         state: &ApiState,
         target: &Target,
@@ -67,7 +68,7 @@ impl Pages {
     /// The next page, which may be empty, or `None` at the end.
     ///
     /// # Errors
-    /// 410 for a compacted revision, 429 or 413 if the user's memory has no room, or a store error.
+    /// 410 for a compacted revision, 429 or 413 if the page exceeds the user's memory budget, or a store error.
     pub async fn next(&mut self, state: &ApiState) -> Result<Option<Vec<Value>>, ApiError> {
         self.memory.shrink_to(0);
         let Some(mut request) = self.request.take() else { return Ok(None) };
@@ -84,6 +85,8 @@ impl Pages {
                 self.memory.grow(Footprint::of_value(&object).memory)?;
                 objects.push(object);
             }
+
+            // At the client's limit, end the list with a token that continues after this key.
             let has_more = index + 1 < page.items.len() || page.more;
             if has_more && self.limit.is_some_and(|limit| objects.len() >= limit) {
                 let continuation = Continuation { revision: page.revision, after: kv.key.clone() };
@@ -92,6 +95,8 @@ impl Pages {
                 return Ok(Some(objects));
             }
         }
+
+        // Prepare the request for the next page, at the same revision.
         self.limit = self.limit.map(|limit| limit - objects.len());
         self.request = page.more.then(|| ListRequest {
             after: page.items.last().map(|kv| kv.key.clone()),

@@ -1,4 +1,4 @@
-//! ① get and list.
+//! ① Handles the verbs `get` and `list`.
 //!
 //! Invariants: all pages of a list show one revision; a read without `resourceVersion` is linearizable.
 
@@ -27,15 +27,16 @@ use crate::request::selection::Selection;
 use crate::state::ApiState;
 use crate::table::{self, Include};
 
-/// A stored object as clients see it.
+/// Converts a stored object to the form that clients see: with the values as their manifest wrote them, and with the
+/// derived status fields.
 pub(crate) fn shown(kind: &Kind, mut object: Value) -> Value {
     as_written::restore(kind, &mut object);
     readiness::derive(kind.info.kind, Server::Hub, &mut object);
     object
 }
 
-/// Adds the outages of Storages to the copies in datasets' statuses. The planner writes an outage into each status only
-/// later.
+/// Marks the copies in datasets' statuses as unreachable if their Storage is down. The planner writes the same into the
+/// stored statuses, but only after a delay.
 async fn add_outages(state: &ApiState, kind: &Kind, objects: &mut [Value]) {
     if kind.info.kind != Dataset::INFO.kind || objects.iter().all(|object| object["status"]["homes"].is_null()) {
         return;
@@ -81,7 +82,8 @@ pub fn answer(
     })
 }
 
-/// Makes sure that this replica has applied the revision `requested`.
+/// Makes sure that this replica has applied the revision `requested`. Fails if the store has not reached that revision
+/// yet.
 async fn at_least(state: &ApiState, requested: Revision) -> Result<(), ApiError> {
     let store = &state.objects.store;
     if store.revision() < requested {
@@ -95,7 +97,8 @@ async fn at_least(state: &ApiState, requested: Revision) -> Result<(), ApiError>
     Ok(())
 }
 
-/// The freshness that a `resourceVersion` asks for.
+/// Chooses the consistency of a read from its `resourceVersion`. Without one, the read is linearizable. With one, this
+/// replica catches up to that revision and is then read locally.
 async fn consistency(state: &ApiState, version: Option<Revision>) -> Result<Consistency, ApiError> {
     match version {
         None => Ok(Consistency::Linearizable),
@@ -143,8 +146,8 @@ pub async fn list(
     answer.finish(&pages.position)
 }
 
-/// A list in the requested representation. Each page immediately becomes text, which takes a tenth of the
-/// objects' memory.
+/// A list response that is being built in the requested representation. Each page is converted to JSON text
+/// immediately, because text takes a tenth of the memory of parsed objects.
 pub(crate) struct ListAnswer<'a> {
     state: &'a ApiState,
     kind: &'a Kind,
@@ -231,7 +234,7 @@ impl<'a> ListAnswer<'a> {
 }
 
 /// Builds the store request for a list's first read: its fixed revision if any, its consistency, and the key to begin
-/// after.
+/// after. `limited` says whether the client has set a `limit`.
 async fn start(state: &ApiState, prefix: &str, options: &Options, limited: bool) -> Result<ListRequest, ApiError> {
     let version = options.resource_version()?;
     let version_match = options.version_match()?;
@@ -270,7 +273,7 @@ async fn start(state: &ApiState, prefix: &str, options: &Options, limited: bool)
     Ok(request)
 }
 
-/// The objects of a collection that the selectors match, up to the request's `limit`.
+/// Starts a paged read of the objects that the request's selectors match, up to the request's `limit`.
 pub(crate) async fn pages(state: &ApiState, target: &Target, options: &Options) -> Result<Pages, ApiError> {
     let selection = Selection::read(options, &target.kind.info)?;
     let limit = options.limit()?;

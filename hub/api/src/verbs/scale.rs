@@ -4,7 +4,8 @@ use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::resource::Scale;
 use serde_json::{Value, json};
 
-/// The Scale of an object.
+/// Builds the `autoscaling/v1` Scale of an object. `paths` says where its kind keeps the replica counts and the
+/// selector.
 pub(crate) fn of(paths: Scale, object: &Value) -> Value {
     let count = |pointer| object.pointer(pointer).and_then(Value::as_i64).unwrap_or_default();
     let fields = ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"];
@@ -25,6 +26,8 @@ pub(crate) fn apply(paths: Scale, object: &Value, scale: &Value) -> Result<Value
     let replicas = replicas.ok_or_else(|| {
         ApiError::BadRequest("expected a Scale whose spec.replicas is a whole number of at least 0".into())
     })?;
+
+    // Build a merge patch by nesting the count under the keys of its JSON pointer, innermost first.
     let keys = paths.wanted.rsplit('/').filter(|key| !key.is_empty());
     let mut patch = keys.fold(json!(replicas), |inner, key| json!({ key: inner }));
     for field in ["name", "namespace", "uid", "resourceVersion"] {

@@ -35,7 +35,7 @@ const REPOSITORY: &str = "spec/uri spec/cluster spec/retention status/listHandle
 const GRANT: &str = "spec/clusters spec/clusterSelector spec/storages spec/storageSelector spec/repositories \
                      spec/repositorySelector spec/folders spec/storagePaths";
 
-/// The namespaces in which the caller may list a kind. An empty name stands for all namespaces.
+/// The namespaces in which the caller may list a kind. An empty string among them stands for all namespaces.
 fn namespaces(extensions: &Extensions, info: &KindInfo) -> Vec<String> {
     let (caller, rights) = caller(extensions);
     let Some(who) = caller.user_info() else { return Vec::new() };
@@ -43,7 +43,8 @@ fn namespaces(extensions: &Extensions, info: &KindInfo) -> Vec<String> {
     reach.entries().filter(|(_, name)| name.is_empty()).map(|(namespace, _)| namespace.to_owned()).collect()
 }
 
-/// The response to the read, or `None` if the caller may see no part of the target.
+/// Answers a get or list with only the part that belongs to the caller's namespaces. Returns `None` if the caller may
+/// see no part of the target.
 pub(crate) async fn answer(
     state: &ApiState,
     target: &Target,
@@ -51,16 +52,18 @@ pub(crate) async fn answer(
     request: &Parts,
 ) -> Result<Option<Response>, ApiError> {
     let info = &target.kind.info;
-    let is_place =
+    let is_shared_kind =
         is::<Cluster>(info) || is::<Storage>(info) || is::<BackupRepository>(info) || is::<AccessGrant>(info);
-    let is_everywhere = info.scope == Scope::Namespaced && target.namespace.is_none();
-    let own_namespaces = namespaces(&request.extensions, if is_place { &Dataset::INFO } else { info });
-    if target.part != Part::Whole || !(is_place || is_everywhere) || own_namespaces.is_empty() {
+    let spans_namespaces = info.scope == Scope::Namespaced && target.namespace.is_none();
+    let own_namespaces = namespaces(&request.extensions, if is_shared_kind { &Dataset::INFO } else { info });
+    if target.part != Part::Whole || !(is_shared_kind || spans_namespaces) || own_namespaces.is_empty() {
         return Ok(None);
     }
     let position = Position { revision: state.objects.store.revision(), ..Position::default() };
     let options = &options.without_paging();
-    if is_everywhere {
+
+    // A list over all namespaces becomes one list for each of the caller's namespaces.
+    if spans_namespaces {
         let mut answer = ListAnswer::new(state, target, options, &request.headers)?;
         for namespace in own_namespaces {
             let in_namespace = Target { kind: target.kind, namespace: Some(namespace), name: None, part: Part::Whole };
@@ -71,6 +74,8 @@ pub(crate) async fn answer(
         }
         return answer.finish(&position).map(Some);
     }
+
+    // Of a shared kind, show only the objects that are granted to the caller's namespaces, with their public fields.
     let grants = grants::load_all(&state.objects, fluvial_raft::Consistency::Linearizable).await?;
     let own_namespaces = if own_namespaces.contains(&String::new()) {
         grants.namespaces.keys().cloned().collect()
@@ -112,12 +117,17 @@ fn team_view(info: &KindInfo, object: &Value, grants: &Grants, namespaces: &[Str
     if granted_namespaces.is_empty() {
         return None;
     }
+
+    // Copy the permitted fields, each of which is a path such as `spec/uri`.
     let mut view = json!({ "spec": {} });
     for field in METADATA.split(' ').chain(fields.split_whitespace()) {
         if let Some(value) = object.pointer(&format!("/{field}")) {
             *field.split('/').fold(&mut view, |parent, key| &mut parent[key]) = value.clone();
         }
     }
+
+    // Remove what could reveal keys or another team: credentials in the endpoint, other namespaces, their snapshots,
+    // and the text of an outage.
     if let Some(Value::String(endpoint)) = view.pointer_mut("/spec/options/endpoint") {
         *endpoint = fluvial_kinds::uri::redacted(endpoint);
     }

@@ -56,7 +56,7 @@ struct WatchState {
     initial: Option<Pages>,
     marks_initial_end: bool,
     watch: Watch,
-    /// The last revision that a bookmark may name.
+    /// The newest revision whose events have all been queued. Bookmarks report it to the client.
     seen: Revision,
     next_bookmark: Instant,
     deadline: Instant,
@@ -78,7 +78,7 @@ struct WatchState {
 /// Invalid options, or a store error before the first event. Later errors are sent as events.
 pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: &Parts) -> Result<Response, ApiError> {
     let shape = shape(&parts.headers)?;
-    // Each caller may have only so many watches. The slot is held until the stream ends.
+    // The number of watches per caller is limited. The slot counts this one until the stream ends.
     let (watcher, _) = caller(&parts.extensions);
     let slot = match watcher.0 {
         Some(identity) => Some(state.watches.enter(&identity.path())?),
@@ -93,6 +93,8 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         let message = "sendInitialEvents needs resourceVersionMatch=NotOlderThan and allowWatchBookmarks=true";
         return Err(ApiError::BadRequest(message.into()));
     }
+
+    // Choose the revision from which to watch.
     let prefix = selection.prefix(target);
     let mut initial = None;
     let mut first_page = Vec::new();
@@ -126,6 +128,8 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         }
         Err(error) => return Err(error.into()),
     };
+
+    // Queue the first page of existing objects. The stream produces everything else as the client reads it.
     let now = Instant::now();
     let mut stream = WatchState {
         state: state.clone(),
@@ -151,13 +155,15 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
     Ok(stream_response(futures::stream::unfold(stream, next).boxed()))
 }
 
+/// A response that streams these lines of JSON, and ends early if the client stops reading.
 fn stream_response(lines: BoxStream<'static, Bytes>) -> Response {
     let mut response = Response::new(until_stalled(lines));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
-/// The next line of a watch's response. An error becomes the last line of the stream.
+/// One step of a watch's stream: returns the next line with the updated state, or `None` at the end. An error becomes
+/// the last line.
 async fn next(mut stream: WatchState) -> Option<(Bytes, WatchState)> {
     match stream.next_line().await {
         Ok(line) => line.map(|line| (line, stream)),
@@ -232,6 +238,7 @@ impl WatchState {
         Ok(())
     }
 
+    /// Queues a bookmark event with the newest revision that the watch has reached, if the client accepts bookmarks.
     fn push_bookmark(&mut self) -> Result<(), ApiError> {
         if !self.bookmarks {
             return Ok(());
@@ -267,6 +274,8 @@ impl WatchState {
     }
 }
 
+/// The object of a bookmark event, which carries only a revision. With `initial_end`, an annotation says that all
+/// existing objects have been sent.
 fn bookmark(target: &Target, revision: Revision, initial_end: bool) -> Value {
     let info = &target.kind.info;
     let mut metadata = json!({ "resourceVersion": revision.to_string(), "creationTimestamp": null });

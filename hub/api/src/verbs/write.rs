@@ -89,6 +89,7 @@ fn match_url(target: &Target, object: &mut Value) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Validates an object, or its update from `old`, and converts a failure into an API error that names the object.
 fn validate(target: &Target, name: &str, object: &Value, old: Option<&Value>) -> Result<(), ApiError> {
     admission::validate(target.kind, object, old).map_err(|error| refused(Subject::new(&target.kind.info, name), error))
 }
@@ -123,7 +124,7 @@ fn incoming(
     body::decode(target.kind, name, value, options.field_validation()?)
 }
 
-/// `POST` to a collection.
+/// Handles `POST` to a collection: creates the object in the body.
 ///
 /// # Errors
 /// If the object fails decoding, validation or admission.
@@ -157,6 +158,8 @@ async fn prepare_new(
     flow_steps::check(&parts.extensions, info, object, None)?;
     restore_scope::record(&parts.extensions, target, object)?;
     Box::pin(shared_inputs::record(&state.objects, &parts.extensions, info, object)).await?;
+
+    // A new object has no earlier state and no requested `managedFields`, hence the two nulls.
     manager
         .record(&Value::Null, &Value::Null, object)
         .map_err(|message| ApiError::Conflict { subject: Subject::new(info, name), message })?;
@@ -180,7 +183,8 @@ async fn check_rules_and_runtimes(
     Ok(warnings)
 }
 
-/// Creates an object. Retries if an object that it refers to changes meanwhile.
+/// Checks, admits and stores a new object, which `decode_request` supplies for each attempt. Retries if an object that
+/// it refers to changes meanwhile, or if its generated name is taken.
 async fn insert(
     state: &ApiState,
     target: &Target,
@@ -200,7 +204,7 @@ async fn insert(
     for round in 0..MAX_ATTEMPTS {
         // Each attempt starts from the request again, because the steps below change the object.
         let Incoming { mut object, mut warnings } = decode_request()?;
-        let generated = new_metadata(state, target, &mut object)?;
+        let has_generated_name = new_metadata(state, target, &mut object)?;
         let name = stored::meta(&object, "name").to_owned();
         let info = &target.kind.info;
         subject = Subject::new(info, &name);
@@ -214,6 +218,8 @@ async fn insert(
             active_at: if uses_cache { state.namespaces.active_revision(target.namespace_text()) } else { None },
             has_no_quota: state.namespaces.is_unlimited(target.namespace_text()),
         };
+
+        // Admit the object. Admission returns further preconditions and writes for the transaction.
         let references = if options.flag("requireReferences")? { References::Required } else { References::Awaited };
         let is_administrator = trust::is_administrator(&parts.extensions);
         let origin = Origin::Request { references, namespace, is_administrator };
@@ -227,6 +233,8 @@ async fn insert(
         warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, None).await?);
         txn.compares.extend(compares);
         let grant = Box::pin(identities::admit(state, &parts.extensions, info, (&object, None), &mut warnings)).await?;
+
+        // Commit the object together with the writes of admission and of the guards.
         let revision = if dry_run {
             // A dry run has no transaction that would find the name taken, so it looks the name up.
             if stored::get(&state.objects, target.kind, &key, Consistency::Linearizable).await?.is_some() {
@@ -240,13 +248,15 @@ async fn insert(
             Box::pin(trust::withdraw(&state.objects, &parts.extensions, info, (&object, None), &mut txn)).await?;
             match state.objects.store.txn(txn).await? {
                 TxnOutcome::Committed { revision } => Some(revision),
-                TxnOutcome::Conflict { key: taken, .. } if taken == key && !generated => {
+                TxnOutcome::Conflict { key: taken, .. } if taken == key && !has_generated_name => {
                     return Err(ApiError::AlreadyExists(subject));
                 }
                 // A referenced object changed, or the generated name was taken: retry.
                 TxnOutcome::Conflict { .. } => continue,
             }
         };
+
+        // Respond with the stored object and all warnings.
         if let Some(revision) = revision {
             stored::stamp(target.kind, &mut object, revision);
         }
@@ -275,6 +285,8 @@ fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result
     {
         fields.remove("status");
     }
+
+    // Replace the metadata that the hub manages.
     let has_spec = object.get("spec").is_some();
     let info = &target.kind.info;
     let metadata = metadata(object)?;
@@ -294,6 +306,8 @@ fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result
     if has_spec {
         metadata.insert("generation".into(), json!(1));
     }
+
+    // Generate a name if the client gave only a prefix.
     if metadata.get("name").and_then(Value::as_str).is_some_and(|name| !name.is_empty()) {
         return Ok(false);
     }
@@ -389,7 +403,8 @@ pub async fn patch(
     .await
 }
 
-/// The object after a patch of the part that `target` names.
+/// Returns the patched object. If `target` is the `/scale` subresource, the patch applies to the object's Scale, whose
+/// replica count is then written back.
 fn patched(target: &Target, kind: PatchKind, object: &Value, patch: &Value) -> Result<Value, ApiError> {
     let subject = Subject::new(&target.kind.info, stored::meta(object, "name"));
     let failed = |error| match error {
@@ -404,7 +419,8 @@ fn patched(target: &Target, kind: PatchKind, object: &Value, patch: &Value) -> R
     }
 }
 
-/// Server-side apply. If the object does not exist, it is created, which also needs the permission `create`.
+/// Handles a server-side apply: merges the body into the stored object. A missing object is created, which also needs
+/// the permission `create`.
 async fn apply(
     state: &ApiState,
     target: &Target,
@@ -430,6 +446,8 @@ async fn apply(
     let subject = Subject::new(info, name);
     // A uid restricts the request to an existing object.
     let may_create = whole && stored::meta(&configuration, "uid").is_empty();
+
+    // Try to update the object, and create it if it does not exist.
     for _ in 0..MAX_ATTEMPTS {
         match change(state, target, name, options, parts, &manager, &merge).await {
             Err(ApiError::NotFound(missing)) if may_create && missing.plural == info.plural => {}
@@ -457,7 +475,8 @@ struct Computed {
     txn: Option<Txn>,
 }
 
-/// Updates an object to what `desired` makes of the stored one. Retries if another write comes between.
+/// Updates a stored object. `desired` computes the requested object from the stored one, and is called again if another
+/// write intervenes.
 async fn change(
     state: &ApiState,
     target: &Target,
@@ -484,6 +503,8 @@ async fn change(
         manager
             .record(&current.object, &owners, &mut object)
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
+
+        // Check that the result is valid, that the caller may write it, and that the hub admits it.
         validate(target, name, &object, Some(&current.object))?;
         escalation::check(&parts.extensions, target, &object, Some(&current.object))?;
         flow_steps::check(&parts.extensions, info, &object, Some(&current.object))?;
@@ -503,6 +524,8 @@ async fn change(
         }
         let written = (&object, Some(&current.object));
         let grant = Box::pin(identities::admit(state, &parts.extensions, info, written, &mut warnings)).await?;
+
+        // Build the transaction, unless there is nothing to write.
         let txn = if dry_run || stored::same(&object, &current.object) {
             None
         } else if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
@@ -573,7 +596,8 @@ fn requests_retry(target: &Target, old: &Value, new: &Value) -> bool {
     is_new && (admission::is::<CopyRule>(info) || admission::is::<Storage>(info))
 }
 
-/// The object to store when `new` replaces `old` through the main resource or the status subresource.
+/// Combines the stored object `old` with the client's `new` into the object to store, keeping everything that this
+/// request may not change.
 fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Result<Value, ApiError> {
     // The status subresource changes only the status, and the main resource changes everything else.
     if target.part == Part::Status {
@@ -594,6 +618,8 @@ fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Re
             None => fields.remove("status"),
         };
     }
+
+    // The generation increases when the spec changes or a retry is requested.
     let generation = old.pointer("/metadata/generation").and_then(Value::as_i64);
     let spec_changed = old.get("spec") != new.get("spec") || requests_retry(target, old, &new);
     let fields = metadata(&mut new)?;

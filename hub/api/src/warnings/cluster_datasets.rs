@@ -13,8 +13,10 @@ use crate::state::ApiState;
 /// The maximum number of datasets that are named, because clients limit the size of headers.
 const MAX_NAMED: usize = 20;
 
-/// The warning for the removal of `cluster`, which must not have begun. Datasets that the caller may not list are only
-/// counted.
+/// Builds the warning that lists the datasets that the hub deletes together with `cluster`, or `None` if there are
+/// none.
+///
+/// Call this before the removal begins. Datasets that the caller may not list are only counted.
 pub(crate) async fn removal_warning(state: &ApiState, extensions: &Extensions, cluster: &str) -> Option<String> {
     let registrar = Registrar { objects: &state.objects, clock: &state.clock, cluster };
     let deleted = match registrar.deleted_with_cluster().await {

@@ -16,7 +16,7 @@ use crate::state::ApiState;
 /// Maximum warnings per response: clients limit the number and size of headers.
 const MAX_WARNINGS: usize = 20;
 
-/// The copies in one Storage.
+/// The number and total size of the dataset copies in one Storage.
 #[derive(Deserialize)]
 struct Total {
     storage: String,
@@ -26,8 +26,10 @@ struct Total {
     bytes: u64,
 }
 
-/// One warning for each Storage that keeps copies which belong to the named namespace, Storage or cluster. Call this
-/// before the deletion.
+/// Describes the dataset copies that will remain after the named namespace, Storage or cluster is deleted, with one
+/// line for each Storage. Other kinds get no lines.
+///
+/// Call this before the deletion.
 pub(crate) async fn within(state: &ApiState, info: &KindInfo, name: &str) -> Vec<String> {
     if ![Namespace::INFO.kind, Storage::INFO.kind, Cluster::INFO.kind].contains(&info.kind) {
         return Vec::new();
@@ -49,7 +51,8 @@ pub(crate) async fn within(state: &ApiState, info: &KindInfo, name: &str) -> Vec
     }
 }
 
-/// A warning if the named Storage or cluster holds a mirror that a cutover has made a dataset's source.
+/// Returns a warning if the named Storage or cluster holds the source of a dataset. That is the case after a cutover,
+/// which makes a copy in a Storage the dataset's new source.
 async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Option<String>, ApiError> {
     #[derive(Deserialize)]
     struct Mirror {
@@ -95,7 +98,8 @@ async fn totals(state: &ApiState, column: &str, name: &str) -> Result<Vec<Total>
     serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })
 }
 
-/// Converts the lines to response warnings.
+/// Turns lines about remaining copies into a response's warnings: keeps the first `MAX_WARNINGS`, counts the rest, and
+/// adds how to remove copies.
 pub(crate) fn warnings(mut lines: Vec<String>) -> Vec<String> {
     let omitted = lines.len().saturating_sub(MAX_WARNINGS);
     lines.truncate(MAX_WARNINGS);

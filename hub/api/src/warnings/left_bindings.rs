@@ -18,27 +18,28 @@ use crate::request::checks::allowed;
 /// The maximum number of bindings that get a warning each, because clients limit the number of headers.
 const MAX_NAMED: usize = 20;
 
-/// The warning for a binding, if it names `user`.
+/// If a role binding names `user`, returns a warning with the command that takes the role away.
 fn warning(info: &KindInfo, binding: &Value, user: &str) -> Option<String> {
     let subjects = binding["subjects"].as_array()?;
     subjects.iter().find(|subject| subject["kind"] == "User" && subject["name"] == user)?;
     let role = binding["roleRef"]["name"].as_str()?;
     let command = if subjects.len() == 1 { "delete" } else { "kubectl edit" };
     let namespace = stored::meta(binding, "namespace");
-    let place = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };
+    let namespace_flag = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };
     Some(format!(
-        "any user named {user} has the role {role}; to end that: fluvial {command} {} {}{place}",
+        "any user named {user} has the role {role}; to end that: fluvial {command} {} {}{namespace_flag}",
         info.singular,
         shell_quoted(stored::meta(binding, "name"))
     ))
 }
 
-/// A warning for each binding that names `user`. Those that the caller may not list are only counted.
+/// Returns a warning for each role binding that names `user`. Bindings beyond `MAX_NAMED`, and those that the caller
+/// may not list, are only counted.
 pub(crate) async fn warnings(objects: &Objects, extensions: &Extensions, user: &str) -> Vec<String> {
     let mut lines = Vec::new();
     let mut unnamed = 0;
     for info in [ClusterRoleBinding::INFO, RoleBinding::INFO] {
-        let pages = |page: Vec<KeyValue>| {
+        let warn_of_page = |page: Vec<KeyValue>| {
             for binding in page.iter().filter_map(|kv| serde_json::from_slice::<Value>(&kv.value).ok()) {
                 let Some(line) = warning(&info, &binding, user) else { continue };
                 let namespace = stored::meta(&binding, "namespace");
@@ -56,7 +57,7 @@ pub(crate) async fn warnings(objects: &Objects, extensions: &Extensions, user: &
                 }
             }
         };
-        if let Err(error) = visit_all(&*objects.store, &info.prefix(), Consistency::Stale, pages).await {
+        if let Err(error) = visit_all(&*objects.store, &info.prefix(), Consistency::Stale, warn_of_page).await {
             lines.push(format!("the user's {} could not be listed: {error}", info.plural));
         }
     }

@@ -109,7 +109,7 @@ struct RulesReviewSpec {
     namespace: String,
 }
 
-/// The rules of a role.
+/// Decodes the rules of a protobuf role into JSON. Returns `None` if the message is malformed.
 pub(super) fn rules(raw: &[u8]) -> Option<Value> {
     let rule = |rule: Rule| PolicyRule {
         verbs: rule.verbs,
@@ -122,7 +122,8 @@ pub(super) fn rules(raw: &[u8]) -> Option<Value> {
     Some(json!(rules))
 }
 
-/// The subjects and the role of a binding.
+/// Decodes a protobuf role binding, and returns its `subjects` and its `roleRef` as JSON. Returns `None` if the message
+/// is malformed.
 pub(super) fn binding(raw: &[u8]) -> Option<(Value, Value)> {
     let BindingBody { subjects, role_ref } = BindingBody::decode(raw).ok()?;
     let subject = |RbacSubject { kind, api_group, name, namespace }| Subject { kind, api_group, name, namespace };
@@ -131,7 +132,7 @@ pub(super) fn binding(raw: &[u8]) -> Option<(Value, Value)> {
     Some((json!(subjects), json!(RoleRef { api_group, kind, name })))
 }
 
-/// The spec of a review of this kind.
+/// Decodes the spec of a protobuf access or identity review into JSON. Returns `None` if the message is malformed.
 pub(super) fn review(kind: &str, raw: &[u8]) -> Option<Value> {
     if kind == "SelfSubjectRulesReview" {
         let spec = RulesReview::decode(raw).ok()?.spec.unwrap_or_default();
