@@ -21,7 +21,8 @@ use crate::status::ApiError;
 pub struct Caller(pub Option<Identity>);
 
 impl Caller {
-    /// The caller as an RBAC subject; only users have permissions.
+    /// The caller's user name and groups, or `None` if the caller is not a user. Only users have permissions in the
+    /// API.
     pub fn user_info(&self) -> Option<UserInfo<'_>> {
         match &self.0 {
             Some(Identity::User { name, groups }) => Some(UserInfo { user: name, groups }),
@@ -44,9 +45,9 @@ pub struct Bearer {
 /// What a token's validity depends on.
 #[derive(Clone)]
 pub enum Proof {
-    /// The hub's stored record of the token.
+    /// A token that the hub issued. It is valid while the hub stores its record.
     Own(Arc<SecretString>),
-    /// The identity provider with this uid.
+    /// A token from an identity provider. It is valid while the provider with this uid exists.
     Provider(String),
 }
 

@@ -38,7 +38,8 @@ use crate::{quota, stored};
 /// The finalizer that keeps a deleted namespace until its contents are gone.
 pub const NAMESPACE_FINALIZER: &str = "fluvial.io/namespace-contents";
 
-/// Admits `object`, which is new or replaces `old`, and fills in the fields that the hub sets.
+/// Admits `object`, which is new or replaces `old`, and fills in the fields that the hub sets. Returns the
+/// preconditions and writes that the caller must add to the object's transaction.
 ///
 /// # Errors
 /// The reason for refusing the object, or a store error. See [`AdmissionError::is_final`].
@@ -51,14 +52,18 @@ pub fn admit<'a>(
 ) -> BoxFuture<'a, Result<Admitted, AdmissionError>> {
     Box::pin(async move {
         match origin {
+            // The REST API has already applied the defaults and validated the object.
             Origin::Request { .. } => {}
             Origin::Cluster(_) | Origin::Step { .. } => {
                 apply_defaults(&kind.info, object, old);
                 validate(kind, object, old)?;
             }
-            // Runs and parts need no validation: the hub derives their specs from a spec that was validated.
+            // The runs of a schedule and the parts of a migration need no validation, because the hub derives their
+            // specs from a spec that was validated.
             Origin::Run { .. } | Origin::Part { .. } => apply_defaults(&kind.info, object, old),
         }
+
+        // Check the namespace's grants, the rules for operations and for new objects, and the free disk space.
         places::check(objects, &kind.info, object, old, origin).await?;
         if is_operation(&kind.info) {
             policy::check(objects, &kind.info, object, old, origin).await?;
@@ -73,8 +78,8 @@ pub fn admit<'a>(
     })
 }
 
-/// The checks for a new object only: its namespace must be active, an operation is bound to its datasets, references
-/// are looked up, and quotas count the object.
+/// Runs the checks that apply only to a new object: its namespace must be active, an operation is bound to its
+/// datasets, references are looked up, and quotas count the object.
 async fn admit_new(
     objects: &Objects,
     info: &KindInfo,
@@ -87,6 +92,8 @@ async fn admit_new(
         Scope::Namespaced => Some(require_active(objects, &namespace, cached).await?),
         Scope::Cluster => None,
     };
+
+    // Record the uids of an operation's datasets, so that it never works on a later dataset of the same name.
     if is_operation(info) {
         let inherited = origin.inherited().cloned().unwrap_or_default();
         let Binding { uids, lost } = bind(objects, info, object, &inherited, Consistency::Linearizable).await?;
@@ -97,6 +104,8 @@ async fn admit_new(
             object["status"]["datasetUids"] = json!(uids);
         }
     }
+
+    // Look up the referenced objects, and annotate whether the new object may wait for missing ones.
     let mut admitted = match origin.references() {
         Some(References::Required) => Box::pin(references::require_all(objects, info, object)).await?,
         Some(References::Awaited) => references::find_missing(objects, info, object).await?,
@@ -122,7 +131,7 @@ fn is_operation(info: &KindInfo) -> bool {
     OPERATIONS.iter().any(|operation| (operation.group, operation.plural) == (info.group, info.plural))
 }
 
-/// The kind's own validation, which sees one object in isolation.
+/// Runs the kind's own validation, which looks at no other objects.
 ///
 /// # Errors
 /// Every rule that the object breaks.
@@ -146,8 +155,8 @@ async fn require_active(objects: &Objects, name: &str, cached: CachedNamespace) 
     Ok(Compare::UnchangedSince { key, revision: found.revision })
 }
 
-/// Looks up the datasets that an operation names, and compares their uids with `known`, the uids that the operation is
-/// already bound to.
+/// Looks up the uids of the datasets that an operation names. `known` holds the uids that the operation is already
+/// bound to, and the result reports a dataset that no longer has its known uid.
 pub async fn bind(
     objects: &Objects,
     info: &KindInfo,
@@ -225,8 +234,10 @@ fn add_finalizer(object: &mut Value, finalizer: &str) {
     }
 }
 
-/// The additional writes for a deletion. Deleting a user revokes the user's certificates. Deleting a dataset also
-/// deletes its share, IdentityGrant, usage records and runtimes, which would otherwise apply to a new dataset of the
+/// Returns the writes that must accompany the deletion of an object.
+///
+/// Deleting a user revokes the user's certificates. Deleting a dataset records its copies as orphans. It also deletes
+/// the dataset's share, IdentityGrant, usage records and runtimes, which would otherwise apply to a new dataset of the
 /// same name until garbage collection.
 pub async fn deletion_side_effect(
     objects: &Objects,
@@ -241,6 +252,8 @@ pub async fn deletion_side_effect(
     if !is::<Dataset>(info) {
         return Ok(Vec::new());
     }
+
+    // A share is a RoleBinding that is named after the dataset. It is deleted only if the dataset is its sole owner.
     let key = RoleBinding::INFO.key(meta("namespace"), &format!("{SHARE_PREFIX}{}", meta("name")));
     let stored = objects.store.get(&key, Consistency::Linearizable).await?;
     let binding = stored.and_then(|kv| RoleBinding::from_bytes(&kv.value).ok());

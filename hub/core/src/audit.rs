@@ -51,7 +51,7 @@ impl Origin {
         Self { address: peer.address.to_string(), request: fresh_request(), ..Self::default() }
     }
 
-    /// Records the authenticated caller.
+    /// Sets the user and groups from the authenticated identity, or clears them for an anonymous caller.
     pub fn is(&mut self, identity: Option<&Identity>) {
         self.user = identity.map(Identity::path).unwrap_or_default();
         self.groups = identity.map(|identity| identity.groups().to_vec()).unwrap_or_default();
@@ -62,7 +62,8 @@ impl Origin {
         extensions.get().cloned().unwrap_or_default()
     }
 
-    /// Records `caller` as impersonated if it differs from the authenticated identity.
+    /// Records whom the request impersonates, as text such as "as ann of team". The text is empty if `caller` is the
+    /// authenticated identity itself.
     pub fn acts_as(&mut self, caller: &Caller) {
         let acting =
             caller.0.as_ref().filter(|identity| identity.path() != self.user || identity.groups() != self.groups);
@@ -78,7 +79,7 @@ impl Origin {
         Self { user: format!("system:{part}"), request: fresh_request(), ..Self::default() }
     }
 
-    /// Builds the audit entry for `act`.
+    /// Builds the audit entry which says that this origin performed `act` at `time`, with the HTTP status `code`.
     pub fn entry(&self, act: &AuditAction, code: u32, time: Timestamp) -> Entry {
         let Self { user, groups, acting, address, request } = self.clone();
         let AuditAction { verb, api_group, resource, namespace, name } = act.clone();
@@ -100,7 +101,7 @@ impl Origin {
     }
 }
 
-/// A request id of 64 random bits in hex: the chance of a collision among a million requests is one in 10^7.
+/// A new request id: 64 random bits in hex. Among a million requests, the chance of a collision is below one in 10^7.
 fn fresh_request() -> String {
     format!("{:016x}", rand::random::<u64>())
 }
@@ -150,7 +151,8 @@ struct AuditedStore {
 }
 
 impl AuditedStore {
-    /// The audit entry for a transaction, naming its first object if any.
+    /// Builds the audit entry for a transaction. If the transaction writes API objects, the entry names the first of
+    /// them instead of the request's target.
     fn entry(&self, txn: &Txn) -> Entry {
         let mut act = self.act.clone();
         if let Some((kind, key)) = txn.ops.iter().map(Op::key).find_map(|key| Some((kind_of_key(key)?, key))) {

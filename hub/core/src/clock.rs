@@ -10,7 +10,8 @@ use jiff::Timestamp;
 pub trait Clock: Send + Sync + 'static {
     fn now(&self) -> Timestamp;
 
-    /// The time that decides whether something is old enough to be deleted. See [`fluvial_runtime::clock`].
+    /// The time against which ages are compared before deleting. It follows a jump of the system clock only after a
+    /// delay. See [`fluvial_runtime::clock`].
     fn for_deletions(&self) -> Timestamp {
         self.now()
     }

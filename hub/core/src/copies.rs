@@ -15,7 +15,8 @@ use crate::audit::{AuditAction, Origin};
 use crate::objects::{Objects, visit_all};
 use crate::stored;
 
-/// The maximum number of orphans that one deletion records, so that its transaction is never too large.
+/// The maximum number of copies that a dataset's deletion records as orphans (copies without a dataset). The limit
+/// keeps its transaction small enough.
 const MAX_ORPHANS: usize = 256;
 
 /// If `object` is a dataset, returns one line of text for each of its copies.
@@ -33,8 +34,8 @@ pub fn describe_copies(info: &KindInfo, object: &Value) -> Vec<String> {
     homes.into_iter().map(line).collect()
 }
 
-/// The lines of [`describe_copies`] as audit entries. These also record the copies of a dataset that is deleted
-/// together with its owner or namespace.
+/// Builds an audit entry for each copy that stays after a dataset is deleted. Unlike a response's warnings, these also
+/// cover a dataset that is deleted with its owner or namespace.
 pub(crate) fn audit(info: &KindInfo, object: &Value, now: Timestamp) -> Vec<Entry> {
     let entry = |line: String| {
         let namespace = stored::meta(object, "namespace").to_owned();
@@ -46,7 +47,8 @@ pub(crate) fn audit(info: &KindInfo, object: &Value, now: Timestamp) -> Vec<Entr
     describe_copies(info, object).into_iter().map(entry).collect()
 }
 
-/// The writes that record a dataset's copies as orphans, for the transaction that deletes `object`.
+/// Returns the writes that record a deleted dataset's copies as orphans, which are copies without a dataset. They
+/// belong in the transaction that deletes `object`.
 pub(crate) fn orphan_records(info: &KindInfo, object: &Value) -> Vec<Op> {
     if info.kind != Dataset::INFO.kind || object.pointer("/status/homes/0").is_none() {
         return Vec::new();
@@ -55,8 +57,8 @@ pub(crate) fn orphan_records(info: &KindInfo, object: &Value) -> Vec<Op> {
     orphans.into_iter().take(MAX_ORPHANS).map(|(key, orphan)| Op::Put { key, value: orphan.to_bytes() }).collect()
 }
 
-/// Marks the orphans of a terminating namespace, which hides them from a later namespace of the same name. Returns
-/// false after a conflict.
+/// Marks the copies that a terminating namespace's datasets left behind, which hides them from a later namespace of the
+/// same name. Returns `false` if a write conflicts, leaving the rest unmarked.
 pub(crate) async fn mark_namespace_deleted(objects: &Objects, namespace: &str) -> Result<bool, StoreError> {
     let mut writes = Vec::new();
     visit_all(&*objects.store, orphan::PREFIX, Consistency::Linearizable, |page| {

@@ -21,7 +21,8 @@ use crate::objects::Objects;
 use crate::status::{ApiError, Subject};
 use crate::stored::{self, MAX_ATTEMPTS, too_busy};
 
-/// Keeps an object deleted with `propagationPolicy: Orphan` until its dependents have been orphaned.
+/// The finalizer that keeps an object after a deletion with `propagationPolicy: Orphan`, until its dependents have been
+/// detached from it.
 pub const ORPHAN_FINALIZER: &str = "fluvial.io/orphan";
 
 /// Preconditions of a deletion.
@@ -83,8 +84,10 @@ pub fn delete_object<'a>(
             if deletion.orphan && !stored::finalizers(&object).contains(&ORPHAN_FINALIZER) {
                 push_finalizer(&mut object, ORPHAN_FINALIZER);
             }
-            let gone = stored::finalizers(&object).is_empty();
-            let mut txn = if gone {
+
+            // Without finalizers, delete the object now. Otherwise only mark it as being deleted.
+            let deletes_now = stored::finalizers(&object).is_empty();
+            let mut txn = if deletes_now {
                 let mut txn = Txn::delete(key.clone(), current.revision);
                 txn.ops.extend(admission::deletion_side_effect(objects, &kind.info, &object, now).await?);
                 txn
@@ -101,11 +104,11 @@ pub fn delete_object<'a>(
                     TxnOutcome::Conflict { .. } => continue,
                 }
             };
-            if gone && !deletion.dry_run && admission::is::<Dataset>(&kind.info) {
+            if deletes_now && !deletion.dry_run && admission::is::<Dataset>(&kind.info) {
                 Box::pin(crate::usage::settle_dataset(objects, namespace, name, stored::meta(&object, "uid"))).await;
             }
             stored::stamp(kind, &mut object, revision);
-            return Ok(if gone { DeleteOutcome::Gone(object) } else { DeleteOutcome::Marked(object) });
+            return Ok(if deletes_now { DeleteOutcome::Gone(object) } else { DeleteOutcome::Marked(object) });
         }
         Err(too_busy(subject))
     })

@@ -26,7 +26,8 @@ use crate::revocations::revoke_user;
 use crate::status::ApiError;
 use crate::stored;
 
-/// How long Events and expired tokens stay. A request with such a token gets the error "expired" instead of "unknown".
+/// How long old Events and expired tokens are kept. During this time, a request with an expired token gets the error
+/// "expired" instead of "unknown".
 const RETENTION: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 /// Counts from one garbage collection pass.
@@ -98,7 +99,8 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         })
         .await?;
     }
-    // Keep only the uids referenced as owners: the store may hold millions of other objects.
+    // Find out which owners still exist. Keep only the uids that are referenced as owners, because the store may hold
+    // millions of other objects.
     let referenced_uids: BTreeSet<String> = dependents.iter().flat_map(|found| owner_uids(&found.meta)).collect();
     let mut live_owner_uids = BTreeSet::new();
     if !referenced_uids.is_empty() {
@@ -111,6 +113,9 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
             visit(objects, kind, |_| true, keep_if_owner).await?;
         }
     }
+
+    // Detach the dependents of orphaning owners, delete the dependents without owners, and empty terminating
+    // namespaces.
     for owner in &orphaning {
         let outcome = orphan(objects, now, owner, &dependents).await;
         skip_failure(outcome, &owner.kind.info.key(&owner.meta.namespace, &owner.meta.name))?;
@@ -148,10 +153,10 @@ async fn delete_old<R: Resource>(
         R::from_bytes(&kv.value).ok().and_then(ended).is_some_and(|time| now.duration_since(time) > RETENTION)
     };
     let mut old = Vec::new();
-    let pages = |page: Vec<KeyValue>| {
+    let collect_old = |page: Vec<KeyValue>| {
         old.extend(page.into_iter().filter(is_old).map(|kv| Txn::delete(kv.key, kv.mod_revision)))
     };
-    visit_all(&*objects.store, &R::INFO.prefix(), Consistency::Stale, pages).await?;
+    visit_all(&*objects.store, &R::INFO.prefix(), Consistency::Stale, collect_old).await?;
     for deletion in old {
         objects.store.txn(deletion).await?;
     }
@@ -217,14 +222,14 @@ async fn visit(
     objects: &Objects,
     kind: &'static Kind,
     filter: fn(&str) -> bool,
-    mut show: impl FnMut(Found) + Send,
+    mut visitor: impl FnMut(Found) + Send,
 ) -> Result<(), ApiError> {
     let prefix = kind.info.prefix();
     let is_wanted = |kv: &&KeyValue| kind.info.secret || std::str::from_utf8(&kv.value).is_ok_and(filter);
-    let pages = |page: Vec<KeyValue>| {
-        page.iter().filter(is_wanted).filter_map(|kv| read(objects, kind, kv)).for_each(&mut show)
+    let visit_page = |page: Vec<KeyValue>| {
+        page.iter().filter(is_wanted).filter_map(|kv| read(objects, kind, kv)).for_each(&mut visitor)
     };
-    Ok(visit_all(&*objects.store, &prefix, Consistency::Linearizable, pages).await.map(drop)?)
+    Ok(visit_all(&*objects.store, &prefix, Consistency::Linearizable, visit_page).await.map(drop)?)
 }
 
 fn owner_uids(meta: &Meta) -> impl Iterator<Item = String> + '_ {
@@ -247,7 +252,8 @@ async fn is_alive(objects: &Objects, namespace: &str, owner: &OwnerReference) ->
     Ok(current.is_some_and(|current| may_be_owner(&current.object)))
 }
 
-/// Updates an object if it still exists. A write conflict is left to the next pass.
+/// Applies `change` to an object if it still exists with the same uid. If that leaves an object that is being deleted
+/// without finalizers, deletes it. A write conflict is ignored.
 async fn edit(
     objects: &Objects,
     now: Timestamp,
@@ -310,7 +316,8 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
     }
     let mut remaining = 0;
     let mut budget = max;
-    // Secrets go last, and only after the operations that need them to remove their partial copies.
+    // Delete Secrets last. While a migration or restore remains, keep them, because it needs them to remove its partial
+    // copy.
     let mut kinds: Vec<&Kind> = KINDS.iter().filter(|kind| kind.info.scope == Scope::Namespaced).collect();
     kinds.sort_by_key(|kind| kind.info.secret);
     let mut is_cleaning_up = false;
@@ -340,7 +347,8 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
         is_cleaning_up |=
             remaining > remaining_before && [DataMigrate::INFO.kind, DataRestore::INFO.kind].contains(&kind.info.kind);
     }
-    // Withdraw the grants last, because operations need them to clean up.
+    // Once the namespace is empty, hide its orphaned copies and withdraw its grants. The grants go last, because
+    // operations need them to clean up. If a step is incomplete, a later pass continues.
     if remaining > 0
         || !crate::copies::mark_namespace_deleted(objects, name).await?
         || !crate::namespaces::withdraw_grants(objects, name, namespace.revision).await?

@@ -39,8 +39,8 @@ pub async fn load_all(objects: &Objects, mut consistency: Consistency) -> Result
     Ok(grants)
 }
 
-/// Marks the grants as seeded and creates the AccessGrant `open`, unless `separate_teams` is set. Only the first call
-/// in a fleet's life has an effect.
+/// Initializes a fleet's grants: stores a marker that this was done and, unless `separate_teams` is set, the
+/// AccessGrant `open` that allows everything. Only the first call has an effect.
 pub async fn seed(objects: &Objects, clock: &dyn Clock, separate_teams: bool) -> Result<(), ApiError> {
     let mut txn = Txn::create(SEEDED_KEY, b"true".to_vec());
     if !separate_teams {

@@ -8,28 +8,29 @@ use fluvial_raft::Consistency;
 
 use crate::objects::{ObjectError, Objects, Stored};
 
-/// The uid and creation time of the namespace that has this name now.
+/// Reads the uid and creation time of the namespace that has this name now. They tell it apart from a deleted namespace
+/// of the same name.
 pub async fn incarnation(objects: &Objects, name: &str) -> Result<Option<Incarnation>, ObjectError> {
     let found = objects.get::<Namespace>("", name, Consistency::Stale).await?.map(|stored| stored.object.metadata);
     Ok(found.map(|meta| Incarnation { created: meta.creation_timestamp.unwrap_or_default(), uid: meta.uid }))
 }
 
-/// The write that records a namespace's deletion, so that the claims of a later namespace with the same name can be
-/// distinguished from those of the deleted namespace.
+/// The write that records a deleted namespace's uid under its name. It lets the hub tell the deleted namespace's claims
+/// on locations from those of a later namespace with the same name.
 pub(crate) fn tombstone(name: &str, uid: &str) -> Op {
     Op::Put { key: format!("{DELETED_NAMESPACES}{name}"), value: serde_json::json!(uid).to_string().into_bytes() }
 }
 
-/// For each grant that names the namespace, returns the grant's kind and name, and the transaction that removes the
-/// namespace from the grant.
+/// Builds the transactions that remove a namespace from every AccessGrant and IdentityGrant that names it. Each comes
+/// with a label for messages, such as `accessgrant NAME`.
 async fn withdrawals(objects: &Objects, name: &str) -> Result<Vec<(String, Txn)>, ObjectError> {
     let take_out = |names: &mut Vec<String>| names.extract_if(.., |listed| listed == name).count() > 0;
     let mut found = Vec::new();
     for Stored { object: mut grant, revision } in objects.list::<AccessGrant>(Consistency::Linearizable).await? {
         if take_out(&mut grant.spec.namespaces) {
             grant.metadata.generation += 1;
-            // Delete a grant that applies to no namespace any more. Otherwise `namespace allow` would reuse the grant
-            // and bring its old places back.
+            // Delete a grant that no longer applies to any namespace. Otherwise `fluvial namespace allow` would reuse
+            // it, and so grant its old clusters and Storages again.
             let txn = if grant.spec.namespaces.is_empty() && grant.spec.namespace_selector.is_none() {
                 Txn::delete(grant.key(), revision)
             } else {
@@ -66,6 +67,8 @@ pub(crate) async fn withdraw_grants(objects: &Objects, name: &str, revision: Rev
 /// snapshots.
 pub async fn deletion_warnings(objects: &Objects, name: &str) -> Result<Vec<String>, ObjectError> {
     const MAX_NAMED: usize = 10;
+
+    // Joins the first `MAX_NAMED` names for a message. Returns `None` if there are no names.
     let list = |names: Vec<String>| {
         let more = if names.len() > MAX_NAMED { " and more" } else { "" };
         (!names.is_empty()).then(|| names[..names.len().min(MAX_NAMED)].join(", ") + more)

@@ -58,7 +58,7 @@ impl ObjectError {
     }
 }
 
-/// Page size for store reads: 1,000 objects of a few KB each.
+/// The number of objects in one page of a store read. An object takes a few KB.
 pub const PAGE: usize = 1000;
 
 /// An object and the revision it was read at.
@@ -86,6 +86,7 @@ impl Objects {
         self.read(R::INFO.key(namespace, name), consistency).map(|found| found?.map(|kv| self.decode(&kv)).transpose())
     }
 
+    /// Reads the raw value at `key`. An invalid key counts as not found.
     fn read(&self, key: String, consistency: Consistency) -> BoxFuture<'_, Result<Option<KeyValue>, ObjectError>> {
         Box::pin(async move {
             // Names come from references in other objects, and nothing can be stored under an invalid key.
@@ -118,7 +119,7 @@ impl Objects {
         self.store.txn(txn).map(|outcome| outcome.map_err(|source| ObjectError::Store { key, source }))
     }
 
-    /// Encodes an object for the store.
+    /// Encodes an object for the store: as JSON without its `resourceVersion`, and encrypted if it is a Secret.
     pub fn encode<R: Resource>(&self, object: &R) -> Result<Vec<u8>, ObjectError> {
         let key = object.key();
         let mut object = object.clone();
@@ -148,7 +149,8 @@ impl Objects {
         Ok(Stored { object, revision: kv.mod_revision })
     }
 
-    /// The plain value of one key of a Secret, if both exist.
+    /// Reads the decoded text of one key of a Secret. Returns `None` if the Secret or the key is missing, or if the
+    /// value is not base64-encoded UTF-8.
     pub fn secret_value<'a>(
         &'a self,
         namespace: &'a str,
@@ -167,7 +169,7 @@ impl Objects {
     }
 }
 
-/// Visits every object under a prefix at one revision, holding one page at a time.
+/// Calls `visit` with each page of the values under `prefix`. All pages show the same revision, which is returned.
 pub fn visit_all<'a>(
     store: &'a dyn Store,
     prefix: &'a str,

@@ -80,7 +80,7 @@ pub enum Problem {
 pub struct OidcIdentity {
     pub identity: Identity,
     pub until: Timestamp,
-    /// The provider's uid. Deleting the provider invalidates the token.
+    /// The uid of the identity provider. Deleting the provider invalidates the token.
     pub provider: String,
     pub warning: Option<&'static str>,
 }
@@ -113,7 +113,8 @@ struct Discovery {
 }
 
 impl Providers {
-    /// Authenticates a token.
+    /// Verifies an OpenID Connect token with the keys of the identity provider that issued it, and returns the user
+    /// that it proves.
     pub fn authenticate<'a>(
         &'a self,
         rights: &'a AuthorizationCache,
@@ -145,6 +146,8 @@ impl Providers {
         alg: Algorithm,
     ) -> Result<DecodingKey, Problem> {
         let meta = &provider.metadata;
+
+        // Find this provider's cache. The lock on all providers is released before any fetch.
         let slot = {
             let mut all = self.keys.lock().await;
             let id = format!("{}/{}", meta.uid, meta.generation);
@@ -154,12 +157,14 @@ impl Providers {
             }
             all.entry(id).or_default().clone()
         };
+
+        // Fetch the keys if necessary, but at most once per `MIN_FETCH_INTERVAL`. A failed fetch keeps the old keys.
         let mut keys = slot.lock().await;
         let now = Instant::now();
         let found = keys.set.as_ref().and_then(|set| find(set, kid, alg));
         let stale = keys.fetched.is_none_or(|at| now.duration_since(at) >= CACHE_TTL);
-        let may_ask = keys.tried.is_none_or(|at| now.duration_since(at) >= MIN_FETCH_INTERVAL);
-        if (found.is_none() || stale) && may_ask {
+        let may_fetch = keys.tried.is_none_or(|at| now.duration_since(at) >= MIN_FETCH_INTERVAL);
+        if (found.is_none() || stale) && may_fetch {
             keys.tried = Some(now);
             match fetch(provider).await {
                 Ok(set) => *keys = Keys { set: Some(set), fetched: Some(now), tried: Some(now), problem: None },
@@ -191,8 +196,8 @@ fn unverified(token: &str) -> Result<(Header, String), Problem> {
     Ok((header, claimed.iss))
 }
 
-/// The claims of a token that `key` signed. Expiry and audience are validated with the other claims, using the hub's
-/// clock.
+/// Verifies that `key` signed the token, and returns its claims. The caller must still validate the claims, such as
+/// expiry and audience.
 fn verified_claims(token: &str, key: &DecodingKey, alg: Algorithm) -> Result<Value, Problem> {
     if !signature::is_valid(token, key, alg) {
         return Err(Problem::Signature);
@@ -205,12 +210,15 @@ pub fn claimed_issuer(token: &str) -> Option<String> {
     unverified(token).ok().map(|(_, issuer)| issuer)
 }
 
-/// Verifies the service account token of an agent that registers its cluster. The token must be meant for the hub, be
-/// issued by a cluster that `trusted` matches, and belong to the expected service account. Keys are not cached, because
-/// clusters register only once and the callers are rate-limited.
+/// Verifies the service account token with which an agent registers its cluster.
+///
+/// The token must be meant for the hub, come from an issuer that `trusted` matches, and belong to the expected service
+/// account. Keys are not cached, because clusters register only once and the callers are rate-limited.
 pub async fn verify_agent(trusted: &ClusterIssuer, token: &str, now: Timestamp) -> Result<(), Problem> {
     let (header, issuer) = unverified(token)?;
     let name = &trusted.metadata.name;
+
+    // The issuer must match the trusted pattern. It is then treated as an identity provider, to reuse those checks.
     trusted.spec.wildcard_segments(&issuer).ok_or(Problem::Unknown)?;
     let audiences = vec![AUDIENCE.to_owned()];
     let ca_bundle = trusted.spec.ca_bundle.clone();
@@ -228,7 +236,8 @@ pub async fn verify_agent(trusted: &ClusterIssuer, token: &str, now: Timestamp) 
     if claims["sub"] == expected.as_str() { Ok(()) } else { Err(Problem::Subject { expected }) }
 }
 
-/// The key with this id, or, for a token without one, the only key.
+/// Finds the signing key for `alg` that has the key id `kid`. If the token names no key id, the set must have exactly
+/// one such key.
 fn find(set: &JwkSet, kid: Option<&str>, alg: Algorithm) -> Option<DecodingKey> {
     let usable = |key: &&Jwk| {
         let signs = key.common.public_key_use.as_ref().is_none_or(|usage| *usage == PublicKeyUse::Signature);
@@ -252,7 +261,7 @@ async fn fetch(provider: &IdentityProvider) -> Result<JwkSet, String> {
     let has_proxy =
         ["HTTPS_PROXY", "https_proxy"].into_iter().filter_map(std::env::var_os).any(|value| !value.is_empty());
     let issuer = reqwest::Url::parse(&provider.spec.issuer);
-    let mut earlier = String::new();
+    let mut proxy_error = String::new();
     if has_proxy && issuer.is_ok_and(|url| !proxy::is_bypassed(url.scheme(), url.host_str())) {
         let proxies = Proxies::read(std::env::var);
         let chosen = reqwest::Proxy::custom(move |url| {
@@ -260,10 +269,10 @@ async fn fetch(provider: &IdentityProvider) -> Result<JwkSet, String> {
         });
         match fetch_with(reqwest::Client::builder().proxy(chosen), provider).await {
             Ok(set) => return Ok(set),
-            Err(why) => earlier = format!("with HTTPS_PROXY: {why}; without: "),
+            Err(why) => proxy_error = format!("with HTTPS_PROXY: {why}; without: "),
         }
     }
-    fetch_with(reqwest::Client::builder().no_proxy(), provider).await.map_err(|why| format!("{earlier}{why}"))
+    fetch_with(reqwest::Client::builder().no_proxy(), provider).await.map_err(|why| format!("{proxy_error}{why}"))
 }
 
 /// Fetches the provider's discovery document, and then the signing keys that it points to.

@@ -45,7 +45,8 @@ impl LineageServer {
         Ok(Self { url, api_key, client: client.build().map_err(|error| chain(&error))? })
     }
 
-    /// Posts one event.
+    /// Posts one event. The error is `Rejected` for a status that blames the event itself, and `Failed` if a retry may
+    /// succeed.
     pub async fn send(&self, event: Vec<u8>) -> Result<(), SendError> {
         let mut request = self.client.post(self.url.clone()).header(header::CONTENT_TYPE, "application/json");
         if let Some(key) = &self.api_key {

@@ -19,7 +19,7 @@ pub enum Part {
 #[derive(Clone)]
 pub struct Target {
     pub kind: &'static Kind,
-    /// None for a cluster-scoped kind, and for a list over all namespaces.
+    /// `None` for a cluster-scoped kind, and for a list over all namespaces.
     pub namespace: Option<String>,
     /// None for a collection.
     pub name: Option<String>,
@@ -37,7 +37,7 @@ impl Target {
         if self.part == Part::Scale { self.kind.scale } else { None }
     }
 
-    /// The target as an RBAC resource.
+    /// The resource that a request for this target must be authorized for.
     pub fn on(&self) -> ActionTarget<'_> {
         let info = &self.kind.info;
         // As in Kubernetes, a Namespace is authorized within itself, so a binding in the namespace can grant access to
@@ -66,7 +66,7 @@ impl Target {
     }
 }
 
-/// The path, split at `/` and percent-decoded, part by part.
+/// Splits a URL's path at `/`, and percent-decodes each segment.
 ///
 /// # Errors
 /// If a segment is empty, `.` or `..`, is not UTF-8, or contains a slash or a control character.
@@ -102,14 +102,15 @@ fn decode(part: &str) -> Result<String, ApiError> {
     Ok(text)
 }
 
-/// Resolves `rest`, the segments after the group and version.
+/// Finds the kind, namespace, name and subresource that a URL names. `rest` holds the segments after the group and
+/// version, and the whole `path` is used only in errors.
 ///
 /// # Errors
 /// 404 if the kind or subresource does not exist, 400 if a name is invalid for its kind.
 pub fn target(group: &str, version: &str, rest: &[String], path: &str) -> Result<Target, ApiError> {
-    let nowhere = || ApiError::NoSuchPath { path: printable(path) };
+    let no_such_path = || ApiError::NoSuchPath { path: printable(path) };
     let find =
-        |plural: &str| kinds::find(group, plural).filter(|kind| kind.info.version == version).ok_or_else(nowhere);
+        |plural: &str| kinds::find(group, plural).filter(|kind| kind.info.version == version).ok_or_else(no_such_path);
     let parts: Vec<&str> = rest.iter().map(String::as_str).collect();
     let (namespace, parts) = match parts.as_slice() {
         // `namespaces/NAME` and `namespaces/NAME/status` are the Namespace itself; longer paths lie inside it.
@@ -122,16 +123,18 @@ pub fn target(group: &str, version: &str, rest: &[String], path: &str) -> Result
         [plural, name] => (*plural, Some(*name), Part::Whole),
         [plural, name, "status"] => (*plural, Some(*name), Part::Status),
         [plural, name, "scale"] => (*plural, Some(*name), Part::Scale),
-        _ => return Err(nowhere()),
+        _ => return Err(no_such_path()),
     };
+
+    // The path must fit the kind's scope and subresources, and its names must be valid.
     let kind = find(plural)?;
     match kind.info.scope {
-        Scope::Cluster if namespace.is_some() => return Err(nowhere()),
-        Scope::Namespaced if namespace.is_none() && name.is_some() => return Err(nowhere()),
+        Scope::Cluster if namespace.is_some() => return Err(no_such_path()),
+        Scope::Namespaced if namespace.is_none() && name.is_some() => return Err(no_such_path()),
         _ => {}
     }
     if (part == Part::Status && !kind.info.status) || (part == Part::Scale && kind.scale.is_none()) {
-        return Err(nowhere());
+        return Err(no_such_path());
     }
     if let Some(namespace) = &namespace
         && let Some(problem) = kinds_namespace_problem(namespace)
@@ -146,7 +149,7 @@ pub fn target(group: &str, version: &str, rest: &[String], path: &str) -> Result
     Ok(Target { kind, namespace, name: name.map(ToOwned::to_owned), part })
 }
 
-/// Why `name` is not a valid name for a namespace, if it is not.
+/// Returns the reason why `name` is not a valid name for a namespace, or `None` if it is valid.
 fn kinds_namespace_problem(name: &str) -> Option<String> {
     let rule = kinds::find("", "namespaces").map(|kind| kind.info.name_rule)?;
     rule.problem(name)

@@ -1,4 +1,5 @@
-//! ① Quotas: limits on a namespace's object counts and priorities. The planner charges costs and bytes.
+//! ① Quotas: limits on the number of a namespace's objects and on their priorities. The limits on costs and bytes are
+//! enforced by the planner.
 //!
 //! Creating a counted object updates the quota's status in the same transaction, conditional on the quota's revision.
 //! If two creates are concurrent, the second retries, so together they never exceed the limit.
@@ -27,10 +28,13 @@ const PAGE: usize = 5_000;
 /// The preconditions and writes that count a new object, or a message that names the exhausted quota.
 pub type Counted = Result<(Vec<Compare>, Vec<Op>), String>;
 
-/// Checks a create against its namespace's quotas. Stale reads are safe: a concurrent create on any hub changes the
-/// quota's revision.
+/// Checks a new object against its namespace's quotas. The outer error is a failed read, and the inner one an exhausted
+/// quota.
+///
+/// Admitting on a stale read is safe, because a concurrent create on any hub changes the quota's revision.
 pub async fn admit(objects: &Objects, info: &KindInfo, namespace: &str, name: &str) -> Result<Counted, ObjectError> {
     if counted(KINDS, info.plural).is_none_or(|known| known.group != info.group) {
+        // Quotas do not count this kind, so no preconditions or writes are needed.
         return Ok(Ok(Default::default()));
     }
     match admit_by(objects, info, namespace, name, Consistency::Stale).await {
@@ -129,8 +133,8 @@ pub async fn in_namespace(
     listing.items.iter().map(|kv| objects.decode(kv)).collect()
 }
 
-/// How many objects of a kind a namespace has. The store counts up to [`REMAINING_CAP`] keys, so more are paged
-/// through.
+/// Counts the objects of a kind in a namespace. The store counts at most [`REMAINING_CAP`] keys beyond a page, so this
+/// reads pages until fewer remain.
 pub async fn count(
     objects: &Objects,
     info: &KindInfo,

@@ -39,7 +39,7 @@ const DATASET: Kind = Kind::of::<Dataset>();
 /// Namespaces and names of objects.
 pub(crate) type Names = BTreeSet<(String, String)>;
 
-/// The registrations of one cluster.
+/// Creates, updates and removes the hub's objects for the Datasets and operations of one member cluster.
 pub struct Registrar<'a> {
     pub objects: &'a Objects,
     pub clock: &'a SharedClock,
@@ -77,8 +77,8 @@ impl Registrar<'_> {
             valid(&dataset, None)?;
             for _ in 0..MAX_ATTEMPTS {
                 let registered = match self.find_record(registration).await? {
-                    (record, Some(existing)) => self.change(record, existing, registration, &dataset).await?,
-                    (record, None) => self.make(record, registration, dataset.clone()).await?,
+                    (record, Some(existing)) => self.update_dataset(record, existing, registration, &dataset).await?,
+                    (record, None) => self.create_dataset(record, registration, dataset.clone()).await?,
                 };
                 if let Some(registered) = registered {
                     return Ok(registered);
@@ -89,7 +89,10 @@ impl Registrar<'_> {
         })
     }
 
-    /// A registration's record and its Dataset, if that still exists. The Dataset may have been detached.
+    /// Looks up a registration. Returns its stored record, if any, and the hub's Dataset for it, if any, paired with
+    /// the record that points to that Dataset.
+    ///
+    /// The Dataset may be one that an earlier deregistration detached from the cluster.
     async fn find_record(
         &self,
         registration: &DatasetRegistration,
@@ -101,6 +104,8 @@ impl Registrar<'_> {
         {
             return Ok((record, Some((registered, existing))));
         }
+
+        // No record points to a live Dataset. Look for a detached one that this registration can take back.
         for name in registration.names(self.cluster) {
             let found = self.objects.get::<Dataset>(&registration.namespace, &name, Consistency::Linearizable).await?;
             if let Some(detached) = found.filter(|found| registration.resumes(self.cluster, &found.object)) {
@@ -121,8 +126,9 @@ impl Registrar<'_> {
         Ok(found.filter(|found| found.object.meta().uid == registered.uid))
     }
 
-    /// Updates the Dataset, and attaches it again if it was detached. Returns `None` on a conflict.
-    async fn change(
+    /// Updates the hub's Dataset to match a registration, and attaches it to the cluster again if it was detached.
+    /// Returns `None` after a conflict, so that the caller retries.
+    async fn update_dataset(
         &self,
         record: Option<KeyValue>,
         (registered, Stored { object: mut existing, revision }): (RegistrationRecord, Stored<Dataset>),
@@ -140,6 +146,8 @@ impl Registrar<'_> {
         existing.metadata.labels.extend(desired.metadata.labels.clone());
         registration.annotate(&mut existing.metadata.annotations);
         existing.metadata.annotations.insert(ORIGIN.to_owned(), registration.origin(self.cluster));
+
+        // If the stored record does not point to this Dataset, the Dataset was detached and is now being taken back.
         let is_resumed = record.as_ref().and_then(read).as_ref() != Some(&registered);
         if is_resumed && let Some(status) = &mut existing.status {
             // The sources may have changed while nobody scanned them.
@@ -148,6 +156,8 @@ impl Registrar<'_> {
         if existing == before {
             return Ok(Some(registered));
         }
+
+        // The sources now come from the cluster and not from an administrator, so the Dataset is no longer trusted.
         if is_resumed || existing.spec.mounts != before.spec.mounts {
             existing.metadata.annotations.insert(TRUSTED.to_owned(), "false".to_owned());
         }
@@ -162,8 +172,9 @@ impl Registrar<'_> {
         Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(registered))
     }
 
-    /// Creates the Dataset. Returns `None` on a conflict.
-    async fn make(
+    /// Creates the hub's Dataset for a registration under the first free name, together with its record. Returns `None`
+    /// after a conflict, so that the caller retries.
+    async fn create_dataset(
         &self,
         record: Option<KeyValue>,
         registration: &DatasetRegistration,
@@ -184,6 +195,8 @@ impl Registrar<'_> {
         let Some(name) = free else {
             return Err(ApiError::AlreadyExists(Subject::new(&Dataset::INFO, &names.join("\" and \""))));
         };
+
+        // Write the Dataset, its record and the quotas' counts in one transaction.
         dataset.metadata.name.clone_from(&name);
         begin(&mut dataset.metadata, self.clock.now());
         let registered = RegistrationRecord { name, uid: dataset.metadata.uid.clone() };
@@ -224,12 +237,14 @@ impl Registrar<'_> {
         let key = namespace.key();
         match self.objects.store.txn(Txn::create(key.clone(), self.objects.encode(&namespace)?)).await? {
             TxnOutcome::Committed { revision } => Ok(Compare::UnchangedSince { key, revision }),
-            // Created concurrently: this precondition will fail, causing a retry.
+            // Another request has just created the namespace. Return a precondition that will fail, so that the caller
+            // retries.
             TxnOutcome::Conflict { .. } => Ok(Compare::Absent { key }),
         }
     }
 
-    /// Deregisters everything not in `datasets` or `operations` (namespaces and names). Returns the count.
+    /// Deregisters all of the cluster's datasets and operations except those named in `datasets` and `operations`.
+    /// Returns how many it has deregistered.
     pub fn retain<'a>(&'a self, datasets: &'a Names, operations: &'a Names) -> BoxFuture<'a, Result<u64, ApiError>> {
         Box::pin(async move {
             let mut deregistered = 0;
@@ -284,24 +299,25 @@ impl Registrar<'_> {
         Ok(is_placed)
     }
 
-    /// The records under `prefix` that are not in `names`, with their namespaces.
+    /// Lists the registration records under `prefix` whose namespace and name are not in `names`. Each comes with its
+    /// namespace.
     async fn gone(&self, prefix: &str, names: &Names) -> Result<Vec<(KeyValue, String)>, ApiError> {
         let mut gone = Vec::new();
         visit_all(self.objects.store.as_ref(), prefix, Consistency::Linearizable, |page| {
-            let unnamed = |kv: KeyValue| {
+            let if_unlisted = |kv: KeyValue| {
                 let (namespace, name) = kv.key.strip_prefix(prefix)?.split_once('/')?;
                 let namespace = namespace.to_owned();
                 let name = name.to_owned();
                 (!names.contains(&(namespace.clone(), name))).then_some((kv, namespace))
             };
-            gone.extend(page.into_iter().filter_map(unnamed));
+            gone.extend(page.into_iter().filter_map(if_unlisted));
         })
         .await?;
         Ok(gone)
     }
 
-    /// Deletes a registered Dataset. If it [stays](Self::stays_on_hub), it is only detached from its cluster, where it
-    /// was called `local_name`.
+    /// Deletes a registered Dataset from the hub. One that has copies, tags or caches elsewhere is only detached from
+    /// its cluster, where it was called `local_name`.
     async fn deregister(
         &self,
         namespace: &str,
@@ -348,6 +364,7 @@ impl Registrar<'_> {
     }
 }
 
+/// Converts a serialization error into a 400 error.
 fn no_json(error: serde_json::Error) -> ApiError {
     ApiError::BadRequest(error.to_string())
 }

@@ -33,8 +33,8 @@ pub const REVOCATIONS: &str = "/revocations/";
 pub const HUBS_BELOW: &str = "/revocations/hubs";
 /// Key prefix of retired CAs.
 const AUTHORITIES: &str = "/revocations/authority/";
-/// Key prefix of the issue date of each identity's latest certificate. The date is stored as a [`Revocation`] that
-/// would cover the certificate.
+/// The key prefix under which the issue date of each identity's latest certificate is stored, in the format of a
+/// [`Revocation`].
 const LAST_ISSUED: &str = "/last-issued/";
 /// Maximum attempts to record an issue date. Each conflict means that another certificate was issued.
 const MAX_ATTEMPTS: usize = 64;
@@ -80,7 +80,8 @@ impl Revocation {
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub struct NodeRevocation {
     pub before: Timestamp,
-    /// The time of the entry. Absent if an earlier version wrote the revocation, which used that time as `before`.
+    /// The time of the entry in `spec.revokedNodes`. Earlier releases did not store this field, and put that time in
+    /// `before`.
     pub requested: Option<Timestamp>,
 }
 
@@ -129,11 +130,13 @@ pub fn user_revocation(user: &str, before: Timestamp) -> (String, Vec<u8>) {
     (revocation_key(&identity), Revocation { before }.to_bytes())
 }
 
+/// The `before` time of a stored revocation or issue date. Returns `None` if the value is malformed.
 fn date_of(stored: &KeyValue) -> Option<Timestamp> {
     Revocation::read(&stored.key, &stored.value).ok().map(|revocation| revocation.before)
 }
 
-/// Records the date of a new certificate, for [`cutoff`].
+/// Records when an identity's latest certificate was issued, so that [`cutoff`] can date a revocation to cover it. A
+/// later date that is already stored is kept.
 pub async fn record_issue(store: &dyn Store, identity: &Identity, date: Timestamp) -> Result<(), StoreError> {
     let path = identity.path();
     for _ in 0..MAX_ATTEMPTS {
@@ -269,7 +272,7 @@ impl RevocationWatcher {
         Ok(listing.revision)
     }
 
-    /// Watches the store forever.
+    /// Keeps the deny list up to date forever, and watches the store again after an error.
     pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             loop {

@@ -32,7 +32,7 @@ use crate::objects::follow;
 const USERS: &str = "/registry/fluvial.io/user";
 /// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
-/// How long the response to a write waits for this cache.
+/// The longest time for which the response to a write waits until this cache has the change.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// Why a bearer token was rejected.
@@ -56,7 +56,8 @@ struct AuthCache {
 }
 
 impl AuthCache {
-    /// Applies the current value of `key`.
+    /// Updates the cache with a change in the store. `value` is `None` if the key was deleted. A value that cannot be
+    /// decoded also removes its entry.
     fn follow(&mut self, key: &str, value: Option<&[u8]>) {
         rbac::follow(&mut self.policy, key, value);
         if let Some(name) = key.strip_prefix(&User::INFO.prefix()) {
@@ -103,7 +104,7 @@ impl AuthorizationCache {
         Guard(self.known.read().ignore_poison())
     }
 
-    /// Returns a token's identity and expiry.
+    /// Checks a bearer token that the hub issued, and returns its user and the time when it expires.
     ///
     /// # Errors
     /// If the token is unknown or expired, or its user was deleted.
@@ -112,6 +113,8 @@ impl AuthorizationCache {
         let cache = self.known.read().ignore_poison();
         let spec = cache.tokens.get(secret.id()).filter(|spec| secret.has_hash(&spec.secret_hash));
         let spec = spec.ok_or(TokenProblem::Unknown)?;
+
+        // Compare the uid, so that the token does not work for a later user of the same name.
         let user = cache.users.get(&spec.user).filter(|(uid, _)| *uid == spec.user_uid);
         let (_, groups) = user.ok_or(TokenProblem::Unknown)?;
         let until = spec.expires_at.filter(|until| *until > now).ok_or(TokenProblem::Expired)?;
@@ -134,12 +137,12 @@ impl AuthorizationCache {
         cache.providers.values().any(|provider| provider.metadata.uid == uid)
     }
 
-    /// A counter incremented on every change; 0 until the first sync.
+    /// Subscribes to a counter that increases with every change of the cache. It is 0 until the cache is first loaded.
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
-    /// Whether the first sync has completed.
+    /// Whether the access rules have been loaded from the store.
     pub fn are_known(&self) -> bool {
         *self.changed.borrow() > 0
     }
@@ -165,7 +168,7 @@ impl AuthorizationCache {
         }
     }
 
-    /// Watches the store forever.
+    /// Keeps the cache up to date forever, and loads it again after a store error.
     pub fn run(self, store: Arc<dyn Store>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             loop {
@@ -191,6 +194,7 @@ impl AuthorizationCache {
         items.iter().for_each(|kv| cache.follow(&kv.key, Some(&kv.value)));
         self.change(|old| *old = cache);
         loop {
+            // The cache is complete up to the oldest revision that the three watches have reached.
             self.revision.send_replace(role_watch.revision().min(user_watch.revision()).min(provider_watch.revision()));
             let events = tokio::select! {
                 // Poll the watches first, because a watch advances its revision only when it is polled.

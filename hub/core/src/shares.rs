@@ -1,5 +1,5 @@
-//! ①③ Decides whether a job may still read a dataset of another namespace, and deletes the mounts of shared datasets that
-//! their guests are no longer allowed to have.
+//! ①③ Decides whether a job may still read a dataset of another namespace. Also deletes a guest's mounts of a shared
+//! dataset once the share has ended.
 //!
 //! A job's mount of such a dataset is in the dataset's namespace, and counts as a mount of the job's creator.
 //!
@@ -25,11 +25,12 @@ use crate::status::ApiError;
 pub const MOUNTED_BY: &str = "fluvial.io/mounted-by";
 /// The annotation with the groups that the guest had when mounting, as a JSON array.
 pub const MOUNTED_BY_GROUPS: &str = "fluvial.io/mounted-by-groups";
-/// The annotation with the job of another namespace that a mount is for, as `NAMESPACE/NAME/UID`.
+/// The annotation on a mount that names the job that it serves, as `NAMESPACE/NAME/UID`. The job is in another
+/// namespace.
 const MOUNTED_FOR: &str = "fluvial.io/mounted-for";
 
-/// Reads a dataset of another namespace for an operation. `None` unless the operation was admitted for this dataset,
-/// and its creator may still read the files.
+/// Reads a dataset of another namespace for an operation. Returns it only if the operation was admitted for this very
+/// dataset, and the operation's creator may still read its files.
 pub async fn shared_dataset(
     objects: &Objects,
     operation: &ObjectMeta,
@@ -39,6 +40,8 @@ pub async fn shared_dataset(
     let record = SharedInputs::of(operation);
     let is_listed = record.datasets.contains_key(&format!("{namespace}/{name}"));
     let Some(user) = operation.creator().filter(|_| is_listed) else { return Ok(None) };
+
+    // Load the roles and bindings that apply in the dataset's namespace.
     let mut policy = Policy::default();
     for prefix in [
         ClusterRole::INFO.prefix(),
@@ -51,6 +54,8 @@ pub async fn shared_dataset(
         let visited = visit_all(&*objects.store, &prefix, Consistency::Stale, pages).await;
         visited.map_err(|source| ObjectError::Store { key: prefix, source })?;
     }
+
+    // Use the creator's current groups if the hub stores the user, and otherwise those recorded at admission.
     let stored = objects.get::<User>("", user, Consistency::Stale).await?;
     let groups = stored.as_ref().map_or(&record.groups, |user| &user.object.spec.groups);
     let action = Action { verb: "get", on: shared_inputs::files(namespace, name) };
@@ -73,7 +78,7 @@ pub fn mark_for_job(mount: &mut ObjectMeta, job: &ObjectMeta) {
     mount.annotations.extend(marks.map(|(key, value)| (key.to_owned(), value)));
 }
 
-/// Whether the job that [`MOUNTED_FOR`] names exists.
+/// Whether the job `NAMESPACE/NAME/UID`, as the annotation [`MOUNTED_FOR`] names it, still exists.
 async fn job_exists(objects: &Objects, job: &str) -> Result<bool, ApiError> {
     let [namespace, name, uid] = job.split('/').collect::<Vec<_>>()[..] else { return Ok(false) };
     // Only the uid is decoded, so that a job which this release cannot read does not stop the pass.
@@ -82,9 +87,10 @@ async fn job_exists(objects: &Objects, job: &str) -> Result<bool, ApiError> {
     Ok(object.is_some_and(|object| object["metadata"]["uid"] == uid))
 }
 
-/// Deletes each guest's mount that the guest could not create now, and each mount whose job in another namespace is
-/// gone.
+/// Deletes the mounts of shared datasets whose guest has lost the right to them. Also deletes those that were made for
+/// a job of another namespace that no longer exists.
 pub async fn end_mounts(objects: &Objects, now: Timestamp) -> Result<(), ApiError> {
+    // Collect the guests' mounts, each with its guest's name.
     let mut mounts = Vec::new();
     let of_guest = |kv: &KeyValue| {
         let mount = DatasetMount::from_bytes(&kv.value).ok()?;
@@ -95,6 +101,8 @@ pub async fn end_mounts(objects: &Objects, now: Timestamp) -> Result<(), ApiErro
     if mounts.is_empty() {
         return Ok(());
     }
+
+    // Read the roles after the mounts, so that they are at least as new as every mount.
     let mut policy = Policy::default();
     let pages = |page: Vec<KeyValue>| page.iter().for_each(|kv| rbac::follow(&mut policy, &kv.key, Some(&kv.value)));
     visit_all(&*objects.store, &rbac::prefix(), Consistency::Linearizable, pages).await?;
@@ -105,6 +113,8 @@ pub async fn end_mounts(objects: &Objects, now: Timestamp) -> Result<(), ApiErro
         let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name };
         let groups = &groups_of(objects, user, mount).await?;
         let allows = |verb, on| policy.decide(UserInfo { user, groups }, Action { verb, on }).is_ok();
+
+        // A job's mount needs the job and the right to read the files. Any other needs the right to create it.
         let stays = match mount.metadata.annotations.get(MOUNTED_FOR) {
             Some(job) => {
                 allows("get", shared_inputs::files(namespace, &mount.spec.dataset)) && job_exists(objects, job).await?
@@ -124,7 +134,7 @@ pub async fn end_mounts(objects: &Objects, now: Timestamp) -> Result<(), ApiErro
     Ok(())
 }
 
-/// A guest's groups, as far as the hub can know them.
+/// A guest's groups: those of the stored User if there is one, and otherwise those that were recorded on the mount.
 async fn groups_of(objects: &Objects, user: &str, mount: &DatasetMount) -> Result<Vec<String>, ApiError> {
     if let Some(user) = objects.get::<User>("", user, Consistency::Stale).await? {
         return Ok(user.object.spec.groups);

@@ -38,7 +38,7 @@ impl Subject {
         qualified(self.plural, self.group)
     }
 
-    /// The prefix of a Forbidden message: `datasets.data.fluid.io "d" is `.
+    /// The start of a 403 message about this object, such as `datasets.data.fluid.io "d" is `.
     pub fn described(&self) -> String {
         let name = if self.name.is_empty() { String::new() } else { format!(" \"{}\"", self.name) };
         format!("{}{name} is ", self.resource())
@@ -115,6 +115,7 @@ pub enum ApiError {
     Refused { code: StatusCode, reason: String, message: String },
 }
 
+/// The message of a validation error, in Kubernetes' form: `KIND "NAME" is invalid: ERRORS`.
 fn invalid_message(subject: &Subject, errors: &FieldErrors) -> String {
     let listed = match errors.0.as_slice() {
         [one] => one.to_string(),
@@ -177,6 +178,7 @@ impl ApiError {
         self.code_and_reason().0
     }
 
+    /// The number of seconds after which a client should retry, or `None` if the error suggests no retry.
     fn retry_after(&self) -> Option<u64> {
         match self {
             Self::Unavailable { retry_after_seconds, .. } => Some((*retry_after_seconds).max(1)),
@@ -185,7 +187,7 @@ impl ApiError {
         }
     }
 
-    /// The `Status` object.
+    /// Renders the error as a Kubernetes `Status` object, with details about the object and the causes.
     pub fn status(&self) -> Value {
         let (code, reason) = self.code_and_reason();
         let mut details = serde_json::Map::new();
@@ -207,6 +209,8 @@ impl ApiError {
             }
             details.insert("kind".into(), json!(kind));
         }
+
+        // Add machine-readable causes for the errors that have them.
         match self {
             Self::Invalid { errors, .. } => {
                 let causes: Vec<Value> = errors.0.iter().map(cause).collect();
@@ -253,7 +257,7 @@ fn cause(error: &FieldError) -> Value {
     cause
 }
 
-/// A `Success` Status for a deletion that is done.
+/// The Kubernetes `Status` object that reports a completed deletion.
 pub fn deleted(subject: &Subject, uid: &str) -> Value {
     let mut details = json!({ "name": subject.name, "kind": subject.plural, "uid": uid });
     if !subject.group.is_empty() {
@@ -275,7 +279,7 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// A JSON body with a status.
+/// A response with this HTTP status and JSON body.
 pub fn json_response(code: StatusCode, body: &Value) -> Response {
     let mut response = Response::new(Body::from(body.to_string()));
     *response.status_mut() = code;

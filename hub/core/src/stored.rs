@@ -17,7 +17,7 @@ use crate::unreadable;
 /// Maximum attempts before a conflict is returned. Each retry means that another write succeeded.
 pub const MAX_ATTEMPTS: usize = 16;
 
-/// The error after [`MAX_ATTEMPTS`].
+/// The 409 error for a write that has met a conflict in each of its [`MAX_ATTEMPTS`] attempts.
 pub fn too_busy(subject: Subject) -> ApiError {
     let message = format!("the object changed {MAX_ATTEMPTS} times while this write was computed; try again");
     ApiError::Conflict { subject, message }
@@ -68,7 +68,7 @@ pub fn stamp(kind: &Kind, object: &mut Value, revision: Revision) {
     }
 }
 
-/// Encodes an object for the store.
+/// Encodes an object for the store: as JSON without its `resourceVersion`, and encrypted for `key` if it is a Secret.
 pub fn encode(objects: &Objects, kind: &Kind, key: &str, object: &Value) -> Result<Vec<u8>, ApiError> {
     let plain = if object.pointer("/metadata/resourceVersion").is_none() {
         serde_json::to_vec(object)
@@ -110,7 +110,7 @@ pub async fn get(
     Ok(Some(StoredObject { key: kv.key, object, revision: kv.mod_revision, bytes: kv.value }))
 }
 
-/// Every object under a prefix, page by page, all at one revision.
+/// Reads all values under a prefix at one revision, and returns them with that revision.
 ///
 /// # Errors
 /// If the store does not answer or a value is damaged.

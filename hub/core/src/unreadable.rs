@@ -14,7 +14,7 @@ use crate::clock::{fresh_uid, seconds};
 use crate::status::{ApiError, Subject};
 use crate::vault::Vault;
 
-/// The placeholder for the Secret at a store key.
+/// Builds the object that the API shows in place of the undecryptable Secret at a store key.
 pub(crate) fn placeholder(key: &str) -> Value {
     let path = key.strip_prefix(&Secret::INFO.prefix()).unwrap_or(key);
     let (namespace, name) = path.split_once('/').unwrap_or(("", path));
@@ -29,14 +29,15 @@ pub(crate) fn placeholder(key: &str) -> Value {
     })
 }
 
-/// The message for the user if `object` is a placeholder. Nobody can imitate one, because real objects have a uid.
+/// If `object` is the placeholder of an undecryptable Secret, returns its explanation for the user. A real object
+/// cannot pass as a placeholder, because only placeholders have no uid.
 pub fn problem(object: &Value) -> Option<&str> {
     let metadata = &object["metadata"];
     metadata["annotations"][UNREADABLE].as_str().filter(|_| metadata["uid"].is_null())
 }
 
-/// Passes on an object that was read at `revision`, but refuses the placeholder of an unreadable Secret from before the
-/// last key rotation. Such a Secret may be intact, and merely encrypted with the retired key.
+/// Returns `object`, unless it is the placeholder of an undecryptable Secret and `revision` predates the last key
+/// rotation. Such a Secret may be intact, and merely encrypted with the retired key.
 ///
 /// # Errors
 /// 410 for such a placeholder, so that the client lists again.

@@ -26,7 +26,7 @@ const PARALLEL: usize = 16;
 /// the rest.
 const DELETED_AT_ONCE: usize = 100;
 
-/// Adds a cluster's batch to the records of its datasets. Reads of deleted datasets are dropped.
+/// Adds a cluster's batch of reads to the datasets' usage records. Reads of deleted datasets are dropped.
 ///
 /// # Errors
 /// If the store is unavailable. The batch can then safely be recorded again.
@@ -59,6 +59,8 @@ async fn add(
             found => found?,
         };
         let Some((dataset, revision)) = found else { return Ok(()) };
+
+        // Without reads, an entry matters only to a Placement that expires when its dataset is idle.
         if !was_read && !expires_when_idle(objects, &dataset).await? {
             return Ok(());
         }
@@ -77,6 +79,8 @@ async fn add(
             // before the key is overwritten.
             Box::pin(settle(objects, record)).await?;
         }
+
+        // Add the batch. A new record is created only if its dataset has not changed meanwhile.
         let existing = existing.filter(|usage| usage.uid == dataset.uid);
         let dataset_key = Dataset::INFO.key(&dataset.namespace, &dataset.name);
         let still_exists = existing.is_none().then_some(Compare::UnchangedSince { key: dataset_key, revision });
@@ -125,8 +129,8 @@ pub(crate) async fn deletions(
     Ok(records.into_iter().filter(is_own).map(|kv| Op::Delete { key: kv.key }).collect())
 }
 
-/// Moves the records of a dataset that was just deleted to its new name, if it was renamed. After a failure,
-/// [`collect_garbage`] does so.
+/// Moves the usage records of a dataset that was just deleted to its new name, if it was renamed. A failure is only
+/// logged, because [`collect_garbage`] moves them later.
 pub(crate) async fn settle_dataset(objects: &Objects, namespace: &str, name: &str, uid: &str) {
     if matches!(renames::successor(objects, uid).await, Ok(Some(_)))
         && let Err(error) = settle_all(objects, prefix_of(namespace, name)).await
@@ -135,13 +139,14 @@ pub(crate) async fn settle_dataset(objects: &Objects, namespace: &str, name: &st
     }
 }
 
-/// Applies [`settle`] to all records, and forgets the renames of deleted datasets.
+/// Deletes or moves the usage records of deleted and renamed datasets, and forgets the renames that lead to no dataset.
 pub(crate) async fn collect_garbage(objects: &Objects) -> Result<(), ApiError> {
     Box::pin(settle_all(objects, PREFIX.to_owned())).await?;
     Ok(renames::collect_garbage(objects).await?)
 }
 
-/// Calls `settle` for every usage record under `prefix`.
+/// Brings every usage record under `prefix` into line with its dataset: deletes it, moves it or clears its readers, as
+/// `settle` decides.
 async fn settle_all(objects: &Objects, prefix: String) -> Result<(), ApiError> {
     let mut request = ListRequest { prefix, ..ListRequest::page(PAGE) };
     loop {
@@ -156,13 +161,16 @@ async fn settle_all(objects: &Objects, prefix: String) -> Result<(), ApiError> {
     }
 }
 
-/// Deletes a record if its dataset is gone, moves it if its dataset was renamed, and clears its list of readers if its
-/// dataset no longer records readers. Does nothing after a conflict.
+/// Brings one usage record into line with its dataset. Deletes it if the dataset is gone, moves it after a rename, and
+/// clears its readers if the dataset no longer records them.
+///
+/// A conflicting write leaves the record unchanged.
 async fn settle(objects: &Objects, record: &KeyValue) -> Result<(), ApiError> {
     let Some(mut usage) = Usage::from_bytes(&record.value) else { return Ok(()) };
-    let of = DatasetKey { namespace: usage.namespace.clone(), name: usage.dataset.clone(), uid: usage.uid.clone() };
+    let dataset_key =
+        DatasetKey { namespace: usage.namespace.clone(), name: usage.dataset.clone(), uid: usage.uid.clone() };
     // A stale read is enough: a replica that has the record has seen the creation of its dataset.
-    let owner = match renames::resolve(objects, of, Consistency::Stale).await {
+    let owner = match renames::resolve(objects, dataset_key, Consistency::Stale).await {
         Err(error) if error.is_permanent() => return Ok(()),
         found => found?.map(|(dataset, _)| dataset),
     };
@@ -182,8 +190,8 @@ async fn settle(objects: &Objects, record: &KeyValue) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The transaction that moves a record to the dataset `to`. `None` while a record of an earlier dataset of that name
-/// is in the way.
+/// Builds the transaction that merges the usage `earlier`, stored in `record`, into the record of the renamed dataset
+/// `to`. Returns `None` while another dataset's record occupies that key.
 async fn moving(
     objects: &Objects,
     record: &KeyValue,
@@ -192,6 +200,8 @@ async fn moving(
 ) -> Result<Option<Txn>, StoreError> {
     let key = prefix_of(&to.namespace, &to.name) + &earlier.cluster;
     let mut usage = Usage::new(to, &earlier.cluster);
+
+    // If the new dataset has the same name, the record is replaced in place.
     if key == record.key {
         usage.inherit(earlier);
         return Ok(Some(Txn::replace(key, record.mod_revision, usage.to_bytes())));

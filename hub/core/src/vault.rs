@@ -55,13 +55,13 @@ struct KeyedCipher {
     cipher: XChaCha20Poly1305,
 }
 
-/// A value's associated data: its store key and, if present, the data key's id.
+/// The associated data that the cipher authenticates with a value: its store key and, if present, the data key's id.
 fn associated_data(key: &str, id: Option<&str>) -> Vec<u8> {
     id.map_or_else(|| key.to_owned(), |id| format!("{key}\0{id}")).into_bytes()
 }
 
-/// The canonical encoding of an encrypted value.
-fn written(sealed: &[u8], id: Option<&str>) -> String {
+/// Formats a nonce and ciphertext, with the id of their data key if any, as the JSON text that is stored.
+fn stored_form(sealed: &[u8], id: Option<&str>) -> String {
     let text = STANDARD.encode(sealed);
     match id {
         Some(id) => json!({ FIELD: text, KEY_FIELD: id }),
@@ -79,7 +79,7 @@ impl KeyedCipher {
 /// Encrypts and decrypts Secrets.
 pub struct Vault {
     /// The ciphers; the first one encrypts.
-    locks: RwLock<Arc<Vec<KeyedCipher>>>,
+    ciphers: RwLock<Arc<Vec<KeyedCipher>>>,
     complete_since: RwLock<Option<Revision>>,
 }
 
@@ -91,13 +91,13 @@ impl std::fmt::Debug for Vault {
 
 impl Vault {
     pub fn new(key: &DataKey) -> Self {
-        Self { locks: RwLock::new(Arc::new(vec![KeyedCipher::new(key)])), complete_since: RwLock::default() }
+        Self { ciphers: RwLock::new(Arc::new(vec![KeyedCipher::new(key)])), complete_since: RwLock::default() }
     }
 
     /// Replaces the keys: `sealing` encrypts and decrypts, `others` only decrypt.
     pub fn replace<'a>(&self, sealing: &'a DataKey, others: impl IntoIterator<Item = &'a DataKey>) {
-        let locks = std::iter::once(sealing).chain(others).map(KeyedCipher::new).collect();
-        *self.locks.write().ignore_poison() = Arc::new(locks);
+        let ciphers = std::iter::once(sealing).chain(others).map(KeyedCipher::new).collect();
+        *self.ciphers.write().ignore_poison() = Arc::new(ciphers);
     }
 
     /// The revision since which this vault has had all of the fleet's keys, or `None` if it may lack one now. If a
@@ -113,11 +113,11 @@ impl Vault {
 
     /// The ids of the vault's keys.
     pub fn key_ids(&self) -> Vec<String> {
-        self.locks().iter().map(|lock| lock.id.clone()).collect()
+        self.ciphers().iter().map(|keyed| keyed.id.clone()).collect()
     }
 
-    fn locks(&self) -> Arc<Vec<KeyedCipher>> {
-        self.locks.read().ignore_poison().clone()
+    fn ciphers(&self) -> Arc<Vec<KeyedCipher>> {
+        self.ciphers.read().ignore_poison().clone()
     }
 
     /// Encrypts `plain` for storage at `key`.
@@ -126,15 +126,15 @@ impl Vault {
     /// If the value is too large for the cipher.
     pub fn seal(&self, key: &str, plain: &[u8]) -> Result<Vec<u8>, VaultError> {
         let refused = || VaultError::Encrypt { key: key.to_owned() };
-        let locks = self.locks();
-        let KeyedCipher { id, cipher } = locks.first().ok_or_else(refused)?;
+        let ciphers = self.ciphers();
+        let KeyedCipher { id, cipher } = ciphers.first().ok_or_else(refused)?;
         let mut sealed = rand::random::<[u8; NONCE_BYTES]>().to_vec();
         let nonce = XNonce::try_from(sealed.as_slice()).map_err(|_| refused())?;
         let text = cipher
             .encrypt(&nonce, Payload { msg: plain, aad: &associated_data(key, Some(id)) })
             .map_err(|_| refused())?;
         sealed.extend_from_slice(&text);
-        Ok(written(&sealed, Some(id)).into_bytes())
+        Ok(stored_form(&sealed, Some(id)).into_bytes())
     }
 
     /// Decrypts the value stored at `key`.
@@ -148,13 +148,13 @@ impl Vault {
         let id = value.get(KEY_FIELD).and_then(Value::as_str);
         let sealed = STANDARD.decode(text).map_err(|_| malformed())?;
         // Accept only the exact encoding that `seal` produces.
-        if written(&sealed, id).as_bytes() != stored {
+        if stored_form(&sealed, id).as_bytes() != stored {
             return Err(malformed());
         }
         let aad = associated_data(key, id);
         let (nonce, text) = sealed.split_at_checked(NONCE_BYTES).ok_or_else(malformed)?;
         let nonce = XNonce::try_from(nonce).map_err(|_| malformed())?;
-        let ciphers = self.locks();
+        let ciphers = self.ciphers();
         let candidates = ciphers.iter().filter(|keyed| id.is_none_or(|id| id == keyed.id));
         let opened = candidates
             .into_iter()
@@ -166,7 +166,7 @@ impl Vault {
     pub fn reseal(&self, key: &str, stored: &[u8]) -> Result<Option<Vec<u8>>, VaultError> {
         let id = serde_json::from_slice::<Value>(stored).ok();
         let id = id.as_ref().and_then(|value| value.get(KEY_FIELD)).and_then(Value::as_str);
-        if id.is_some() && id == self.locks().first().map(|lock| lock.id.as_str()) {
+        if id.is_some() && id == self.ciphers().first().map(|keyed| keyed.id.as_str()) {
             return Ok(None);
         }
         let plain = self.open(key, stored)?;
@@ -201,7 +201,7 @@ mod tests {
         let nonce = [9; NONCE_BYTES];
         let payload = Payload { msg: b"hunter2", aad: key.as_bytes() };
         let text = KeyedCipher::new(&former).cipher.encrypt(&nonce.into(), payload).unwrap();
-        let nameless = written(&[&nonce[..], &text].concat(), None).into_bytes();
+        let nameless = stored_form(&[&nonce[..], &text].concat(), None).into_bytes();
         vault.replace(&next, [&former]);
         for stored in [&before, &nameless] {
             assert_eq!(&**vault.open(key, stored).unwrap(), b"hunter2");

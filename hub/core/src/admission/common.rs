@@ -45,8 +45,10 @@ pub struct CachedNamespace {
 }
 
 impl<'a> Origin<'a> {
-    /// How to treat missing references. `None` means no check: runs and parts queue behind other migrations, and report
-    /// a missing object in their own status.
+    /// Whether the objects that an object from this origin refers to must exist. Returns `None` for the runs of a
+    /// schedule and the parts of a migration, whose references are not checked.
+    ///
+    /// Those queue behind other migrations, and report a missing object in their own status.
     pub(super) const fn references(self) -> Option<References> {
         match self {
             Self::Request { references, .. } | Self::Step { references, .. } => Some(references),
@@ -69,7 +71,7 @@ impl<'a> Origin<'a> {
 pub struct Admitted {
     pub compares: Vec<Compare>,
     pub ops: Vec<Op>,
-    /// A message for each object that the admitted operation or Storage refers to and that does not exist yet.
+    /// One message for each referenced object that does not exist yet.
     pub missing: Vec<String>,
 }
 
@@ -81,7 +83,7 @@ pub enum AdmissionError {
     /// A rule forbids the write.
     #[error("{message}")]
     Forbidden { message: String },
-    /// The object uses a place that an administrator has not granted or shared.
+    /// The object uses a cluster, Storage, repository or folder that no administrator has granted or shared.
     #[error("{message}")]
     NotGranted { message: String },
     #[error("there is no namespace {0}")]

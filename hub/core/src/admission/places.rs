@@ -18,12 +18,14 @@ use crate::grants::{load, load_all};
 use crate::objects::Objects;
 use crate::stored;
 
-/// Why a user's `cloud` and `region` are refused.
+/// The message that refuses `cloud` and `region` from a user who is not an administrator.
 pub const DECLARED_SITE: &str =
     "only administrators declare the cloud or region of a location, which decide its prices";
 
-/// The grants that `object` needs and `old` did not. An administrator's object is exempt from grants, so an object that
-/// loses the exemption needs all its grants anew.
+/// Lists the clusters, Storages, repositories and folders for which `object` needs a grant and `old` did not.
+///
+/// An administrator's object is exempt from grants and needs none. An object that loses this exemption needs all its
+/// grants anew.
 pub fn added_needs(info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<grants::Need> {
     if is_exempt_value(object) {
         return Vec::new();
@@ -42,8 +44,9 @@ pub fn declares_site(object: &Value, old: Option<&Value>) -> bool {
     declared_sites(&object["spec"]).iter().any(|site| !old_sites.contains(site))
 }
 
-/// Refuses a write that newly uses a place that its namespace is not granted. Also refuses a non-administrator's write
-/// of a cloud or region, or of a label that grants select by.
+/// Refuses a write that starts to use a cluster, Storage, repository or folder without a grant for its namespace.
+///
+/// Also refuses a non-administrator's write of a cloud or region, or of a label that grants select by.
 pub(crate) async fn check(
     objects: &Objects,
     info: &KindInfo,
@@ -52,6 +55,8 @@ pub(crate) async fn check(
     origin: Origin<'_>,
 ) -> Result<(), AdmissionError> {
     let is_unprivileged = matches!(origin, Origin::Request { is_administrator: false, .. } | Origin::Cluster(_));
+
+    // Grants select objects of these kinds by their labels, so the labels are what must be checked.
     if is_unprivileged
         && (is::<Namespace>(info) || is::<Cluster>(info) || is::<Storage>(info) || is::<BackupRepository>(info))
     {
@@ -72,8 +77,8 @@ pub(crate) async fn check(
     let grants = load(objects).await?;
     let namespace = stored::meta(object, "namespace");
     let checked = match origin {
-        // A member cluster can register objects in any namespace. The error that it gets must therefore not reveal
-        // which places the namespace is granted.
+        // A member cluster can register objects in any namespace, so its error must not reveal what the namespace may
+        // use instead. Only `admit` adds that hint.
         Origin::Cluster(_) => grants.check(namespace, &needs),
         _ => grants.admit(namespace, &needs),
     };

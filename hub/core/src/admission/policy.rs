@@ -16,7 +16,8 @@ use super::common::{AdmissionError, Origin, is};
 use crate::grants::load_all;
 use crate::objects::Objects;
 
-/// Fails with [`AdmissionError::Forbidden`] or [`AdmissionError::NotGranted`] if a rule forbids the operation.
+/// Checks that a Quota allows an operation's priority, and that a member cluster registers only the loads, migrations
+/// and backups that it may. Fails with [`AdmissionError::Forbidden`] or [`AdmissionError::NotGranted`].
 pub(super) async fn check(
     objects: &Objects,
     info: &KindInfo,
@@ -73,6 +74,7 @@ async fn permit<O: HubOperation>(
         )));
     }
     for target in targets {
+        // Look up the target. `found` holds the cluster that owns it, and its metadata.
         let (kind, name, need, found) = match target {
             Target::Storage(name) => {
                 let found = objects.get::<Storage>("", name, Consistency::Linearizable).await?;

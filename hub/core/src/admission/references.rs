@@ -20,7 +20,7 @@ use crate::objects::{Objects, visit_all};
 /// Maximum number of names suggested in an error.
 const MAX_NAMES: usize = 10;
 
-/// Whether nothing is wrong except that referenced objects do not exist.
+/// Whether all errors are about referenced objects that do not exist.
 fn only_missing(errors: &FieldErrors) -> bool {
     errors.0.iter().all(|error| matches!(error.cause, Cause::NotFound(_)))
 }
@@ -155,7 +155,8 @@ async fn check_load(objects: &Objects, load: &DataLoad) -> Result<Admitted, Admi
         require::<Cluster>(objects, grantee(&load.metadata), &load.spec.cluster, &at, &mut errors, &mut admitted)
             .await?;
     }
-    // Drop the preconditions: the dataset may change meanwhile, and the load simply uses its later state.
+    // Drop the preconditions on the referenced objects. A load uses the dataset's latest state, so a concurrent change
+    // must not fail its creation.
     admitted.compares.clear();
     if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
 }
@@ -171,6 +172,8 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     let dataset_at = spec.key(end).key("dataset").key("name");
     let (namespace, name) = migrate.dataset().unwrap_or_default();
     let dataset = require::<Dataset>(objects, namespace, name, &dataset_at, &mut errors, &mut admitted).await?;
+
+    // Each Storage must exist, and so must its cluster.
     for (named, at) in migrate.storage_fields() {
         let target = &named.name;
         let storage_at = at.key("name");
@@ -190,8 +193,8 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     if !errors.is_empty() {
         return Err(AdmissionError::Invalid(errors));
     }
-    // The dataset was read before the migrations are listed. A migration that is created concurrently also writes the
-    // dataset (see below), so it is either listed here or makes this transaction conflict.
+    // Look for a conflicting migration. One that is created concurrently also writes the dataset, which was read above,
+    // so it is either listed here or makes this transaction conflict.
     let prefix = DataMigrate::INFO.namespace_prefix(&migrate.metadata.namespace);
     let refuse_conflict = |kv: &KeyValue| {
         let other = objects.decode::<DataMigrate>(kv)?.object;
@@ -199,12 +202,12 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
             other.dataset() == Some((namespace, name)) && other.metadata.name != migrate.metadata.name;
         // Only two migrations that both make a new copy can conflict. Even then, a migration that is scheduled or
         // depends on another operation is queued instead of rejected.
-        let waits = !(migrate.spec.mode.makes_new_copy() && other.spec.mode.makes_new_copy())
+        let can_queue = !(migrate.spec.mode.makes_new_copy() && other.spec.mode.makes_new_copy())
             || migrate.spec.run_after.is_some()
             || migrate.repetition().is_some()
             || other.is_blocked_by_predecessor()
             || other.repetition().is_some();
-        if is_same_dataset && !waits && !migrate.copies_beside(&other) && !other.phase().is_final() {
+        if is_same_dataset && !can_queue && !migrate.copies_beside(&other) && !other.phase().is_final() {
             let message = format!(
                 "dataset {namespace}/{name} is being migrated by DataMigrate \"{}\" ({}): wait for it, or set its \
                  spec.cancel",
@@ -238,9 +241,11 @@ fn grantee(metadata: &ObjectMeta) -> &str {
     if is_exempt(metadata) { "" } else { &metadata.namespace }
 }
 
-/// Reads a referenced object, which must exist, and adds a precondition that it is unchanged. If it is missing, the
-/// error lists the existing names. For a cluster-scoped kind, `namespace` is the [`grantee`], and the error lists only
-/// the names that this namespace is granted.
+/// Reads a referenced object, and adds to `admitted` a precondition that it is unchanged. If it is missing or being
+/// deleted, adds an error for the field `at` to `errors` and returns `None`.
+///
+/// The error for a missing object lists the existing names. For a cluster-scoped kind, `namespace` is the [`grantee`],
+/// and only the names that it is granted are listed.
 async fn require<R: Resource>(
     objects: &Objects,
     namespace: &str,

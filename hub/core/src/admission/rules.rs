@@ -23,7 +23,8 @@ struct Shortened {
     keep_seconds: u32,
 }
 
-/// Returns the warnings about an object, if it is a CopyRule.
+/// Warns if a new or changed CopyRule drops datasets or copies, or lets existing restore points expire sooner. Other
+/// kinds always pass.
 ///
 /// # Errors
 /// If the rule would shorten the life of restore points without stating its `keep`, or a store error.
@@ -39,6 +40,8 @@ pub fn check<'a>(
         }
         let rule = CopyRule::from_value(object)?;
         let old = old.map(CopyRule::from_value).transpose()?.map(|old| old.spec);
+
+        // Warn about the datasets and copies that the rule no longer names.
         let mut warnings = Vec::from_iter(old.as_ref().and_then(|old| deselection(&rule, old)));
         let paths = old.iter().flat_map(|old| &old.storages.paths);
         for (storage, path) in paths.filter(|(storage, path)| rule.spec.storages.paths.get(*storage) != Some(*path)) {
@@ -48,6 +51,8 @@ pub fn check<'a>(
                 rule.metadata.name
             ));
         }
+
+        // Restore points may expire sooner only if the rule sets `keep` explicitly.
         let Shortened { points, keep_seconds } = shortened(objects, &rule, old.as_ref()).await?;
         if points == 0 {
             return Ok(warnings);
@@ -127,6 +132,8 @@ async fn shortened(
             }
         }
     }
+
+    // Sum up the groups that no other rule keeps for at least as long as before.
     let mut total = Shortened::default();
     for (others, group) in groups {
         let mut is_kept = false;

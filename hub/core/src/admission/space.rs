@@ -24,6 +24,9 @@ pub fn check(space: &Space, object: &Value, old: Option<&Value>, origin: Origin<
     let old_bytes = old.map_or(0, size);
     let growth = bytes.saturating_sub(old_bytes);
     let Err(refusal) = space.admit_object(stored::meta(object, "namespace"), bytes, growth) else { return Ok(()) };
+
+    // Space is short. Still allow an update that shrinks the object, changes nothing or stops work, and a small write
+    // with which an administrator may be repairing the problem.
     let is_harmless =
         |old| bytes < old_bytes || stored::same(object, old) || (growth <= STOP_BYTES && winds_down(object, old));
     let is_administrator = matches!(origin, Origin::Request { is_administrator: true, .. });
@@ -40,8 +43,9 @@ fn winds_down(object: &Value, old: &Value) -> bool {
         || stored::finalizers(object).len() < stored::finalizers(old).len()
 }
 
-/// Estimates the length of a value's JSON. The `resourceVersion` is not counted, because it is never stored.
+/// Estimates the length of a value's JSON in bytes. The `resourceVersion` is not counted, because it is never stored.
 fn size(value: &Value) -> u64 {
+    // Each 3 stands for two quotes or brackets and a separator. A scalar is assumed to take 6 bytes.
     match value {
         Value::String(text) => text.len() as u64 + 3,
         Value::Array(items) => 3 + items.iter().map(size).sum::<u64>(),

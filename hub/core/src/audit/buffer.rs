@@ -10,13 +10,13 @@ use fluvial_raft::Store;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-/// Flush interval.
+/// How often the buffered entries are written to the audit log.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of the final flush at shutdown.
 const LAST: Duration = Duration::from_secs(2);
-/// Callers with a certificate: a burst, then two records a second.
+/// The rate limit for entries about authenticated callers: a burst of 64, and then two a second.
 const AUTHENTICATED_RATE: Rate = Rate { burst: 64, every: Duration::from_millis(500) };
-/// Unauthenticated callers: a burst, then one entry every four seconds.
+/// The rate limit for entries about unauthenticated callers: a burst of 16, and then one every four seconds.
 const UNAUTHENTICATED_RATE: Rate = Rate { burst: 16, every: Duration::from_secs(4) };
 
 /// A rate limit on audit entries.
@@ -26,7 +26,7 @@ struct Rate {
     every: Duration,
 }
 
-/// A token bucket.
+/// A token bucket that limits how fast audit entries are written.
 #[derive(Debug)]
 struct Budget {
     rate: Rate,
@@ -46,6 +46,7 @@ impl Budget {
         self.rate.burst.saturating_sub(u32::try_from(owed).unwrap_or(u32::MAX))
     }
 
+    /// Takes `records` tokens from the bucket, which postpones the time at which it is full again.
     fn spend(&mut self, records: u32, now: Instant) {
         self.full_at = self.full_at.max(now) + self.rate.every * records;
     }
@@ -85,7 +86,7 @@ impl AuditBuffer {
         self.state().waiting.put(entry);
     }
 
-    /// Flushes periodically, forever.
+    /// Writes buffered entries to the audit log every `FLUSH_INTERVAL`, as far as the rate limits allow. Never returns.
     pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             loop {
@@ -96,7 +97,8 @@ impl AuditBuffer {
         })
     }
 
-    /// Flushes everything at shutdown.
+    /// Writes all buffered entries at shutdown, ignoring the rate limits. Gives up with a warning after a short
+    /// timeout.
     pub async fn finish(&self) {
         let rest = self.state().waiting.take(usize::MAX, usize::MAX);
         if tokio::time::timeout(LAST, self.write(rest)).await.is_err() {

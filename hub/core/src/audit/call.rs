@@ -49,8 +49,10 @@ impl Call {
         Self { origin, act, is_grpc, changes: !reads }
     }
 
-    /// A cheap pre-filter, since most responses need no audit entry. Paths under `/api/` pass it because reads of
-    /// Secrets are audited.
+    /// Whether a response may need an audit entry. This cheap test rules out most responses before `audit_entry`
+    /// decides.
+    ///
+    /// Errors pass it, as do snapshot downloads and the paths under `/api/`, where Secrets are read.
     pub fn may_need_audit(is_grpc: bool, uri: &Uri, response: &Response<Body>) -> bool {
         if is_grpc {
             return response.headers().contains_key(GRPC_STATUS);
@@ -58,7 +60,8 @@ impl Call {
         response.status().as_u16() >= 400 || uri.path().starts_with("/api/") || uri.path().ends_with("/hubs/snapshot")
     }
 
-    /// The audit entry for a denial, a failed mutation, a Secret read or the download of a hub snapshot.
+    /// Returns an audit entry if the request was denied, was a failed write, read a Secret or downloaded a hub
+    /// snapshot.
     pub fn audit_entry(&self, response: &Response<Body>, now: Timestamp) -> Option<Entry> {
         let code = if self.is_grpc { grpc_code(response)? } else { u32::from(response.status().as_u16()) };
         let refused = matches!(code, 401 | 403);
@@ -70,7 +73,8 @@ impl Call {
     }
 }
 
-/// The HTTP equivalent of a trailers-only gRPC status.
+/// The HTTP equivalent of the gRPC status in a response's headers. Returns `None` if the headers have none, as when the
+/// status follows the body in trailers.
 fn grpc_code(response: &Response<Body>) -> Option<u32> {
     let code = response.headers().get(GRPC_STATUS)?.to_str().ok()?.parse::<i32>().ok()?;
     Some(http_code(Code::from_i32(code)))
@@ -108,6 +112,9 @@ fn audit_action(method: &Method, uri: &Uri) -> AuditAction {
             return AuditAction { verb: printable(&verb), name: printable(path), ..AuditAction::default() };
         }
     };
+
+    // Split the rest of the path into namespace, resource, name and subresource. `namespaces/NAME/status` addresses the
+    // namespace object itself.
     let (namespace, rest) = match rest {
         ["namespaces", namespace, rest @ ..] if !rest.is_empty() && *rest != ["status"] => (*namespace, rest),
         rest => ("", rest),

@@ -50,6 +50,7 @@ impl Registrar<'_> {
         let key = key(self.cluster, &registration.namespace, &registration.name);
         let offered = registration.digest();
         for _ in 0..MAX_ATTEMPTS {
+            // Create the operation if the cluster has not registered it yet.
             let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
             let recorded = record.and_then(|record| {
                 let registered: RegisteredOperation = serde_json::from_slice(&record.value).ok()?;
@@ -67,6 +68,8 @@ impl Registrar<'_> {
             if registered.offered == offered {
                 return status_of(&existing);
             }
+
+            // The registration has changed: store the new spec and the new digest together.
             let (next, admitted) = self.admit(&with_spec_of(&existing, &desired()?)?, Some(&existing)).await?;
             let mut txn = Txn::replace(next.key(), revision, self.objects.encode(&next)?);
             txn.compares.push(Compare::UnchangedSince { key: key.clone(), revision: record_revision });
@@ -98,7 +101,8 @@ impl Registrar<'_> {
         Ok((O::from_value(&object).map_err(|error| ApiError::BadRequest(error.to_string()))?, admitted))
     }
 
-    /// Creates the operation. A conflict is left to the caller's retry.
+    /// Creates a registered operation, and its record at `key` with the registration's digest `offered`. A conflict is
+    /// not reported, because the caller reads again and retries.
     async fn create_operation<O: HubOperation>(
         &self,
         key: &str,
@@ -115,8 +119,8 @@ impl Registrar<'_> {
         let record = RegistrationRecord { name: name.clone(), uid: uid.clone() };
         let registered = RegisteredOperation { record, kind: O::KIND, offered: offered.to_owned() };
         let mut txn = Txn::create(operation.key(), self.objects.encode(&operation)?);
-        let first = Compare::Absent { key: key.to_owned() };
-        txn.compares.extend([first].into_iter().chain(admitted.compares));
+        let record_is_absent = Compare::Absent { key: key.to_owned() };
+        txn.compares.extend([record_is_absent].into_iter().chain(admitted.compares));
         txn.ops.push(Op::Put { key: key.to_owned(), value: serde_json::to_vec(&registered).map_err(no_json)? });
         txn.ops.extend(admitted.ops);
         self.objects.store.txn(txn).await?;
@@ -155,7 +159,7 @@ fn status_of<O: HubOperation>(operation: &O) -> Result<Value, ApiError> {
     Ok(operation.to_value().map_err(no_json)?["status"].take())
 }
 
-/// The stored operation with the desired spec.
+/// Returns a copy of `existing` with the spec of `desired` and the next generation.
 fn with_spec_of<O: HubOperation>(existing: &O, desired: &O) -> Result<O, ApiError> {
     let mut next = existing.to_value().map_err(no_json)?;
     next["spec"] = desired.to_value().map_err(no_json)?["spec"].take();

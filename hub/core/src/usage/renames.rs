@@ -9,9 +9,9 @@ use fluvial_raft::{Consistency, ListRequest, StoreError};
 
 use crate::objects::{ObjectError, Objects, PAGE};
 
-/// The key prefix of the records. The renamed dataset's uid follows it, and the value names its successor.
+/// The key prefix of rename records. Each key ends in the old dataset's uid, and its value names the new dataset.
 const PREFIX: &str = "/renames/";
-/// How many renames in a row are followed. The records of earlier ones are deleted.
+/// The longest chain of renames that is followed. Older renames in a longer chain are forgotten.
 const MAX_RENAMES: usize = 16;
 
 /// The write that makes `to` inherit the usage of `from`, once `from` is deleted.
@@ -20,14 +20,17 @@ pub fn record_rename(from: &ObjectMeta, to: &ObjectMeta) -> Op {
     Op::Put { key: format!("{PREFIX}{}", from.uid), value: serde_json::json!(successor).to_string().into_bytes() }
 }
 
-/// The dataset to which the dataset with this uid was renamed. The read is stale, so read the old dataset first: a
-/// replica that has seen its deletion also has the record of the rename.
+/// Returns the dataset that replaced the dataset with this uid in a rename, if any.
+///
+/// The read is stale, so read the old dataset first: a replica that has seen its deletion also has the record of the
+/// rename.
 pub(super) async fn successor(objects: &Objects, uid: &str) -> Result<Option<DatasetKey>, StoreError> {
     let stored = objects.store.get(&format!("{PREFIX}{uid}"), Consistency::Stale).await?;
     Ok(stored.and_then(|kv| serde_json::from_slice(&kv.value).ok()))
 }
 
-/// The metadata and revision of a dataset under its present name; `None` if it was deleted.
+/// Follows a dataset through its renames, and returns its current metadata and revision. Returns `None` if it was
+/// deleted.
 pub(super) async fn resolve(
     objects: &Objects,
     mut dataset: DatasetKey,
