@@ -24,7 +24,8 @@ impl HubNames {
     }
 }
 
-/// Resolves the advertised address. Wildcard addresses and port 0 are rejected.
+/// Returns the `HOST:PORT` that a hub advertises: `advertise` if given, and otherwise the listen address. Fails for a
+/// wildcard IP address or port 0, which others cannot connect to.
 pub fn advertised(advertise: Option<String>, listen: SocketAddr) -> Result<String, RunError> {
     let address = advertise.unwrap_or_else(|| listen.to_string());
     let usable = split_address(&address).is_some_and(|(host, port)| {

@@ -37,7 +37,7 @@ use crate::session_registry::Registry;
 pub const MAX_BLOCK_BYTES: usize = 1024 * 1024;
 /// Maximum block hashes per request.
 pub(crate) const MAX_NAMES: usize = 1000;
-/// The time limit for checking the subtrees that one request names. Subtrees that are still unchecked then count as
+/// The time limit for checking which of a request's blocks have complete subtrees. Unchecked subtrees then count as
 /// incomplete, so the agent goes on to ask about their children.
 const CHECK_TIME: Duration = Duration::from_secs(10);
 
@@ -111,8 +111,8 @@ struct Fleet {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ask {
     Hubs,
-    /// Only for blocks that a hub is supposed to have. Agents also keep the blocks of listings that they never upload,
-    /// and a hub should not collect those.
+    /// Ask the agents too. Use this only for blocks that a hub is supposed to have, because agents also keep the blocks
+    /// of listings that they never upload.
     HubsAndAgents,
 }
 
@@ -134,7 +134,10 @@ impl Blocks {
         let _ = self.fleet.set(Fleet { peers, agents, space });
     }
 
-    /// Stores blocks of a namespace's manifests durably, in one transaction. An empty namespace has no limit.
+    /// Stores blocks of a namespace's manifests durably, in one transaction. Fails if the hubs lack space, or if the
+    /// namespace's blocks would take more than half of this hub's disk.
+    ///
+    /// That limit does not apply if `namespace` is empty.
     pub async fn put(&self, blocks: Vec<Bytes>, namespace: String) -> Result<(), BlockError> {
         if let Some(Fleet { space, .. }) = self.fleet.get() {
             space.admit_files(total_bytes(&blocks)).map_err(BlockError::NoSpace)?;
@@ -174,8 +177,8 @@ impl Blocks {
         })
     }
 
-    /// Reads further blocks to send in the same answer as the block `first`. Skips the `names` that this hub lacks, and
-    /// stops when the answer is full.
+    /// Reads further blocks to send in the same response as the block `first`. Skips the hashes in `names` that this
+    /// hub lacks, and stops before the total exceeds `MAX_BLOCK_BYTES`.
     pub(crate) async fn more(&self, first: &Bytes, names: &[Bytes]) -> Result<Vec<Bytes>, BlockError> {
         let hashes = block_hashes(names)?;
         let mut bytes = first.len();
@@ -194,13 +197,16 @@ impl Blocks {
         .await
     }
 
-    /// Fetches a block that a reader needs. Other blocks are probably missing too, so it also asks for a repair.
+    /// Fetches one missing block from another hub or an agent. Also requests a repair, because other blocks are
+    /// probably missing too.
     async fn fetch_one(&self, hash: BlockHash) -> Option<Bytes> {
         self.repairs.request();
-        self.fetch_some(&mut vec![hash], "", Ask::HubsAndAgents).await.0.pop()
+        let (mut found, _is_stored) = self.fetch_some(&mut vec![hash], "", Ask::HubsAndAgents).await;
+        found.pop()
     }
 
-    /// Fetches blocks and stores them. Returns the blocks that were found, and whether they are stored.
+    /// Fetches the blocks in `wanted` from other hubs, and from agents if `ask` allows it, and stores them. Returns the
+    /// blocks that were found, with `false` if storing them failed.
     ///
     /// Stops early once it has a few megabytes, and then leaves the remaining hashes in `wanted`.
     async fn fetch_some(&self, wanted: &mut Vec<BlockHash>, namespace: &str, ask: Ask) -> (Vec<Bytes>, bool) {
@@ -231,6 +237,8 @@ impl Blocks {
         if found.is_empty() {
             return (found, true);
         }
+
+        // Store the blocks for `namespace`, if this hub's disk has room.
         let space = space.clone();
         let blocks = found.clone();
         let namespace = namespace.to_owned();
@@ -244,13 +252,15 @@ impl Blocks {
         (found, stored.await.inspect_err(warn).is_ok())
     }
 
-    /// Fetches the blocks below `tops` that this hub lacks.
+    /// Walks the trees under `tops`, and fetches the blocks that this hub lacks. It succeeds even if some cannot be
+    /// fetched or stored, so check the trees afterwards.
     async fn fetch_missing(&self, tops: Vec<BlockHash>, namespace: &str, ask: Ask) -> Result<(), BlockError> {
         let mut seen: HashSet<BlockHash> = tops.iter().copied().collect();
         let mut waiting = tops;
         while !waiting.is_empty() {
+            // Read the next batch locally: blocks that are present yield their children, and the others are fetched.
             let next = waiting.split_off(waiting.len().saturating_sub(MAX_NAMES));
-            let look = self.blocking(move |store| {
+            let read_local = self.blocking(move |store| {
                 let mut children = Vec::new();
                 let mut missing = Vec::new();
                 for hash in next.into_iter().filter(|hash| !store.local.is_known_complete(hash)) {
@@ -261,7 +271,7 @@ impl Blocks {
                 }
                 Ok((children, missing))
             });
-            let (mut children, mut missing) = look.await?;
+            let (mut children, mut missing) = read_local.await?;
             while !missing.is_empty() {
                 // Give up if the blocks could not be stored: fetching more would be wasted.
                 let (fetched, true) = self.fetch_some(&mut missing, namespace, ask).await else { return Ok(()) };
@@ -272,8 +282,8 @@ impl Blocks {
         Ok(())
     }
 
-    /// Fetches the missing blocks of the subtree at `hash` from other hubs, and touches it so that a sweep keeps it.
-    /// Returns whether the subtree is complete.
+    /// Fetches the missing blocks of the subtree at `hash` from other hubs, and marks it as recently used so that
+    /// garbage collection keeps it. Returns whether the subtree is now complete.
     pub async fn complete(&self, hash: BlockHash, namespace: &str) -> Result<bool, BlockError> {
         let check = move |store: &Self| {
             store.local.touch(&[hash])?;
@@ -286,8 +296,8 @@ impl Blocks {
         self.blocking(check).await
     }
 
-    /// Returns the blocks whose subtrees are not known to be fully on this hub's disk. All are touched, so that a sweep
-    /// keeps them.
+    /// Returns those of `hashes` whose subtrees are not known to be complete on this hub's disk. Marks all of them as
+    /// recently used, so that garbage collection keeps them.
     pub async fn incomplete(&self, hashes: Vec<BlockHash>) -> Result<Vec<BlockHash>, BlockError> {
         self.blocking(move |store| {
             let started = Instant::now();
@@ -308,7 +318,8 @@ impl Blocks {
         self.repairs.lost().clone()
     }
 
-    /// Moves the files of an earlier release into the database. Returns their number.
+    /// Moves the blocks that an earlier release stored as separate files into the database. Returns the number of
+    /// files.
     async fn take_over(&self) -> Result<usize, BlockError> {
         self.blocking(|store| Ok(store.local.database.take_over()?)).await
     }
@@ -324,7 +335,8 @@ impl Blocks {
         self.blocking(move |store| Ok(sweep::sweep(&store.local, roots)?)).await
     }
 
-    /// A synchronous getter for the model's readers. Call it on the blocking pool.
+    /// Returns a function that reads a block synchronously, and fetches it if it is missing. That function blocks its
+    /// thread, so call it only on the blocking pool.
     pub fn getter(&self) -> impl Fn(&BlockHash) -> Option<Bytes> + use<> {
         let blocks = self.clone();
         let runtime = Handle::current();
@@ -339,6 +351,7 @@ impl Blocks {
         }
     }
 
+    /// Runs `work` on the blocking thread pool. Fails with `Stopped` if the task does not complete.
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> Result<T, BlockError> + Send + 'static,

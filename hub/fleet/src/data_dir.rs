@@ -148,12 +148,13 @@ pub struct HubRecord {
     /// Whether this hub bootstrapped the fleet without the AccessGrant `open`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub separate_teams: bool,
-    /// The etcd that keeps the fleet's state, if it replaces the built-in Raft store.
+    /// The etcd cluster that stores the fleet's state, or `None` if the built-in Raft store does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdOptions>,
 }
 
-/// `hub.json`: the record and its format version, which is read first.
+/// The contents of `hub.json`: a record with the version of its format. The version is checked before the record is
+/// decoded.
 #[derive(Serialize, Deserialize)]
 struct Formatted<T> {
     #[serde(default = "first_format")]
@@ -206,7 +207,8 @@ impl DataDirectory {
         self.file("blocks")
     }
 
-    /// Prevents recreating a lost store.
+    /// Checks that the store's directory has not been lost, so that the hub never starts with an empty store under its
+    /// old id.
     ///
     /// # Errors
     /// If a store existed and is missing.
@@ -218,7 +220,7 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Records that the store was created.
+    /// Writes the marker file `store.made`, by which `check_store` later notices a lost store.
     pub fn record_store(&self) -> Result<(), DataDirError> {
         let path = self.file("store.made");
         if path.exists() {
@@ -241,7 +243,8 @@ impl DataDirectory {
         files::create_private_dir(&self.directory).map_err(failed)
     }
 
-    /// Reads the hub's record.
+    /// Reads the hub's identity and addresses from `hub.json`. Fails if the file is missing, damaged or in a newer
+    /// format.
     pub fn record(&self) -> Result<HubRecord, DataDirError> {
         let path = self.file("hub.json");
         if !self.exists() {
@@ -257,7 +260,8 @@ impl DataDirectory {
         Ok(json::decode::<Formatted<HubRecord>>(text.as_bytes()).map_err(failed)?.value.record)
     }
 
-    /// Adds a checksum to a record that an earlier release or a person has written. A failure is only logged.
+    /// Rewrites `hub.json` from `record` if the file has no checksum, as when an earlier release or a person wrote it.
+    /// A failure is only logged.
     pub fn add_record_checksum(&self, record: &HubRecord) {
         let text = fs::read(self.file("hub.json")).unwrap_or_default();
         if json::decode::<serde_json::Value>(&text).is_ok_and(|decoded| !decoded.has_checksum)

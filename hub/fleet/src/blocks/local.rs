@@ -14,12 +14,13 @@ use fluvial_model::manifest::BlockHash;
 use fluvial_model::poison::Locked as _;
 use fluvial_runtime::clock;
 
-/// Lifetime of the cache of complete subtrees. If a block below a cached block is lost unnoticed, an agent sends it
-/// again after this time.
+/// How long a subtree that was found complete is remembered as such. After this time, a block that was lost unnoticed
+/// is found missing, and an agent sends it again.
 const COMPLETE_CACHE_TTL: Duration = Duration::from_secs(3600);
-/// A subtree is cached if checking it took this many reads.
+/// A subtree is remembered as complete only if checking it took at least this many reads.
 const WORTH_CACHING: usize = 64;
-/// Capacity of the cache: 17 MiB, for about 30 million blocks.
+/// The maximum number of complete subtrees that are remembered. Their hashes take 17 MiB and cover about 30 million
+/// blocks.
 const COMPLETE_CACHE_CAPACITY: usize = 450_000;
 
 #[derive(Debug)]
@@ -31,7 +32,7 @@ pub(super) struct Local {
     touched: Mutex<Option<Vec<BlockHash>>>,
 }
 
-/// Blocks whose entire subtree was found to be local after `since`.
+/// A cache of the blocks whose entire subtree was found on this hub's disk after the time `since`.
 #[derive(Debug)]
 struct CompleteSubtrees {
     since: Instant,
@@ -70,6 +71,7 @@ impl Local {
         self.database.touch(hashes, clock::for_records())
     }
 
+    /// Locks the list of blocks that were used during the running sweep. It is `None` while no sweep runs.
     pub fn touched(&self) -> MutexGuard<'_, Option<Vec<BlockHash>>> {
         self.touched.locked()
     }
@@ -99,20 +101,25 @@ impl Local {
         }
     }
 
-    /// Whether a block's entire subtree is present. Returns `false` once `is_late` returns true.
+    /// Whether the entire subtree under `top` is on this hub's disk. Gives up and returns `false` once `is_late`
+    /// returns true.
     ///
-    /// Large subtrees that were found complete until then are cached, so that the next call need not read them.
+    /// Large subtrees that are found complete are cached, so that the next call need not read them.
     pub fn is_complete(&self, top: BlockHash, is_late: &dyn Fn() -> bool) -> io::Result<bool> {
         let mut path = vec![Frame { hash: top, unchecked: vec![top], reads: 0 }];
         while let Some(frame) = path.last_mut() {
             let Some(hash) = frame.unchecked.pop() else {
+                // All children of this block are complete. Cache it if the check was expensive, after which it costs
+                // its parent only one read.
                 let Frame { hash, mut reads, .. } = *frame;
                 path.pop();
                 if reads >= WORTH_CACHING {
                     self.complete().blocks.insert(hash);
                     reads = 1;
                 }
-                path.last_mut().into_iter().for_each(|parent| parent.reads += reads);
+                if let Some(parent) = path.last_mut() {
+                    parent.reads += reads;
+                }
                 continue;
             };
             if self.is_known_complete(&hash) {
@@ -126,7 +133,7 @@ impl Local {
     }
 }
 
-/// A block's children.
+/// The hashes of the blocks that a manifest block refers to. A block that cannot be decoded is logged and has none.
 pub(crate) fn below(data: &[u8]) -> Vec<BlockHash> {
     fluvial_model::manifest::decode(data).map(|node| node.below()).unwrap_or_else(|error| {
         tracing::warn!(%error, "the children of a manifest block cannot be read");

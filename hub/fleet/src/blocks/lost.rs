@@ -14,15 +14,16 @@ use tokio::time::timeout;
 
 use crate::session_registry::Registry;
 
-/// How many agents are asked at once, and how long all of them together may take.
+/// How many agents are asked for blocks concurrently.
 const CONCURRENT_AGENTS: usize = 32;
+/// How long asking all agents for blocks may take in total.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct Repairs {
     requested: Notify,
     lost: Mutex<Vec<String>>,
-    /// The cluster that had the last blocks. It is asked first, since it probably has the next ones too.
+    /// The cluster that supplied the last blocks. It is asked first, since it probably has the next ones too.
     last_cluster: Mutex<String>,
 }
 
@@ -39,7 +40,8 @@ impl Repairs {
         self.lost.locked()
     }
 
-    /// Returns the answer of the first agent that has the first of these blocks. The caller must verify the others.
+    /// Asks the connected agents for blocks, and returns the blocks from the first agent that has `hashes[0]`. Returns
+    /// none after a timeout. The caller must verify all blocks but the first.
     pub async fn ask_agents(&self, agents: &Registry, hashes: &[BlockHash]) -> Vec<Bytes> {
         let names = hashes.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes())).collect();
         let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::FindBlocks(v1::BlockNames { hashes: names })) };

@@ -29,20 +29,23 @@ use tokio::time::Instant;
 use super::sweep::{DROPPED_GRACE_PERIOD, GRACE_PERIOD, Roots, SHORT_GRACE_PERIOD, is_older};
 use super::{BlockError, Blocks, owners};
 
-/// Interval between sweeps, each of which reads every block, and the delay before the first.
+/// The normal interval between sweeps for unused blocks. Each sweep reads every block.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+/// The delay before the first sweep after a start.
 const FIRST_SWEEP_DELAY: Duration = Duration::from_secs(600);
-/// This many dropped versions start a sweep early.
+/// A sweep starts early once this many dropped versions have passed their grace period.
 const WORTH_A_SWEEP: usize = 100;
-/// The minimum pause between two sweeps. After a slow sweep, the pause is [`PAUSE_FACTOR`] times the sweep's duration.
+/// The minimum pause between two sweeps.
 const MIN_PAUSE: Duration = Duration::from_secs(60);
+/// The pause after a slow maintenance task is this many times its duration.
 pub(super) const PAUSE_FACTOR: u32 = 50;
-/// The maximum number of dropped versions to remember. The blocks of further versions stay for the long grace period of
-/// unreported blocks.
+/// The maximum number of dropped versions that are remembered. The blocks of further versions are deleted only after
+/// the long grace period that applies to blocks that no agent has reported yet.
 const MAX_DROPPED: usize = 500_000;
 /// Delay before retrying after an error.
 const RETRY: Duration = Duration::from_secs(5);
-/// The bytes that precede a root in a stored value: the end of the field name.
+/// The bytes before a root hash in stored JSON: the end of a field name such as `root` or `filesRoot`, and the opening
+/// quote.
 const BEFORE: &[u8] = b"oot\":\"";
 /// Length of a root in hex digits.
 const DIGITS: usize = 64;
@@ -56,16 +59,18 @@ pub(super) enum MaintenanceError {
     Blocks(#[from] BlockError),
 }
 
-/// The roots that a stored value names.
+/// The root hashes of the manifests and other block trees that a stored value refers to.
 pub(crate) fn roots_in(value: &[u8]) -> Vec<Root> {
     named_roots(value).map(|named| named.root).collect()
 }
 
-/// A root that a stored value names.
+/// A root hash that was found in a stored value.
 pub(crate) struct NamedRoot {
     pub root: Root,
-    /// Whether the hubs should have the root's blocks. False for a dataset's `scannedRoot`: after a sync, that root
-    /// only names a listing, which no agent uploads. Also false for a `contentsRoot`, which a rescan makes again.
+    /// Whether the hubs must have the root's blocks.
+    ///
+    /// False for a dataset's `scannedRoot`, which after a sync only names a listing that no agent uploads. Also false
+    /// for a `contentsRoot`, which a rescan recreates.
     pub is_needed: bool,
 }
 
@@ -90,7 +95,8 @@ impl Dropped {
         self.0.locked()
     }
 
-    /// Records `now` as the time at which the roots in `before` that are missing from `after` were dropped.
+    /// Records that each root that is in `before` but not in `after` was dropped at `now`. Records nothing once
+    /// `MAX_DROPPED` roots are remembered.
     fn note(&self, before: &[Root], after: &[Root], now: SystemTime) {
         let mut roots = self.roots();
         if roots.len() < MAX_DROPPED {
@@ -122,6 +128,7 @@ pub fn run_maintenance(blocks: Blocks, objects: Objects) -> BoxFuture<'static, (
     })
 }
 
+/// Runs `follow` forever, which tracks the roots in the values under `prefix`, and restarts it after each error.
 async fn keep_following(objects: &Objects, prefix: String, replica: Option<&Blocks>, dropped: &Dropped) {
     while let Err(error) = follow(objects, &prefix, replica, dropped).await {
         tracing::debug!(prefix, error = &error as &dyn std::error::Error, "the watch for versions failed");
@@ -201,8 +208,10 @@ async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
     loop {
         tokio::time::sleep(MIN_PAUSE).await;
         let started = Instant::now();
-        let is_early = started < due && !objects.store.space().is_low();
-        if is_early && dropped.expired(clock::for_deletions()) < WORTH_A_SWEEP {
+
+        // Sweep before it is due only if space is low or many dropped versions can be deleted.
+        let can_wait = started < due && !objects.store.space().is_low();
+        if can_wait && dropped.expired(clock::for_deletions()) < WORTH_A_SWEEP {
             continue;
         }
         match collect_blocks(blocks, objects, dropped).await {
@@ -210,6 +219,8 @@ async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
             Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "failed to look for unused blocks"),
         }
         due = Instant::now() + POLL_INTERVAL;
+
+        // Pause in proportion to the sweep's duration, but for at most ten minutes while space is low.
         let longest = if objects.store.space().is_low() { DROPPED_GRACE_PERIOD } else { POLL_INTERVAL };
         tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).min(longest)).await;
     }

@@ -16,7 +16,7 @@ pub(super) fn has_unowned(local: &Local) -> io::Result<bool> {
     Ok(local.database.bytes_of("")? > 0)
 }
 
-/// Assigns each block without an owner to the first namespace that has it in a version.
+/// Assigns each block without an owner to the first namespace whose roots lead to it.
 pub(super) fn adopt(local: &Local, roots: RootsByNamespace) -> io::Result<()> {
     let damage_count = local.database.damage_count();
     let mut seen = HashSet::new();

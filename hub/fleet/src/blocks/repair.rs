@@ -20,6 +20,7 @@ use super::{Ask, Blocks};
 
 /// The shortest pause before a repair. At the start, it gives agents time to connect.
 const MIN_PAUSE: Duration = Duration::from_secs(5);
+/// The maximum number of datasets that are listed as having lost blocks.
 const MOST_NAMED: usize = 100;
 /// How many datasets are read at a time.
 const PAGE: usize = 500;
@@ -62,7 +63,7 @@ async fn keep_repairing(blocks: &Blocks, objects: &Objects) {
     }
 }
 
-/// The datasets that follow the key `after`.
+/// Reads the next page of stored datasets after the key `after`, or the first page for `None`.
 async fn page(objects: &Objects, after: Option<String>) -> Result<Vec<KeyValue>, MaintenanceError> {
     let prefix = Dataset::INFO.prefix();
     let consistency = Consistency::Stale;
@@ -70,11 +71,13 @@ async fn page(objects: &Objects, after: Option<String>) -> Result<Vec<KeyValue>,
     Ok(objects.store.list(request).await?.items)
 }
 
+/// The root blocks that a stored dataset refers to and that the hubs must have.
 fn needed_roots(dataset: &KeyValue) -> BTreeSet<BlockHash> {
     named_roots(&dataset.value).filter(|named| named.is_needed).map(|named| named.root.block()).collect()
 }
 
-/// Whether this hub has the root block of each version, for the first page of datasets.
+/// Whether this hub has the root block of every version in the first page of datasets. This sample shows cheaply
+/// whether the block database is up to date.
 async fn has_first_roots(blocks: &Blocks, objects: &Objects) -> Result<bool, MaintenanceError> {
     let roots: Vec<BlockHash> = page(objects, None).await?.iter().flat_map(needed_roots).collect();
     let look = move |store: &Blocks| Ok(roots.iter().all(|root| matches!(store.local.get(root), Ok(Some(_)))));

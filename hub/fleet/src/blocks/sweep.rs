@@ -21,9 +21,10 @@ pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 /// How long the blocks of a dropped version are kept, so that queries and snapshots can finish reading it.
 pub(super) const DROPPED_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
-/// Replaces [`GRACE_PERIOD`] while the hubs are short of space, so that a refused upload does not hold it for a week.
+/// Replaces [`GRACE_PERIOD`] while the hubs are short of space, so that the blocks of a refused upload do not occupy
+/// the disk for a week.
 pub(super) const SHORT_GRACE_PERIOD: Duration = Duration::from_secs(1800);
-/// How many blocks are deleted while uploads wait.
+/// How many blocks are deleted in one batch. Uploads wait during each batch.
 const DELETED_AT_ONCE: usize = 4096;
 
 /// The input of a sweep: the roots that the store names, and the roots that it has stopped naming.
@@ -39,9 +40,10 @@ pub(super) fn is_older(time: SystemTime, age: Duration, now: SystemTime) -> bool
     now.duration_since(time).is_ok_and(|elapsed| elapsed > age)
 }
 
-/// Deletes the blocks that nothing needs, and returns their number. Deletes nothing if the disk fails before it knows
-/// which blocks are needed.
+/// Deletes the blocks that nothing needs, and returns how many. If reading fails while it determines which blocks are
+/// needed, it deletes nothing.
 pub(super) fn sweep(local: &Local, roots: Roots) -> io::Result<usize> {
+    // While the list exists, it records the blocks that are used during the sweep, so that they are spared.
     *local.touched() = Some(Vec::new());
     let removed = find_unused(local, roots).and_then(|(needed, unused)| remove(local, needed, &unused));
     *local.touched() = None;
@@ -63,12 +65,16 @@ fn find_unused(local: &Local, roots: Roots) -> io::Result<(HashSet<BlockHash>, V
     expired.sort_unstable_by_key(|(_, time)| std::cmp::Reverse(*time));
     for (root, time) in expired {
         walk(local, vec![root], |hash| {
-            !needed.contains(&hash) && !dropped_at.contains_key(&hash) && dropped_at.insert(hash, time).is_none()
+            let is_new = !needed.contains(&hash) && !dropped_at.contains_key(&hash);
+            if is_new {
+                dropped_at.insert(hash, time);
+            }
+            is_new
         })?;
     }
 
-    // A block is unused if it was not touched since it was dropped, or not within the grace period. Any other block may
-    // belong to a version that an agent has yet to report, so its whole subtree stays.
+    // A remaining block is unused if nothing has used it since its version was dropped, or during the grace period. Any
+    // other may belong to a version that an agent has yet to report, so its whole subtree stays.
     let mut unused = Vec::new();
     let mut unreported = Vec::new();
     local.database.for_each(|hash, touched| {
