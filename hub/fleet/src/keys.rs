@@ -126,7 +126,8 @@ impl std::fmt::Debug for Keys {
 }
 
 impl Keys {
-    /// Loads the keys from the data directory.
+    /// Loads the CA and the Secret encryption keys from the data directory. A damaged spare key of a rotation is only
+    /// logged.
     pub fn open(data_dir: DataDirectory) -> Result<Self, DataDirError> {
         let issuing = Arc::new(data_dir.authority()?);
         let trust_domain = issuing.trust_domain().clone();
@@ -182,7 +183,8 @@ impl Keys {
         self.data_key.read().ignore_poison().clone()
     }
 
-    /// The id of the key in use.
+    /// Returns the id of the active key of this kind: the CA's public key hash in hex, or the Secret encryption key's
+    /// id.
     pub fn in_use(&self, key: SharedKey) -> String {
         match key {
             SharedKey::Authority => self.trust.borrow().issuing.spki_pin().to_hex(),
@@ -212,7 +214,8 @@ impl Keys {
         }
     }
 
-    /// Notes that the key in memory is the fleet's, and repairs its file if that has changed since it was read.
+    /// Marks the Secret encryption key in memory as confirmed to be the fleet's. Rewrites the key's file if it no
+    /// longer holds that key.
     fn confirm(&self) -> Result<(), KeyError> {
         self.status.send_replace(KeyStatus::Confirmed);
         let key = self.data_key();
@@ -223,8 +226,8 @@ impl Keys {
         Ok(())
     }
 
-    /// Marks this hub's Secret encryption key as not the fleet's, which stops the hub. `evidence` completes the message
-    /// for the operator.
+    /// Marks this hub's Secret encryption key as not the fleet's, which stops the hub, and returns the error for the
+    /// caller to propagate. `evidence` completes the message for the operator.
     fn refuse(&self, evidence: &str) -> KeyError {
         let file = self.data_dir.data_key_file();
         let own = self.in_use(SharedKey::Secrets);
@@ -238,7 +241,8 @@ impl Keys {
         Ok(self.data_dir.stored_key(key, id)?.filter(|secret| is_of(key, id, secret)))
     }
 
-    /// The key with this id, if held locally, encoded for transfer between hubs.
+    /// Returns the private key with this id, encoded for transfer between hubs: the active key from memory, or any
+    /// other from `keys/`. `None` if this hub does not have it.
     pub fn secret(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
         if self.in_use(key) != id {
             return self.stored_key(key, id);
@@ -261,7 +265,9 @@ impl Keys {
         }
         let now = clock.now();
         let former = self.in_use(key);
-        let (next, secret, certificates) = match key {
+        // Generate the next key. A new CA also needs a trust bundle for the transition: its own certificate, a copy
+        // cross-signed by the current CA, and the current CA's certificate.
+        let (next_id, secret, certificates) = match key {
             SharedKey::Authority => {
                 let issuing = self.trust().issuing;
                 let next = Authority::generate(self.trust_domain.clone(), now).map_err(internal)?;
@@ -274,8 +280,10 @@ impl Keys {
                 (key_id(&next), data_key_text(&next), String::new())
             }
         };
-        self.data_dir.store_key(key, &next, &secret).map_err(internal)?;
-        let rotation = Rotation::begin(former, next, certificates, now);
+
+        // Save the key before the record announces it, so that other hubs can fetch it.
+        self.data_dir.store_key(key, &next_id, &secret).map_err(internal)?;
+        let rotation = Rotation::begin(former, next_id, certificates, now);
         let value = serde_json::to_vec(&rotation).map_err(internal)?;
         match objects.store.txn(Txn::create(rotation_key(key), value)).await? {
             TxnOutcome::Committed { .. } => Ok(()),
@@ -295,16 +303,16 @@ fn internal(error: impl std::error::Error + 'static) -> ApiError {
     ApiError::Internal { message: fluvial_model::causes::chain(&error) }
 }
 
-/// The key's rotation in progress, and its revision.
+/// Reads the record of the key's rotation and its store revision. `None` if no rotation is in progress.
 ///
 /// # Errors
 /// If the store is unavailable or the record is corrupt.
 pub async fn stored(objects: &Objects, key: SharedKey) -> Result<Option<(Rotation, Revision)>, StoreError> {
-    let at = rotation_key(key);
-    let Some(kv) = objects.store.get(&at, Consistency::Linearizable).await? else { return Ok(None) };
+    let store_key = rotation_key(key);
+    let Some(kv) = objects.store.get(&store_key, Consistency::Linearizable).await? else { return Ok(None) };
     let rotation = serde_json::from_slice(&kv.value);
     let rotation =
-        rotation.map_err(|_| StoreError::Corrupt { what: format!("{at} holds an invalid rotation record") })?;
+        rotation.map_err(|_| StoreError::Corrupt { what: format!("{store_key} holds an invalid rotation record") })?;
     Ok(Some((rotation, kv.mod_revision)))
 }
 

@@ -24,7 +24,8 @@ impl OwnState {
     /// This hub's version, revision and readiness, with measurements of its machine as JSON.
     pub async fn describe(&self) -> v1::HubState {
         let is_ready = self.store.failure().is_none() && self.store.confirmed_leadership().await.leader.is_some();
-        let mut machine = machine::measure("", std::slice::from_ref(&self.data_dir), false).await;
+        let serves_mounts = false;
+        let mut machine = machine::measure("", std::slice::from_ref(&self.data_dir), serves_mounts).await;
         machine.room = self.store.space().room();
         machine.lost_manifests = self.blocks.lost_manifests();
         let leaf = self.credentials.current().bundle.verified(&self.trust_domain);
@@ -34,6 +35,7 @@ impl OwnState {
         v1::HubState { version, revision: self.store.revision().0, is_ready, machine }
     }
 
+    /// Measures the disk that holds the hub's data directory.
     pub async fn disk(&self) -> Option<Disk> {
         machine::disk(&self.data_dir).await
     }

@@ -11,7 +11,8 @@ use tonic::Code;
 
 use crate::peers::{Hub, Peers};
 
-/// The pause between two rounds. Meanwhile, the other hubs' catalogs are assumed to grow like this hub's.
+/// The pause between two polls of the other hubs' free space. Between polls, their catalogs are assumed to grow like
+/// this hub's.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Keeps `space` up to date with the other hubs' free space, and logs when this hub's own becomes low. Runs forever.
@@ -31,8 +32,10 @@ pub fn follow(space: Space, peers: Arc<Peers>) -> BoxFuture<'static, ()> {
             }
             space.set_peers(effective);
             previous = answers;
+
+            // Warn once each time that this hub's own space becomes low.
             let finding = space.room().and_then(|room| room.finding(""));
-            if let Some(finding) = finding.as_ref().filter(|_| !was_low) {
+            if !was_low && let Some(finding) = &finding {
                 tracing::warn!("this hub is low on space: {}; {}", finding.problem, finding.advice);
             }
             was_low = finding.is_some();
@@ -41,7 +44,8 @@ pub fn follow(space: Space, peers: Arc<Peers>) -> BoxFuture<'static, ()> {
     })
 }
 
-/// Asks a hub how much room it has. A hub that is unreachable or not ready counts as silent.
+/// Asks a hub how much disk space it has left. The result is `Silent` if the hub is unreachable or not ready, and
+/// `Older` if its release does not report space.
 async fn ask(peers: &Peers, hub: &Hub) -> PeerSpace {
     match peers.describe(hub).await {
         Ok(state) => match serde_json::from_slice::<Machine>(&state.machine).ok().and_then(|machine| machine.room) {

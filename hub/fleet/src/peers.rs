@@ -213,7 +213,8 @@ impl Peers {
         &self.public_addresses
     }
 
-    /// Where agents and clients reach the fleet.
+    /// Returns the addresses at which agents and clients reach the fleet: the configured public addresses, or else
+    /// those of all hubs.
     pub fn addresses_for_clients(&self) -> Vec<String> {
         match self.public_addresses.as_slice() {
             [] => self.hubs().into_iter().map(|hub| hub.address).collect(),
@@ -262,14 +263,17 @@ impl Peers {
         Ok(HubServiceClient::new(channel).with_limit(MAX_MESSAGE))
     }
 
-    /// Opens a separate connection to another hub, to carry the bytes of a relay.
+    /// Opens a dedicated TLS connection to hub `id`, to relay the bytes between two agents that cannot reach each
+    /// other.
     pub(crate) async fn dial_for_splice(&self, id: u64) -> Result<TlsStream<Stream>, DialError> {
         let hub = self.others().into_iter().find(|hub| hub.id == id).ok_or(DialError::Unknown { id })?;
         self.dialler.dial_hub(id, &hub.address, ALPN_SPLICE).await
     }
 
-    /// Asks the other hubs in turn for the first of these blocks. The hub that has it may also send some of the
-    /// remaining blocks. The caller must verify the hashes of all of them.
+    /// Fetches the manifest block `hashes[0]` from the first other hub that has it. That hub may send some of the
+    /// remaining blocks along.
+    ///
+    /// The result is empty if no hub has the first block. The caller must verify the hash of every block.
     pub async fn blocks(&self, hashes: &[BlockHash]) -> Vec<Bytes> {
         let mut names = hashes.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes()));
         let request = v1::BlockRequest { hash: names.next().unwrap_or_default(), more: names.collect() };
@@ -302,7 +306,8 @@ impl Peers {
         None
     }
 
-    /// Asks all other hubs whether they hold the key with this id.
+    /// Asks all other hubs in parallel whether they hold the key with this id, and counts the answers. A hub that does
+    /// not answer is counted as silent only if it is a Raft voter.
     pub async fn who_has_key(&self, key: SharedKey, id: &str) -> PeerAnswers {
         let mut calls = Vec::new();
         for hub in self.others() {
@@ -352,6 +357,7 @@ impl Peers {
                 let request = v1::AskAgentRequest { cluster: cluster.to_owned(), ask: Some(ask.clone()) };
                 calls.push(async move { (hub.id, tokio::time::timeout(timeout, client.ask_agent(request)).await) });
             }
+            // A hub that lacks the session, is unavailable or times out is skipped. Any other error ends the search.
             match calls.next().await {
                 Some((_, Ok(Ok(reply)))) => return Ok(Some(reply.into_inner())),
                 Some((_, Ok(Err(status)))) if matches!(status.code(), Code::NotFound | Code::Unavailable) => {}

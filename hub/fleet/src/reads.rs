@@ -27,7 +27,7 @@ pub use self::lookup::{has_version, resolve, secrets, sources};
 pub use self::permit::Permit;
 pub use self::service::ReadCalls;
 
-/// The agents that can serve a version, best first.
+/// Lists the agents that can serve version `root` of the dataset to `client`, best first.
 ///
 /// # Errors
 /// 403 if the dataset's namespace is not granted any of the agents' clusters.
@@ -38,6 +38,7 @@ pub async fn candidates(
     root: Root,
     client: Client<'_>,
 ) -> Result<Vec<Candidate>, ApiError> {
+    // Collect how many bytes of the version each cluster has cached, ignoring failed caches.
     let mut caches = BTreeMap::new();
     for CacheLocation { spec, status, .. } in caches_of(objects, dataset, &root.to_string()).await? {
         let status = status.unwrap_or_default();
@@ -45,8 +46,11 @@ pub async fn candidates(
             caches.insert(spec.cluster, status.cached_bytes_of(&root.to_string()).unwrap_or_default());
         }
     }
+
+    // Rank the agents, given the version's sources and these caches.
     let sources = sources(objects, dataset, root).await?;
-    let clusters = clusters(objects, sources.iter().any(|source| need_identity(&source.endpoints))).await?;
+    let needs_identity = sources.iter().any(|source| need_identity(&source.endpoints));
+    let clusters = clusters(objects, needs_identity).await?;
     let mut readers = reads::candidates(&sources, &clusters, &caches, client);
     // Keep the agents that the grants allow. A refusal is an error only if no agent remains.
     let mut refusal = None;

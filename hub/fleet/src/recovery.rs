@@ -81,12 +81,14 @@ pub async fn end(objects: &Objects) -> Result<bool, StoreError> {
     Ok(false)
 }
 
-/// The "recovering" flag for sessions. True until the store shows otherwise.
+/// Creates the channel that shows sessions whether the hub is recovering from a restore. It starts as true, so that
+/// agents delete nothing before the store has been read.
 pub fn channel() -> (watch::Sender<bool>, watch::Receiver<bool>) {
     watch::channel(true)
 }
 
-/// Polls until the recovery ends. On the leader, also starts and ends the grace period.
+/// Polls the store until no recovery is in progress, and then sets `recovering` to false. On the leader, also starts
+/// and ends the grace period.
 pub fn follow(objects: Objects, clock: SharedClock, recovering: watch::Sender<bool>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {

@@ -12,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How long an agent may take to answer.
 pub const ASK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Requests queued per session. They are boxed because a channel preallocates 32 slots.
+/// Maximum requests that wait to be sent to one agent. They are boxed to save memory, because every channel
+/// preallocates 32 slots.
 const MAX_QUEUED_REQUESTS: usize = 16;
 
 /// Why a request to an agent failed.
@@ -62,6 +63,7 @@ pub(crate) struct SessionEntry {
 }
 
 impl Drop for SessionEntry {
+    /// Unregisters the session, unless a newer session of the cluster has already replaced it.
     fn drop(&mut self) {
         let mut table = self.registry.table();
         if table.live.get(&self.cluster).is_some_and(|live| live.number == self.number) {
@@ -105,7 +107,7 @@ impl Registry {
         self.table().live.keys().cloned().collect()
     }
 
-    /// Asks the agent of `cluster`.
+    /// Sends a request to the agent of `cluster` over its session at this hub, and waits for the reply.
     ///
     /// # Errors
     /// If the agent has no session at this hub, or does not answer in time.

@@ -60,7 +60,7 @@ pub use crate::session_registry::{AskError, Registry};
 /// The number of messages buffered per agent; further changes are queued as ids. The buffer is small because an
 /// assignment can be a megabyte, and an agent that does not read keeps the buffer full.
 const OUTBOUND: usize = 4;
-/// The next block of a push must come within this time.
+/// Timeout for each manifest block while an agent uploads blocks.
 const NEXT_BLOCK: Duration = Duration::from_secs(30);
 
 #[allow(clippy::boxed_local, reason = "the value arrives boxed from a channel")]
@@ -81,19 +81,20 @@ impl Sessions {
         Self { context, tasks: TaskTracker::new(), ending: CancellationToken::new() }
     }
 
-    /// A store handle that audits writes as the calling agent's.
+    /// Returns a store handle whose writes are audited as the calling agent's `verb` on its registrations (`offers`).
     fn recorded<T>(&self, request: &Request<T>, verb: &str) -> Objects {
         let act = AuditAction::of_fleet(verb, "offers", "");
         self.context.objects.recorded(&origin(request), act, 200, &self.context.issuer.clock)
     }
 
-    /// The cluster's registrations, written through `objects`.
+    /// Returns the helper that registers the datasets and operations of `cluster` with the hub, writing through
+    /// `objects`.
     fn registrar<'a>(&'a self, objects: &'a Objects, cluster: &'a str) -> Registrar<'a> {
         Registrar { objects, clock: &self.context.issuer.clock, cluster }
     }
 
-    /// Refuses a cluster that was removed.
-    async fn is_member(&self, cluster: &str) -> Result<(), Status> {
+    /// Fails with `PermissionDenied` if the cluster was removed from the fleet.
+    async fn require_member(&self, cluster: &str) -> Result<(), Status> {
         let found = self.context.objects.get::<Cluster>("", cluster, Consistency::Linearizable).await;
         match found.map_err(|error| object_status(&error))? {
             Some(_) => Ok(()),
@@ -109,7 +110,7 @@ impl Sessions {
     }
 }
 
-/// The calling agent's cluster.
+/// Returns the cluster name in the caller's certificate. Denies any caller that is not a cluster's agent.
 pub(crate) fn caller<T>(request: &Request<T>) -> Result<String, Status> {
     let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
     match peer.map(|verified| &verified.identity) {
@@ -190,6 +191,7 @@ async fn receive_blocks(mut stream: Streaming<v1::Block>, store: Blocks) -> Resu
 impl AgentService for Sessions {
     type SessionStream = ResponseStream<v1::HubMessage>;
 
+    /// Starts the calling agent's session in a new task, and returns the stream of the hub's messages.
     async fn session(
         &self,
         request: Request<Streaming<v1::AgentMessage>>,
@@ -207,15 +209,17 @@ impl AgentService for Sessions {
         Ok(Response::new(Box::pin(ReceiverStream::new(messages).map(unboxed))))
     }
 
+    /// Issues a new certificate to the calling agent, unless its cluster was removed.
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {
         let name = caller(&request)?;
         let issuer = &self.context.issuer;
         let csr = issuer.read(&request.get_ref().csr)?;
-        self.is_member(&name).await?;
+        self.require_member(&name).await?;
         let certificate = issuer.renew(&csr, &request).await?;
         Ok(Response::new(v1::RenewResponse { certificate, ca: issuer.roots() }))
     }
 
+    /// Stores the manifest blocks that an agent uploads, and returns their number.
     async fn put_blocks(
         &self,
         request: Request<Streaming<v1::Block>>,
@@ -280,12 +284,13 @@ impl AgentService for Sessions {
         let objects = self.recorded(&request, "delete");
         let v1::Offered { names, operations } = request.into_inner();
         let [names, operations] =
-            [names, operations].map(|named| named.into_iter().map(|named| (named.namespace, named.name)).collect());
-        let retained = self.registrar(&objects, &cluster).retain(&names, &operations).await;
-        let let_go = retained.map_err(|error| api_status(&error))?;
+            [names, operations].map(|list| list.into_iter().map(|object| (object.namespace, object.name)).collect());
+        let deregistered = self.registrar(&objects, &cluster).retain(&names, &operations).await;
+        let let_go = deregistered.map_err(|error| api_status(&error))?;
         Ok(Response::new(v1::KeptOffers { let_go }))
     }
 
+    /// Stores a batch of usage records from the calling agent.
     async fn report_usage(&self, request: Request<v1::UsageReport>) -> Result<Response<v1::UsageStored>, Status> {
         let cluster = caller(&request)?;
         let batch = usage::decode(&request.get_ref().batch, self.context.issuer.clock.now());
@@ -295,7 +300,7 @@ impl AgentService for Sessions {
     }
 
     /// Issues a certificate at an agent's request: for a node of its cluster, for a pod that reads one dataset, or for
-    /// a pod that exports a namespace's claims.
+    /// a pod that exports a namespace's PersistentVolumeClaims.
     async fn admit_node(&self, request: Request<v1::AdmitNodeRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let cluster = caller(&request)?;
         let issuer = &self.context.issuer;
@@ -303,6 +308,7 @@ impl AgentService for Sessions {
         let v1::AdmitNodeRequest { node, csr, dataset, namespace } = request.into_inner();
         let csr = issuer.read(&csr)?;
         let own_cluster = cluster.clone();
+        // A dataset in the request asks for a reading pod, a namespace for an exporting pod, and neither for a node.
         let identity = match (dataset.is_empty(), namespace.is_empty()) {
             (true, true) => Identity::Node { cluster: own_cluster, name: node.clone() },
             (false, true) => Identity::Reader { cluster: own_cluster, dataset },
@@ -312,7 +318,7 @@ impl AgentService for Sessions {
             }
         };
         identity.check().map_err(|error| Status::invalid_argument(error.to_string()))?;
-        self.is_member(&cluster).await?;
+        self.require_member(&cluster).await?;
         let certificate = issuer.issue(&csr, &identity, None, &origin).await?;
         let hubs = self.context.peers.hubs().into_iter().map(|hub| hub.address).collect();
         let ca = issuer.roots();

@@ -36,7 +36,8 @@ use self::copier::Copier;
 use crate::peers::Peers;
 use crate::sessions::{AskError, Registry};
 
-/// How long the serving agent may take to dial. The reader waits somewhat longer, so that it learns the reason.
+/// How long the agent that serves the data may take to connect to a hub. The reading agent waits somewhat longer, so
+/// that it receives the reason for a timeout.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(8);
 /// The maximum number of splices at this hub. They take at most a sixth of its connections, and 80 MiB of buffers.
 const MAX_SPLICES: usize = 1024;
@@ -94,7 +95,8 @@ impl Splices {
         self.entries.locked()
     }
 
-    /// Handles the first message of a spliced connection. The error is the reason for a refusal.
+    /// Handles the first message on a connection that is to be spliced, which means joined to another agent's
+    /// connection through this hub. The error is the reason for a refusal.
     pub fn accept(self: Arc<Self>, caller: Identity, message: Vec<u8>) -> BoxFuture<'static, Result<Splice, String>> {
         async move {
             if self.copier.is_none() {
@@ -102,11 +104,14 @@ impl Splices {
             }
             let request = v1::SpliceRequest::decode(&*message).map_err(|error| error.to_string())?;
             match (caller, request.ticket) {
+                // A reading agent asks for a connection to another cluster's agent.
                 (Identity::Cluster { name }, None) => self.connect(name, request.cluster, request.operation).await,
+                // The serving agent answers with its ticket, but has reached a hub other than the reader's.
                 (Identity::Cluster { name }, Some(ticket)) if ticket.hub != self.peers.own() => {
                     self.pass_on(name, ticket).await
                 }
                 (Identity::Cluster { name }, Some(ticket)) => self.redeem(&name, ticket.number),
+                // Another hub passes on the connection of a serving agent.
                 (Identity::Hub { .. }, Some(ticket)) => self.redeem(&request.cluster, ticket.number),
                 (other, _) => Err(format!("{} may not use a relay through a hub", other.path())),
             }
@@ -116,6 +121,8 @@ impl Splices {
 
     /// Registers a splice under a random ticket number. Fails if this hub or the cluster `caller` has reached its
     /// limit.
+    ///
+    /// `awaits` names the cluster that must present the ticket, and the channel that receives its connection.
     fn reserve(
         self: &Arc<Self>,
         caller: &str,
@@ -152,7 +159,8 @@ impl Splices {
         Ok(Splice { sends_reply: true, run: Box::new(|client| reservation.copy(client, server).boxed()) })
     }
 
-    /// Sends a ticket to an agent, whichever hub has its session.
+    /// Asks the agent of `cluster` to connect with the ticket in `request`, through whichever hub has its session.
+    /// Fails if the agent is not connected or reports a problem.
     async fn invite(&self, cluster: &str, request: v1::SpliceRequest) -> Result<(), String> {
         let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::JoinSplice(request)) };
         let reply = match self.registry.ask(cluster, ask.clone()).await {
@@ -162,10 +170,15 @@ impl Splices {
             }
             reply => reply.map_err(|error| error.to_string())?,
         };
-        serde_json::from_slice::<Problem>(&reply.problem).map_or(Ok(()), |problem| Err(problem.message))
+        match serde_json::from_slice::<Problem>(&reply.problem) {
+            Ok(problem) => Err(problem.message),
+            // A reply without a problem means that the agent has accepted the ticket.
+            Err(_) => Ok(()),
+        }
     }
 
-    /// Hands the serving agent's connection to the reader that waits for it.
+    /// Uses up ticket `number`, which must have been sent to `cluster`. The returned splice hands that agent's
+    /// connection to the waiting reader, and lasts until the connections close.
     fn redeem(&self, cluster: &str, number: u64) -> Result<Splice, String> {
         let found = self.entries().get_mut(&number).and_then(|entry| {
             let (_, sender) = entry.awaits.take_if(|(awaited, _)| awaited == cluster)?;
@@ -173,7 +186,8 @@ impl Splices {
         });
         let (sender, closed) = found.ok_or("no reader waits for this connection")?;
         let run = async move |server| {
-            // The listener drops this future when the agent's certificate is revoked.
+            // Close both connections if this future is dropped, which the listener does when the agent's certificate is
+            // revoked.
             let _closes = closed.clone().drop_guard();
             if sender.send(server).is_ok() {
                 closed.cancelled().await;
@@ -193,6 +207,7 @@ impl Splices {
 }
 
 impl Reservation {
+    /// Relays bytes between the two connections until they close, and then releases the reservation.
     async fn copy(self, client: Stream, server: Stream) {
         if let Some(copier) = &self.splices.copier
             && let Err(error) = copier.copy(client, server, self.closed.clone()).await

@@ -81,7 +81,8 @@ impl Issuer {
         Csr::from_pem(request).map_err(IssueError::Request)
     }
 
-    /// Issues a PEM certificate for `identity`. `address` is a hub's listen address and `origin` the requester.
+    /// Issues and audits a PEM certificate for `identity`. `address` is the listen address if the identity is a hub.
+    /// `origin` identifies the requester in the audit log.
     ///
     /// The certificate is dated after any revocation of the identity or its cluster, so a hub with a slow clock cannot
     /// issue a certificate that is already revoked.
@@ -94,6 +95,7 @@ impl Issuer {
     ) -> Result<String, IssueError> {
         let name = || identity.path();
         let now = self.clock.now();
+        // Date the certificate after every revocation that covers the identity.
         let mut issued_at = now;
         for key in revocations::keys_covering(identity) {
             let stored = self.objects.store.get(&key, Consistency::Linearizable).await;
@@ -102,6 +104,8 @@ impl Issuer {
             let revoked = revoked.map_err(|source| IssueError::Revocation { identity: name(), source })?;
             issued_at = issue_time_after(issued_at, revoked.map(|r| r.before));
         }
+
+        // Sign the certificate. For a user, cluster or node, also record in the store when it was issued.
         let names = address.map(server_names).unwrap_or_default();
         let leaf = self.keys.trust().issuing.issue_dated(csr, identity, &names, now, issued_at, self.lifetime);
         let leaf = leaf.map_err(|source| IssueError::Issue { identity: name(), source })?;
@@ -118,7 +122,7 @@ impl Issuer {
         Ok(leaf.cert_pem)
     }
 
-    /// A new certificate, in PEM, for the agent or node that sent `request`.
+    /// Issues a new PEM certificate for the identity in the client certificate of `request`.
     ///
     /// # Errors
     /// If the caller's current certificate is revoked, and as [`Self::issue`].
@@ -147,7 +151,7 @@ impl Issuer {
     }
 }
 
-/// The issue time for a certificate: `now`, or just after the revocation time if that is not earlier.
+/// Returns the issue time for a certificate: the later of `now` and one nanosecond after the revocation time `revoked`.
 fn issue_time_after(now: Timestamp, revoked: Option<Timestamp>) -> Timestamp {
     match revoked.and_then(|before| before.checked_add(SignedDuration::from_nanos(1)).ok()) {
         Some(after) => now.max(after),

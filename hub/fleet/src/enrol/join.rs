@@ -36,8 +36,12 @@ use super::status::unavailable;
 use crate::hub_registry::{AdmittedHub, NEXT_HUB_KEY, admitted_hubs, hub_key};
 use crate::peers::{Peers, split_address};
 
-/// Maximum attempts for a join whose transaction conflicts. A token has one legitimate holder, so one retry would do.
+/// Maximum attempts for a join whose transaction conflicts. Conflicts are rare, because a single-use token has only one
+/// legitimate holder.
 const TRIES: usize = 5;
+/// Maximum length of a joining hub's `HOST:PORT` address.
+const MAX_ADDRESS_BYTES: usize = 300;
+
 /// The implementation of the gRPC `JoinService`.
 pub struct Joins {
     objects: Objects,
@@ -91,8 +95,11 @@ impl Joins {
         Self { objects: issuer.objects.clone(), issuer, peers, cluster_id, rate: JoinRate::default(), audit }
     }
 
-    /// Registers a cluster that brings a reusable token or a service account token. Returns `None` for any other
-    /// request.
+    /// Registers a cluster that brings a reusable token or a service account token. The response has a certificate only
+    /// if the cluster is approved.
+    ///
+    /// Returns `None` if the request has neither credential, or the reusable token's secret is wrong. The caller then
+    /// treats the token as a single-use token.
     async fn register(
         &self,
         request: &v1::JoinRequest,
@@ -102,6 +109,7 @@ impl Joins {
         let objects = &self.objects;
         let now = self.issuer.clock.now();
         let key_hash = || self.issuer.read(&request.csr).map(|csr| csr.key_hash());
+        // Verify the credential. A join token is reusable if it has a policy.
         let credential = if let Ok(token) = request.token.parse::<JoinToken>() {
             let stored = objects.get::<kinds::JoinToken>("", token.id(), Consistency::Linearizable).await;
             match stored.map_err(unavailable)? {
@@ -116,6 +124,8 @@ impl Joins {
             None
         };
         let Some(credential) = credential else { return Ok(None) };
+
+        // Store the registration. A valid attempt does not count against the rate limit of the caller's address.
         let address = peer.address.ip().to_canonical().to_string();
         let (name, approval) = Registration { objects, credential, origin, address, now }.run(request).await?;
         self.rate.give_back(peer.address.ip());
@@ -159,10 +169,13 @@ impl Joins {
         let now = self.issuer.clock.now();
         // Treat an unknown token like a wrong secret, with the same timing and response.
         let record = stored.as_ref().map_or_else(unknown, |stored| record(&stored.object));
-        let purpose = requested_purpose.cloned().unwrap_or_else(|| named_by(&record));
+        // A request that names neither a cluster nor a hub joins the token's own cluster.
+        let purpose = requested_purpose.cloned().unwrap_or_else(|| default_purpose(&record));
         let judged = verdict(&record, token, &csr.key_hash(), &purpose, now).map_err(refused)?;
         let Some(stored) = stored else { return Err(refused(Refusal::WrongSecret)) };
         let consumption = Consumption { token: stored, csr, now, origin };
+        // `Consume` means that the token is unused, and `Reissue` that the same key repeats its join. A request with a
+        // node name joins as a node of the cluster.
         match (judged, &purpose) {
             (Verdict::Consume, Purpose::Cluster(name)) if request.node.is_empty() => {
                 let writes = self.cluster_writes(name, now).await?;
@@ -198,14 +211,16 @@ impl Joins {
         writes.ops.push(Op::Put { key, value });
         match self.objects.txn(writes).await {
             Ok(TxnOutcome::Committed { .. }) => Ok(Step::Done(admitted)),
-            // If the write did commit, the retry finds the caller's key and reissues.
+            // Retrying is safe even if the write did commit: the token then records the caller's key, so the next
+            // attempt admits the same identity again.
             Ok(TxnOutcome::Conflict { .. })
             | Err(ObjectError::Store { source: StoreError::UnknownOutcome { .. }, .. }) => Ok(Step::Retry),
             Err(error) => Err(unavailable(error)),
         }
     }
 
-    /// The writes that create the Cluster object if absent and add its finalizer.
+    /// Builds the transaction that admits cluster `name`: it creates the Cluster object if absent, adds its finalizer
+    /// and discards any pending registration. Fails while the cluster is being removed.
     async fn cluster_writes(&self, name: &str, now: Timestamp) -> Result<Txn, Status> {
         let stored = self.objects.get::<Cluster>("", name, Consistency::Linearizable).await.map_err(unavailable)?;
         let (mut cluster, read_at) = match stored {
@@ -342,6 +357,8 @@ impl Joins {
 
 #[tonic::async_trait]
 impl JoinService for Joins {
+    /// Admits a cluster, node or hub that presents a valid credential. Attempts are rate-limited by IP address, and
+    /// rejections are audited.
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let peer = request.extensions().get::<Peer>().cloned();
         let peer = peer.ok_or_else(|| Status::internal("the caller's address is not known"))?;
@@ -359,6 +376,7 @@ impl JoinService for Joins {
             self.audit_rejection(&origin, token.as_ref().map_or("", JoinToken::id), status);
             tracing::info!(address = %peer.address, code = ?status.code(), why = status.message(), "join refused");
         };
+        // Try a reusable credential first. If the request has none, redeem its token as a single-use token.
         let response = match Box::pin(self.register(&request, &origin, &peer)).await.inspect_err(rejected)? {
             Some(response) => response,
             None => {
@@ -378,11 +396,13 @@ fn node(cluster: &str, request: &v1::JoinRequest) -> Admitted {
     Admitted::Node { cluster: cluster.to_owned(), name: request.node.clone() }
 }
 
-/// The purpose requested by the caller; `None` means the token's own cluster or one of its nodes.
+/// Validates the names in a join request, and returns whether the caller asks to join as a hub or as a named cluster.
+/// `None` means that it names neither, so the token decides the cluster.
 fn purpose(request: &v1::JoinRequest) -> Result<Option<Purpose>, Status> {
     if !request.node.is_empty() {
-        let named = Identity::Node { cluster: "any".to_owned(), name: request.node.clone() };
-        named.check().map_err(|error| Status::invalid_argument(error.to_string()))?;
+        // Only the node's name is validated here, so the cluster name is a placeholder.
+        let identity = Identity::Node { cluster: "any".to_owned(), name: request.node.clone() };
+        identity.check().map_err(|error| Status::invalid_argument(error.to_string()))?;
         if !request.hub_address.is_empty() {
             return Err(Status::invalid_argument("cannot join as both a node and a hub"));
         }
@@ -390,7 +410,7 @@ fn purpose(request: &v1::JoinRequest) -> Result<Option<Purpose>, Status> {
     match (request.cluster.as_str(), request.hub_address.as_str()) {
         ("", "") => Ok(None),
         ("", address) => match split_address(address) {
-            Some(_) if address.len() <= 300 => Ok(Some(Purpose::Hub)),
+            Some(_) if address.len() <= MAX_ADDRESS_BYTES => Ok(Some(Purpose::Hub)),
             _ => Err(Status::invalid_argument(format!("hub address \"{}\" is not HOST:PORT", printable(address)))),
         },
         (name, "") => match NameRule::Dns1035Label.problem(name) {
@@ -401,8 +421,9 @@ fn purpose(request: &v1::JoinRequest) -> Result<Option<Purpose>, Status> {
     }
 }
 
-/// The purpose of joining the cluster that the token names. A hub token gives an empty name, which matches no token.
-fn named_by(record: &TokenRecord) -> Purpose {
+/// Returns the purpose of a request that names no cluster: to join the token's own cluster. For a hub token the cluster
+/// name is empty, so that the join is refused.
+fn default_purpose(record: &TokenRecord) -> Purpose {
     match &record.purpose {
         Purpose::Cluster(name) => Purpose::Cluster(name.clone()),
         Purpose::Hub => Purpose::Cluster(String::new()),
@@ -422,12 +443,13 @@ fn record(token: &kinds::JoinToken) -> TokenRecord {
     }
 }
 
-/// A record that matches no token.
+/// Returns a dummy record that matches no token. It stands in for a token id that is not in the store.
 fn unknown() -> TokenRecord {
     let secret_hash = "0".repeat(64);
     TokenRecord { secret_hash, purpose: Purpose::Hub, expires_at: Timestamp::MIN, used: None }
 }
 
+/// Converts the reason for refusing a token into a gRPC status.
 fn refused(refusal: Refusal) -> Status {
     let message = refusal.to_string();
     match refusal {

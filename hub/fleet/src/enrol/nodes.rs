@@ -25,7 +25,8 @@ impl NodeCalls {
         Self { objects: issuer.objects.clone(), issuer }
     }
 
-    /// The calling node's cluster.
+    /// Reads the Cluster that the calling node's certificate names. Denies a caller that is not a node, or whose
+    /// cluster was removed.
     async fn cluster<T>(&self, request: &Request<T>) -> Result<Cluster, Status> {
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let Some(Identity::Node { cluster, .. }) = peer.map(|verified| &verified.identity) else {
@@ -43,6 +44,7 @@ impl NodeCalls {
 
 #[tonic::async_trait]
 impl NodeService for NodeCalls {
+    /// Issues a new certificate to the calling node, unless its cluster was removed.
     async fn renew_node(
         &self,
         request: Request<v1::RenewNodeRequest>,
@@ -53,6 +55,7 @@ impl NodeService for NodeCalls {
         Ok(Response::new(v1::RenewNodeResponse { certificate, ca: self.issuer.roots() }))
     }
 
+    /// Returns the address of the agent of the calling node's cluster. It is empty if the cluster's status has none.
     async fn find_member(
         &self,
         request: Request<v1::FindMemberRequest>,

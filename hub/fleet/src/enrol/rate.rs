@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use fluvial_model::poison::Locked as _;
 
-/// The sustained rate is one attempt a second. That is useless for guessing 256 random bits, and does not delay
-/// legitimate joins.
+/// Time between join attempts from one address once its burst is used up. This rate is too low for guessing a token's
+/// 256 random bits, and does not delay legitimate joins.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Burst size: enough for a rack of members set up together behind one address.
 const BURST: u32 = 20;
@@ -26,12 +26,15 @@ impl JoinRate {
     /// Takes a token from the address's bucket, or returns how long to wait.
     pub(super) fn take(&self, address: IpAddr, now: Instant) -> Result<(), Duration> {
         let mut full_at = self.full_at.locked();
+        // When the table is full, forget the buckets that have refilled. If it is still full, new addresses share the
+        // bucket of 0.0.0.0.
         if full_at.len() >= MAX_ADDRESSES {
             full_at.retain(|_, at| *at > now);
         }
         let shared = full_at.len() >= MAX_ADDRESSES && !full_at.contains_key(&address);
         let address = if shared { IpAddr::from([0, 0, 0, 0]) } else { address };
-        // Each attempt delays the time at which the bucket is full. It may lie at most one burst ahead.
+        // Each attempt postpones by `INTERVAL` the time at which the bucket is full again. The attempt is refused if
+        // that time would be more than `BURST` intervals ahead.
         let at = full_at.get(&address).copied().unwrap_or(now).max(now) + INTERVAL;
         let excess = (at - now).saturating_sub(INTERVAL * BURST);
         if excess > Duration::ZERO {

@@ -50,7 +50,8 @@ impl Credential {
         presented.has_secret(hash).then(|| Self { applicant, policy, uid, token: Some(stored.clone()) })
     }
 
-    /// The credential of a service account token that claims to be from `issuer`.
+    /// Verifies a service account token that claims to be from `issuer`, and returns the credential of the first
+    /// ClusterIssuer that accepts it. `key_hash` identifies the agent's public key.
     pub(super) async fn of_service_account(
         objects: &Objects,
         (token, issuer): (&str, String),
@@ -69,6 +70,7 @@ impl Credential {
                     let applicant = Applicant { credential, issuer, key_hash };
                     return Ok(Self { applicant, policy, uid: trusted.metadata.uid, token: None });
                 }
+                // This ClusterIssuer has other keys, which is not a failure worth reporting.
                 Err(Problem::Key) => {}
                 Err(problem) => failure = problem,
             }
@@ -96,7 +98,7 @@ pub(super) struct Registration<'a> {
 }
 
 impl Registration<'_> {
-    /// Returns the cluster's name and whether it is approved.
+    /// Registers the cluster, retrying after conflicts. Returns the cluster's name and whether it is approved.
     pub(super) async fn run(&self, request: &v1::JoinRequest) -> Result<(String, Approval), Status> {
         if !request.node.is_empty() || !request.hub_address.is_empty() {
             return Err(Status::permission_denied(
@@ -114,11 +116,13 @@ impl Registration<'_> {
         Err(Status::aborted("many clusters are registering at once: try again"))
     }
 
-    /// One attempt to register the cluster. Returns `None` after a conflict or an unknown outcome.
+    /// Tries once to register cluster `name`, and returns whether it is approved or pending. `None` means that the
+    /// transaction conflicted or has an unknown outcome, so the caller should retry.
     async fn attempt(&self, name: &str) -> Result<Option<Approval>, Status> {
         let objects = self.objects;
         let Credential { applicant, policy, uid, token } = &self.credential;
         let read = async |key: &str| objects.store.get(key, Consistency::Linearizable).await.map_err(unavailable);
+        // Read the credential's registered names, the Cluster and any earlier revocation, and decide from them.
         let list_key = format!("{REGISTERED}{uid}");
         let list = read(&list_key).await?;
         let registered = list.as_ref().map(|list| serde_json::from_slice(&list.value)).transpose();
@@ -135,6 +139,7 @@ impl Registration<'_> {
             return Ok(Some(decision.approval));
         }
 
+        // Build one transaction with the list of names, the Cluster, the token's count of clusters and the audit entry.
         registered.retain(|entry| entry.name != name);
         registered.push(Registered { name: name.to_owned(), key_hash: applicant.key_hash.clone() });
         let mut txn = Txn::default();
@@ -154,6 +159,8 @@ impl Registration<'_> {
         let mut entry = self.origin.entry(&AuditAction::of_fleet("register", "clusters", name), 200, self.now);
         entry.add(&format!("with {}: {:?}", applicant.credential, decision.approval));
         txn.audit.push(entry);
+
+        // Commit, provided that none of the written keys has changed since it was read.
         match objects.txn(txn).await {
             Ok(TxnOutcome::Committed { .. }) => {
                 let credential = &applicant.credential;
@@ -199,7 +206,8 @@ impl Registration<'_> {
     }
 }
 
-/// Adds a write that requires the key to be as it was read.
+/// Adds to `txn` a write of `key` that requires the key to be unchanged since revision `read_at`, or to be absent if
+/// `read_at` is `None`.
 fn put(txn: &mut Txn, key: String, read_at: Option<Revision>, value: Vec<u8>) {
     txn.compares.push(match read_at {
         Some(revision) => Compare::UnchangedSince { key: key.clone(), revision },

@@ -59,7 +59,8 @@ pub struct MintedToken {
 }
 
 /// Validates the request and returns the token's lifetime.
-fn checked(request: &TokenRequest) -> Result<SignedDuration, TokenError> {
+fn validated_lifetime(request: &TokenRequest) -> Result<SignedDuration, TokenError> {
+    // A token is for exactly one of: a hub, any clusters within a policy (reusable), or one named cluster.
     let (default, max) = match (request.cluster.as_str(), request.hub, &request.policy) {
         ("", true, None) => (TOKEN_LIFETIME, TOKEN_LIFETIME_MAX),
         ("", false, Some(policy)) => {
@@ -88,14 +89,15 @@ fn checked(request: &TokenRequest) -> Result<SignedDuration, TokenError> {
         .ok_or(TokenError::Lifetime { seconds, max: max.as_secs() })
 }
 
-/// Makes a token that pins `pin` and stores its record.
+/// Creates a join token and stores a record with the hash of its secret. The token embeds `pin`, the public key hash by
+/// which the joining side recognizes the fleet's CA.
 pub async fn mint(
     objects: &Objects,
     clock: &SharedClock,
     pin: SpkiPin,
     request: &TokenRequest,
 ) -> Result<MintedToken, TokenError> {
-    let life = checked(request)?;
+    let life = validated_lifetime(request)?;
     let token = JoinToken::mint(&random(), pin);
     let now = clock.now();
     let expires_at = now.checked_add(life).unwrap_or(Timestamp::MAX);
@@ -134,14 +136,14 @@ mod tests {
 
     #[test]
     fn a_token_has_one_purpose_and_a_bounded_life() {
-        assert_eq!(checked(&request("a", false, None)).unwrap(), TOKEN_LIFETIME);
-        assert_eq!(checked(&request("", true, Some(60))).unwrap(), SignedDuration::from_secs(60));
-        assert!(matches!(checked(&request("", false, None)), Err(TokenError::Purpose)));
-        assert!(matches!(checked(&request("a", true, None)), Err(TokenError::Purpose)));
-        assert!(matches!(checked(&request("A_b", false, None)), Err(TokenError::Cluster { .. })));
+        assert_eq!(validated_lifetime(&request("a", false, None)).unwrap(), TOKEN_LIFETIME);
+        assert_eq!(validated_lifetime(&request("", true, Some(60))).unwrap(), SignedDuration::from_secs(60));
+        assert!(matches!(validated_lifetime(&request("", false, None)), Err(TokenError::Purpose)));
+        assert!(matches!(validated_lifetime(&request("a", true, None)), Err(TokenError::Purpose)));
+        assert!(matches!(validated_lifetime(&request("A_b", false, None)), Err(TokenError::Cluster { .. })));
         for seconds in [0, 86_401, u64::MAX] {
             assert!(
-                matches!(checked(&request("a", false, Some(seconds))), Err(TokenError::Lifetime { .. })),
+                matches!(validated_lifetime(&request("a", false, Some(seconds))), Err(TokenError::Lifetime { .. })),
                 "{seconds}"
             );
         }

@@ -23,7 +23,7 @@ use crate::peers::Peers;
 enum Recorded {
     /// The id of the key or, during a rotation, the ids of both keys.
     Ids(Vec<String>),
-    /// The id that was written at this revision may be out of date.
+    /// The store has a key id, written at this revision, but a later rotation may have replaced that key.
     Outdated(Revision),
     Nothing,
 }
@@ -36,7 +36,8 @@ pub(super) struct KeyCheck<'a> {
 }
 
 impl KeyCheck<'_> {
-    /// Updates the key's status. Fails unless the hub may use its key.
+    /// Checks that this hub's Secret encryption key is the fleet's, updates the key's status, and records the key's id
+    /// if the store lacks a current one. Fails unless the hub may use its key.
     pub async fn run(&self) -> Result<(), KeyError> {
         let own_id = self.keys.in_use(SharedKey::Secrets);
         // A match in this hub's replica is enough to begin serving, so that a start needs no further round trip.
@@ -45,6 +46,9 @@ impl KeyCheck<'_> {
         {
             self.keys.status.send_replace(KeyStatus::Plausible);
         }
+
+        // If the store names the fleet's key, compare this hub's key with it. Otherwise prepare the write that records
+        // this hub's key id.
         let key = key_id_key(self.cluster);
         let mut txn = match self.recorded(Consistency::Linearizable).await? {
             Recorded::Ids(ids) if ids.contains(&own_id) => return self.keys.confirm(),
@@ -52,10 +56,12 @@ impl KeyCheck<'_> {
             Recorded::Outdated(revision) => Txn::replace(key, revision, own_id.clone().into_bytes()),
             Recorded::Nothing => Txn::create(key, own_id.clone().into_bytes()),
         };
-        // A hub whose key was confirmed earlier still has the fleet's key, because no rotation ends before every hub
-        // uses the new key.
+
+        // Decide from the other hubs and the stored Secrets. That is unnecessary if the key was confirmed earlier: it
+        // is still the fleet's key, because no rotation ends before every hub uses the new key.
         let is_confirmed = self.keys.status() == KeyStatus::Confirmed;
-        match if is_confirmed { Verdict::Record } else { self.verdict(&own_id).await? } {
+        let verdict = if is_confirmed { Verdict::Record } else { self.verdict(&own_id).await? };
+        match verdict {
             Verdict::Record => {
                 txn.compares.push(Compare::Absent { key: rotation_key(SharedKey::Secrets) });
                 match self.objects.store.txn(txn).await {
@@ -70,6 +76,7 @@ impl KeyCheck<'_> {
             Verdict::Wait => return Err(KeyError::Disputed),
             Verdict::Refuse => return Err(self.keys.refuse("the other hubs or the stored Secrets use another key")),
         }
+        // The hub may use its key, although the store does not record it yet.
         if !is_confirmed {
             self.keys.status.send_replace(KeyStatus::Plausible);
         }

@@ -23,7 +23,7 @@ use crate::data_dir::read_data_key;
 use crate::keys::own_certificate::OwnCertificate;
 use crate::peers::Peers;
 
-/// Resync interval.
+/// The longest pause between two reconciliations of the keys, when nothing changes in the store.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay before retrying after an error.
 const RETRY: Duration = Duration::from_millis(500);
@@ -104,7 +104,8 @@ impl Follower {
         Ok(())
     }
 
-    /// With no rotation in progress, trusts and keeps only the active key.
+    /// Drops everything but the active key of this kind, from memory and from disk. It is called when no rotation of
+    /// the key is in progress.
     fn settle(&self, key: SharedKey) -> Result<(), KeyError> {
         let data_dir = &self.keys.data_dir;
         match key {
@@ -119,6 +120,8 @@ impl Follower {
             }
             SharedKey::Secrets => {
                 let vault = &self.keys.vault;
+                // Record the store revision from which the vault has all of the fleet's keys. It starts anew if it is
+                // unset, or if a second key is about to be dropped.
                 if vault.complete_since().is_none() || vault.key_ids().len() > 1 {
                     vault.set_complete_since(Some(self.objects.store.revision()));
                 }
@@ -128,11 +131,12 @@ impl Follower {
         Ok(data_dir.forget_keys(key, &[])?)
     }
 
-    /// Applies a rotation and returns which keys this hub holds.
+    /// Fetches both keys of a rotation and activates the one that its phase prescribes. Returns which keys this hub
+    /// holds and uses, for its report. Fails if the prescribed key is unavailable.
     async fn apply_rotation(&self, key: SharedKey, rotation: &Rotation) -> Result<HubKeyState, KeyError> {
         let mut held = Vec::new();
         for id in [&rotation.next, &rotation.former] {
-            if self.get(key, id).await? {
+            if self.ensure_stored(key, id).await? {
                 held.push(id.clone());
             }
         }
@@ -152,14 +156,15 @@ impl Follower {
         })
     }
 
-    /// Saves a key locally, fetching it from a peer if needed. Returns whether it is available.
-    async fn get(&self, key: SharedKey, id: &str) -> Result<bool, KeyError> {
+    /// Ensures that the key with this id is saved in `keys/`, taking it from memory or from another hub. Returns false
+    /// if no valid copy was found.
+    async fn ensure_stored(&self, key: SharedKey, id: &str) -> Result<bool, KeyError> {
         let data_dir = &self.keys.data_dir;
         if self.keys.stored_key(key, id)?.is_some() {
             return Ok(true);
         }
-        let here = self.keys.secret(key, id)?;
-        let secret = match here {
+        let local = self.keys.secret(key, id)?;
+        let secret = match local {
             Some(secret) => Some(secret),
             None => self.peers.key(key, id).await.map(SecretString::from),
         };
@@ -182,11 +187,11 @@ impl Follower {
         }
         let secret = self.require_key(SharedKey::Authority, rotation.in_use())?;
         let next = Authority::from_pem(&rotation.certificates, &secret).map_err(KeyError::Authority)?;
-        let changes = next.spki_pin() != issuing.spki_pin();
+        let issuer_changes = next.spki_pin() != issuing.spki_pin();
         self.keys.data_dir.write_authority(&next, &rotation.certificates)?;
         let trust = Trust { issuing: Arc::new(next), certificates: rotation.certificates.as_str().into() };
         self.keys.trust.send_replace(trust);
-        if changes {
+        if issuer_changes {
             tracing::info!(authority = rotation.in_use(), "certificates are now issued by the new CA");
         }
         Ok(())
@@ -208,7 +213,8 @@ impl Follower {
         let other = read(other).ok();
         let vault = &self.keys.vault;
         vault.replace(&in_use, other.as_ref());
-        // The vault has all the fleet's keys only while it has both keys of the rotation.
+        // Record since which store revision the vault has had all of the fleet's keys. That requires both keys of the
+        // rotation, so the revision is cleared while the other key is missing.
         let since = vault.complete_since().unwrap_or_else(|| self.objects.store.revision());
         vault.set_complete_since(other.is_some().then_some(since));
         Ok(())

@@ -19,8 +19,9 @@ use jiff::Timestamp;
 use super::{KEY_REPORTS, KeyError, audit_action, rotation_key, stored};
 use crate::hub_registry::admitted_hubs;
 
-/// Poll intervals during a rotation and when idle.
+/// The leader's pause between two checks while a rotation is in progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The leader's pause between two checks while no rotation is in progress.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Page size for listing Secrets.
 const PAGE: usize = 256;
@@ -45,7 +46,8 @@ struct Unsealed {
     value: Vec<u8>,
 }
 
-/// The status of a key's rotation, or `None` if none is in progress.
+/// Reads a key's rotation and decides its next step from the hubs' key reports. Returns `None` if no rotation is in
+/// progress.
 ///
 /// # Errors
 /// If the store is unavailable or its data is corrupt.
@@ -55,6 +57,8 @@ pub async fn rotation_status(
     now: Timestamp,
 ) -> Result<Option<RotationStatus>, StoreError> {
     let Some((rotation, revision)) = stored(objects, key).await? else { return Ok(None) };
+
+    // Read what each remaining hub has reported about this key. An unreadable report counts as missing.
     let consistency = Consistency::Linearizable;
     let listing =
         objects.store.list(ListRequest { prefix: KEY_REPORTS.to_owned(), consistency, ..ListRequest::default() });
@@ -70,13 +74,16 @@ pub async fn rotation_status(
     let fleet = admitted_hubs(objects, consistency).await?.into_iter().filter(|hub| !hub.leaving);
     let hubs: BTreeMap<u64, Option<HubKeyState>> =
         fleet.map(|hub| (hub.id, reported.get(&hub.id).and_then(|reported| reported.get(&key)).cloned())).collect();
-    let seals = key == SharedKey::Secrets && rotation.phase == Phase::Use;
-    let unsealed = if seals { unsealed(objects, &rotation).await? } else { Vec::new() };
+
+    // Once a new Secret encryption key is in use, the rotation also waits until every Secret is re-encrypted with it.
+    let must_reencrypt = key == SharedKey::Secrets && rotation.phase == Phase::Use;
+    let unsealed = if must_reencrypt { unsealed(objects, &rotation).await? } else { Vec::new() };
     let step = step(key, &rotation, &hubs, unsealed.is_empty(), now);
     Ok(Some(RotationStatus { rotation, step, revision, unsealed }))
 }
 
-/// One batch of Secrets not encrypted with the active key, with their re-encrypted values.
+/// Finds the next batch of Secrets that are not encrypted with the active key, and returns them re-encrypted. Stores
+/// nothing. An empty batch means that none is left to re-encrypt.
 async fn unsealed(objects: &Objects, rotation: &Rotation) -> Result<Vec<Unsealed>, StoreError> {
     let key_ids = objects.vault.key_ids();
     let has_both_keys = key_ids.contains(&rotation.former) && key_ids.contains(&rotation.next);
@@ -90,7 +97,8 @@ async fn unsealed(objects: &Objects, rotation: &Rotation) -> Result<Vec<Unsealed
             match objects.vault.reseal(&kv.key, &kv.value) {
                 Ok(None) => {}
                 Ok(Some(value)) => batch.push(Unsealed { key: kv.key.clone(), revision: kv.mod_revision, value }),
-                // Neither key decrypts this Secret, so retiring the former key loses nothing.
+                // Skip a Secret that neither key decrypts: it is unreadable already, so it need not hold up the
+                // rotation.
                 Err(VaultError::WrongKey { .. } | VaultError::Malformed { .. }) if has_both_keys => {}
                 Err(error) => {
                     return Err(StoreError::Corrupt { what: fluvial_model::causes::chain(&error) });
@@ -132,7 +140,8 @@ async fn reconcile_once(objects: &Objects, key: SharedKey, clock: &SharedClock) 
     let Some(progress) = rotation_status(objects, key, now).await? else { return Ok(false) };
     let RotationStatus { rotation, step, revision, unsealed } = progress;
     reseal(objects, unsealed).await?;
-    // A key that is still in use must not be retired because the clock has jumped.
+    // Unless an immediate finish was requested, check the waiting period again with the clock that ignores recent
+    // jumps. A jump forward must not retire a key that is still in use.
     if matches!(step, Step::Finish)
         && rotation.finish != Some(Finish::Now)
         && rotation.settles_at.is_some_and(|at| at > clock.for_deletions())
@@ -168,7 +177,8 @@ async fn reseal(objects: &Objects, unsealed: Vec<Unsealed>) -> Result<(), KeyErr
     Ok(())
 }
 
-/// Finishes a rotation and retires the former key.
+/// Ends a rotation by deleting its record, with an audit entry. A former CA is also revoked. Does nothing if the record
+/// has changed since `revision`.
 async fn finish(
     objects: &Objects,
     key: SharedKey,
@@ -205,17 +215,18 @@ pub async fn request_finish(objects: &Objects, key: SharedKey, when: Finish) -> 
     Ok(false)
 }
 
-/// Undoes a rotation. Returns false if none is in progress.
+/// Rolls the key's rotation back, or deletes its record if there is nothing to roll back yet. Retries after conflicts.
+/// Returns false if no rotation is in progress.
 pub async fn undo(objects: &Objects, key: SharedKey) -> Result<bool, KeyError> {
     while let Some((rotation, revision)) = stored(objects, key).await? {
-        let done = match rotation.rollback() {
+        let is_committed = match rotation.rollback() {
             Some(back) => change(objects, key, revision, &back).await?,
             None => {
                 let outcome = objects.store.txn(Txn::delete(rotation_key(key), revision)).await?;
                 matches!(outcome, TxnOutcome::Committed { .. })
             }
         };
-        if done {
+        if is_committed {
             return Ok(true);
         }
     }

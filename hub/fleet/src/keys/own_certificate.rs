@@ -21,10 +21,11 @@ use crate::keys::{Keys, Trust};
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause after a renewal that failed, for example because the disk is full.
 const RETRY: Duration = Duration::from_secs(60);
-/// The fixed jitter used at startup: the middle of the renewal window.
-const AT_START: f64 = 0.5;
+/// The jitter used at startup and by `refresh`. It puts the renewal time in the middle of the renewal window.
+const FIXED_JITTER: f64 = 0.5;
 
-/// Generates and saves a key and certificate for the hub.
+/// Generates and saves a key and certificate for the hub in `record`, and returns them with the trusted CA
+/// `certificates`. The certificate covers the hub's advertised address and `more_names`.
 pub fn issue(
     data_dir: &DataDirectory,
     authority: &Authority,
@@ -79,7 +80,7 @@ impl OwnCertificate {
         let trust = keys.trust();
         let subject = (&record, &more_names[..]);
         let bundle = if more_names.is_empty() {
-            usable(&data_dir, &trust, subject, clock.now(), lifetime, AT_START)?
+            load_or_issue(&data_dir, &trust, subject, clock.now(), lifetime, FIXED_JITTER)?
         } else {
             issue(&data_dir, &trust.issuing, &trust.certificates, subject, clock.now(), lifetime)?
         };
@@ -102,15 +103,16 @@ impl OwnCertificate {
     /// # Errors
     /// If a certificate that is due cannot be issued or saved. The old certificate then stays in use.
     pub fn refresh(&self) -> Result<(), RunError> {
-        self.renewed_by(AT_START)
+        self.renew_if_due(FIXED_JITTER)
     }
 
-    /// Renews the saved certificate if it is due, given `jitter`, and switches new connections to it if it or its roots
-    /// have changed.
-    fn renewed_by(&self, jitter: f64) -> Result<(), RunError> {
+    /// Renews the saved certificate if it is due, and makes new connections use the current certificate and roots.
+    /// `jitter`, from 0 to 1, chooses the time within the renewal window.
+    fn renew_if_due(&self, jitter: f64) -> Result<(), RunError> {
         let _guard = self.disk_lock.locked();
         let subject = (&self.record, &self.more_names[..]);
-        let bundle = usable(&self.data_dir, &self.keys.trust(), subject, self.clock.now(), self.lifetime, jitter)?;
+        let bundle =
+            load_or_issue(&self.data_dir, &self.keys.trust(), subject, self.clock.now(), self.lifetime, jitter)?;
         let current = self.credentials.current();
         if bundle.chain() != current.bundle.chain() || bundle.roots() != current.bundle.roots() {
             let generation = self.credentials.replace(bundle).map_err(RunError::Tls)?;
@@ -136,7 +138,7 @@ impl OwnCertificate {
                     Ok(()) = changed.changed(), if !wait.is_zero() => {}
                     else => {}
                 }
-                match self.renewed_by(jitter) {
+                match self.renew_if_due(jitter) {
                     Ok(()) => jitter = rand::random(),
                     Err(error) => {
                         tracing::error!(
@@ -151,15 +153,17 @@ impl OwnCertificate {
     }
 }
 
-/// When the hub's certificate is due for renewal. One that is not valid yet was issued while the clock was ahead, and
-/// is due immediately.
+/// Returns when the hub's certificate is due for renewal. A certificate that is not valid yet was issued while the
+/// clock was ahead, so it is due immediately.
 fn own_due(leaf: &Verified, now: Timestamp, jitter: f64) -> Due {
     if now < leaf.not_before { Due::Now } else { due(leaf.issued_at, leaf.not_after, now, jitter) }
 }
 
-/// The saved certificate, unless it is due for renewal (given `jitter`), exceeds the configured lifetime, is from
-/// another CA or is unusable. In those cases a new certificate is issued.
-fn usable(
+/// Returns the saved certificate if it is still good, and otherwise issues and saves a new one.
+///
+/// A good certificate comes from the active CA, names this hub, expires within `lifetime`, and is not due for renewal.
+/// `jitter`, from 0 to 1, chooses the time within the renewal window.
+fn load_or_issue(
     data_dir: &DataDirectory,
     Trust { issuing, certificates }: &Trust,
     subject: (&HubRecord, &[SubjectAltName]),

@@ -11,8 +11,8 @@ use super::loans::lend;
 use super::lookup::secrets;
 use super::permit::Permit;
 
-/// The fallbacks for the source `first`, in the form that is sent to the agent of `cluster`. Their secrets are added to
-/// `values`.
+/// Prepares the other `sources` that the agent of `cluster` may try if reading from `first` fails. Adds the values of
+/// their Secrets to `values`.
 ///
 /// A fallback that cannot be prepared is left out rather than failing the read, which may never need it.
 pub async fn fallbacks(
@@ -25,6 +25,8 @@ pub async fn fallbacks(
 ) -> Vec<Fallback> {
     let mut prepared = Vec::new();
     for fallback in fluvial_model::routing::fallbacks::choose(first, sources, cluster) {
+        // Restrict the endpoints to the namespace's grants, allow the agent's cloud identity where permitted, and look
+        // up the Secrets.
         if let Ok(sources) = permit.confine(&cluster.metadata.name, &fallback.sources)
             && let Ok(sources) = lend(objects, &cluster.metadata.name, &sources).await
             && let Ok(more) = secrets(objects, &sources).await

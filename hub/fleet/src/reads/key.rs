@@ -30,7 +30,8 @@ pub struct AccessKey {
     pub secret: String,
 }
 
-/// The credential that requested a key. With impersonation, it belongs to another user than the key does.
+/// The credential with which an access key was requested. With impersonation, this is the real caller's credential,
+/// while the key belongs to the impersonated user.
 #[derive(Serialize, Deserialize)]
 enum Parent {
     Certificate { user: String, serial: String, issued: Timestamp, authority: Option<String> },
@@ -39,7 +40,8 @@ enum Parent {
 }
 
 impl Parent {
-    /// The request's credential and its expiry.
+    /// Returns the request's bearer token or client certificate, and its expiry. `None` unless a user has
+    /// authenticated.
     fn of(extensions: &Extensions) -> Option<(Self, Timestamp)> {
         if let Some(Bearer { proof, until, .. }) = extensions.get() {
             let parent = match proof {
@@ -63,7 +65,8 @@ fn context(cluster: &str) -> String {
 }
 
 impl AccessKey {
-    /// A new key for the caller, valid until `expires` at the latest.
+    /// Creates an access key for the authenticated caller. It expires at `expires`, or with the caller's own credential
+    /// if that is earlier.
     pub fn new(extensions: &Extensions, now: Timestamp, expires: Timestamp) -> Result<Self, ApiError> {
         let who = extensions.get().and_then(Caller::user_info);
         let (who, (parent, until)) = who.zip(Parent::of(extensions)).ok_or(ApiError::Unauthorized)?;
@@ -77,7 +80,7 @@ impl AccessKey {
         })
     }
 
-    /// The access key ID for a cluster.
+    /// Encrypts this key into its access key ID, which is valid only for the agent of `cluster`.
     pub fn seal(&self, vault: &Vault, cluster: &str) -> Result<String, ApiError> {
         let sealed = vault.seal(&context(cluster), serde_json::json!(self).to_string().as_bytes());
         Ok(URL_SAFE_NO_PAD.encode(sealed.map_err(|error| ApiError::Internal { message: error.to_string() })?))
@@ -85,7 +88,9 @@ impl AccessKey {
 
     /// Decrypts the record in an access key ID. Returns `None` unless the ID was issued for this cluster.
     pub(super) fn open(id: &str, vault: &Vault, cluster: &str) -> Option<Self> {
-        serde_json::from_slice(&vault.open(&context(cluster), &URL_SAFE_NO_PAD.decode(id).ok()?).ok()?).ok()
+        let encrypted = URL_SAFE_NO_PAD.decode(id).ok()?;
+        let json = vault.open(&context(cluster), &encrypted).ok()?;
+        serde_json::from_slice(&json).ok()
     }
 
     /// The user that the key stands for. `None` if the key, or the credential that requested it, has expired or was
@@ -102,7 +107,8 @@ impl AccessKey {
                 !(replaced || denied.serials.contains(serial) || is_revoked(user, *issued))
             }
             Parent::Token(token) => {
-                // A token always has its user's current groups, so the key loses the groups that the user has left.
+                // A token that no longer authenticates invalidates the key. Otherwise the token shows its user's
+                // current groups, and that user's key loses the groups that the user has left.
                 if let (Identity::User { name, groups: current }, _) = rights.authenticate(token, now).ok()?
                     && name == self.user
                 {

@@ -11,19 +11,21 @@ use fluvial_model::resource::Resource;
 use fluvial_model::tenancy::lending::{self, Access, Loans};
 use fluvial_raft::Consistency;
 
+/// Lists all objects of kind `R`.
 async fn all<R: Resource>(objects: &Objects, consistency: Consistency) -> Result<Vec<R>, ApiError> {
     Ok(objects.list(consistency).await?.into_iter().map(|stored| stored.object).collect())
 }
 
 /// Computes from the IdentityGrants and Storages which locations each cluster's cloud identity may be used for.
 async fn loans(objects: &Objects, clusters: &[Cluster]) -> Result<Loans, ApiError> {
-    // The first read is linearizable, so this replica then has every acknowledged withdrawal of a grant.
+    // Read the grants linearizably, so that no withdrawn grant is used. That also brings this replica up to date for
+    // the stale read that follows.
     let grants = all(objects, Consistency::Linearizable).await?;
     let storages = all(objects, Consistency::Stale).await?;
     Ok(lending::loans(grants.iter(), storages.iter(), [].into_iter(), clusters.iter()))
 }
 
-/// Whether one of the endpoints asks for an agent's identity.
+/// Whether any of the endpoints is accessed with the agent's own cloud identity.
 pub fn need_identity(endpoints: &[Endpoint]) -> bool {
     endpoints.iter().any(|endpoint| endpoint.identity.is_some())
 }

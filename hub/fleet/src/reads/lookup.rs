@@ -13,7 +13,8 @@ use fluvial_model::routing::reads;
 use fluvial_model::routing::route::Source;
 use fluvial_raft::{Consistency, ListRequest};
 
-/// The root of the version that `reference` names, or of the current version if there is no reference.
+/// Resolves a version reference to the root hash of that version's manifest. A missing or empty `reference` means the
+/// current version.
 pub async fn resolve(objects: &Objects, dataset: &Dataset, reference: Option<&str>) -> Result<Root, ApiError> {
     let name = &dataset.metadata.name;
     let status = dataset.status.as_ref();
@@ -23,6 +24,8 @@ pub async fn resolve(objects: &Objects, dataset: &Dataset, reference: Option<&st
             retry_after_seconds: 1,
         });
     };
+
+    // Look the reference up in the dataset's status. A known version without a manifest cannot be read.
     let not_found = || UnknownVersion::NotFound(reference.to_owned());
     let lacks_manifest = |root: &Root| {
         status.and_then(|status| status.version_of(&root.to_string())).is_some_and(|version| version.lacks_manifest)
@@ -40,7 +43,8 @@ pub async fn resolve(objects: &Objects, dataset: &Dataset, reference: Option<&st
         Ok(root) => return Ok(root),
         Err(why) => why,
     };
-    // The reference may be the root of a version that has left the history but is still in a copy, cache or snapshot.
+    // The status does not know the reference. Still accept it if it is the root hash of an old version that a copy,
+    // cache or snapshot holds.
     match reference.parse() {
         Ok(root) if has_version(objects, dataset, root).await? => Ok(root),
         _ => Err(ApiError::NoSuchVersion { dataset: name.clone(), why }),
@@ -83,8 +87,10 @@ pub(super) async fn caches_of(
     Ok(caches)
 }
 
-/// The places from which a version's files can be read: those that hold the whole version, or else its complete caches,
-/// or else the dataset's sources, which still have the files that are unchanged.
+/// Returns the locations from which the files of version `root` can be read.
+///
+/// Locations with the whole version are preferred, then its complete caches. The last resort is the dataset's sources,
+/// which still have the unchanged files.
 pub async fn sources(objects: &Objects, dataset: &Dataset, root: Root) -> Result<Vec<Source>, ApiError> {
     let storages = objects.list::<Storage>(Consistency::Stale).await?;
     let storages = storages.into_iter().map(|stored| (stored.object.metadata.name.clone(), stored.object)).collect();

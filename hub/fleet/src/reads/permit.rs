@@ -28,6 +28,7 @@ impl Permit {
         Ok(Self { grants, clusters, dataset: Box::new(dataset.clone()) })
     }
 
+    /// Returns the limits that the AccessGrants set for the dataset's namespace.
     fn boundary(&self) -> Boundary<'_> {
         Boundary::of(&self.grants, &self.clusters, &self.dataset.metadata)
     }

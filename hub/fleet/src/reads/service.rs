@@ -80,6 +80,7 @@ impl ReadCalls {
         Ok((key, caller.ok_or_else(|| invalid("has expired or was revoked"))?))
     }
 
+    /// Checks that `caller` may `get` a subresource of the dataset: `file` to read files, or `tree` to list them.
     fn may_get(&self, caller: &Caller, subresource: &str, namespace: &str, name: &str) -> Result<(), Denied> {
         let on = ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource, namespace, name };
         authorize(&self.rights, caller, Verb::Get, on)
@@ -99,6 +100,8 @@ impl ReadService for ReadCalls {
         if name.is_empty() {
             return Ok(Response::new(grant));
         }
+
+        // Check the user's right to read files, and find the dataset and the requested version.
         let (name, reference) = split_reference(&name);
         self.may_get(&caller, "file", &namespace, name)
             .map_err(|denied| Status::permission_denied(denied.to_string()))?;
@@ -116,11 +119,14 @@ impl ReadService for ReadCalls {
             _ if reference.is_none() => Status::failed_precondition(about("has not been scanned yet")),
             _ => unavailable(error),
         })?;
+
+        // Choose the nearest source of that version for the agent's cluster.
         let sources = sources(&self.objects, &dataset, root).await.map_err(unavailable)?;
         if sources.is_empty() {
             return Err(no_version(Reason::VersionGone.as_str(), reads::no_copy_left(&dataset, &root.to_string())));
         }
-        // The agent's Cluster is read only if it matters: for the loans of its cloud identity, or to choose fallbacks.
+        // Read the agent's Cluster only if it is needed: to learn where its cloud identity may be used, or to choose
+        // fallbacks among several sources.
         let needs_identity = sources.iter().any(|source| need_identity(&source.endpoints));
         let agent_cluster = if needs_identity {
             let all = clusters(&self.objects, true).await.map_err(unavailable)?;
@@ -136,6 +142,8 @@ impl ReadService for ReadCalls {
             let advice = "`fluvial dataset s3` finds an endpoint that can read it";
             Status::failed_precondition(about(&format!("cannot be read by cluster \"{cluster}\": {advice}")))
         })?;
+
+        // Restrict the source to what the namespace and the agent are granted, and add its Secrets and fallbacks.
         let refused = |error| match error {
             ApiError::Forbidden { message, .. } => Status::permission_denied(message),
             other => unavailable(other),

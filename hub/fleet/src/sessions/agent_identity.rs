@@ -20,11 +20,11 @@ use super::context::SessionContext;
 use super::grpc_status::object_status;
 use super::{AskError, second_agent};
 
-/// After this much silence another installation may take over: three heartbeats.
+/// How long a cluster's agent must be silent before another agent instance may replace it: three heartbeats.
 pub(super) const TAKEOVER: Duration = Duration::from_secs(15);
-/// How long a live agent process has to answer a probe.
+/// How long the hub waits for a connected agent to say which process it is.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Attempts on conflict. The planner writes the same object, but repeated conflicts are rare.
+/// Maximum attempts to write the Cluster status. The planner writes the same object, but repeated conflicts are rare.
 const TRIES: usize = 10;
 /// Maximum length of an instance id; agents use a UUID.
 const MAX_INSTANCE: usize = 128;
@@ -49,17 +49,19 @@ async fn claim(context: &SessionContext, cluster: &str, report: &AgentReport) ->
     if report.instance.is_empty() || report.instance.len() > MAX_INSTANCE {
         return Err(Status::invalid_argument(format!("the agent's instance must be 1 to {MAX_INSTANCE} bytes long")));
     }
-    write(context, cluster, report, true).await
+    let may_take_over = true;
+    write(context, cluster, report, may_take_over).await
 }
 
 /// Stores the self-report of the cluster's active agent.
 pub(super) async fn update(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
-    write(context, cluster, report, false).await
+    let may_take_over = false;
+    write(context, cluster, report, may_take_over).await
 }
 
 /// Merges the agent's self-report into its Cluster's status. If the status names another instance, this fails unless
-/// `may_take` is set and that instance has gone silent.
-async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_take: bool) -> Result<(), Status> {
+/// `may_take_over` is set and that instance has gone silent.
+async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_take_over: bool) -> Result<(), Status> {
     for _ in 0..TRIES {
         let found = context.objects.get::<Cluster>("", name, Consistency::Linearizable).await;
         let Some(stored) = found.map_err(|error| object_status(&error))? else {
@@ -68,7 +70,7 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
         let mut cluster = stored.object;
         let before = cluster.status.clone().unwrap_or_default();
         let has_other_instance = !before.instance.is_empty() && before.instance != report.instance;
-        if has_other_instance && (!may_take || is_alive(context, name, &report.instance).await) {
+        if has_other_instance && (!may_take_over || other_instance_is_alive(context, name, &report.instance).await) {
             return Err(Status::already_exists(format!(
                 "another agent is connected for cluster \"{name}\": stop it first, and try again after {TAKEOVER:?}"
             )));
@@ -95,6 +97,7 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
 ///
 /// A killed process does not answer, so its successor need not wait for the liveness timeout.
 async fn check_single_process(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
+    // Ask the connected agent, at this hub or another, for its process id. No answer counts as an empty reply.
     let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::WhichProcess(v1::WhichProcess {})) };
     let asked = tokio::time::timeout(RESPONSE_TIMEOUT, context.registry.ask(cluster, ask.clone())).await;
     let reply = match asked {
@@ -104,6 +107,7 @@ async fn check_single_process(context: &SessionContext, cluster: &str, report: &
         Ok(Ok(reply)) => reply,
         Ok(Err(_)) | Err(_) => v1::AskReply::default(),
     };
+    // Admit the agent unless both process ids are known and differ.
     if reply.data.is_empty() || report.process.is_empty() || reply.data == report.process.as_bytes() {
         return Ok(());
     }
@@ -113,8 +117,11 @@ async fn check_single_process(context: &SessionContext, cluster: &str, report: &
     )))
 }
 
-/// Whether an installation other than `instance` has, or just had, a session at any hub.
-async fn is_alive(context: &SessionContext, cluster: &str, instance: &str) -> bool {
+/// Whether an agent of `cluster` other than `instance` may still be active.
+///
+/// That is assumed if it has a session here, if any heartbeat of the cluster is recent, or if another hub has the
+/// cluster's session.
+async fn other_instance_is_alive(context: &SessionContext, cluster: &str, instance: &str) -> bool {
     context.registry.instance(cluster).is_some_and(|live| live != instance)
         || context.liveness.time_since_heartbeat(cluster).is_some_and(|silence| silence < TAKEOVER)
         || context.peers.session_elsewhere(cluster).await

@@ -38,7 +38,7 @@ const LIFETIME_JITTER: f64 = 0.25;
 const MAX_RECONNECT_DELAY_MS: u64 = 2000;
 /// The maximum number of denied identities in one message. Each takes about 100 bytes.
 const DENY_LIST_BATCH: usize = 1000;
-/// Time allowed per agent when spreading out a fleet-wide renewal.
+/// Milliseconds per connected agent in the window over which certificate renewals are spread after a CA change.
 const RENEWAL_MS: u64 = 20;
 /// Timeout for sending the final message.
 const FINAL_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -110,9 +110,11 @@ impl Session {
         let _ = self.outbound.send_timeout(Box::new(last), FINAL_MESSAGE_TIMEOUT).await;
     }
 
-    /// Performs the handshake (reads `Hello`, admits the agent, opens its feed, sends `Welcome`) and then runs the
-    /// event loop.
+    /// Performs the handshake with the agent and then runs the event loop. Both `Ok` and `Err` say why the session
+    /// ended; `Err` only allows `?` to end it early.
     async fn serve(&self, mut inbound: Streaming<v1::AgentMessage>) -> Result<End, End> {
+        // Read the agent's `Hello`. The store's epoch grows with every restore, so an agent that has seen a later epoch
+        // shows that this hub is obsolete.
         let hello = self.hello(&mut inbound).await?;
         let report = AgentReport::from_json(&hello.agent_report)
             .map_err(|error| Status::invalid_argument(format!("the agent's report cannot be read: {error}")))?;
@@ -128,6 +130,8 @@ impl Session {
             )
             .into());
         }
+
+        // Admit the agent as its cluster's only one, and register the session.
         let recovering = recovery::in_progress(&self.context.objects).await.map_err(|error| store_status(&error))?;
         let recovering = recovering.is_some();
         Box::pin(agent_identity::admit(&self.context, &self.cluster, &report)).await?;
@@ -135,6 +139,8 @@ impl Session {
         let secrets = self.context.secrets.subscribe();
         let entry = self.context.registry.enter(&self.cluster, &report.instance);
         self.context.liveness.record_heartbeat(&self.cluster, Duration::ZERO);
+
+        // Open the feed of assignments at the agent's cursor, and send `Welcome`.
         let cursor = Revision(hello.cursor);
         let same_history = hello.epoch == epoch;
         let feed =
@@ -147,6 +153,7 @@ impl Session {
         self.run_loop(inbound, feed, secrets, entry, caught_up).await
     }
 
+    /// Waits for the agent's first message, which must be `Hello`.
     async fn hello(&self, inbound: &mut Streaming<v1::AgentMessage>) -> Result<v1::Hello, End> {
         let first = tokio::time::timeout(HELLO_TIMEOUT, inbound.message()).await;
         match first {
@@ -170,6 +177,7 @@ impl Session {
         mut entry: SessionEntry,
         caught_up: impl Future<Output = ()>,
     ) -> Result<End, End> {
+        // Set up the writer that stores the agent's reports. The loop below polls it.
         let Feed { mut watch, mut queue, .. } = feed;
         let inbox = Inbox::default();
         let writer =
@@ -186,8 +194,10 @@ impl Session {
         let mut authorities = self.context.issuer.keys.changed();
         // An agent whose certificate comes from an earlier CA is asked to renew it.
         if self.authority != Some(authorities.borrow_and_update().issuing.spki_pin()) {
-            control.renew_after_ms = Some(self.renewal_wait());
+            control.renew_after_ms = Some(self.renewal_delay_ms());
         }
+
+        // Set up the timers. The session lasts 0.75 to 1.25 times `SESSION_LIFETIME`.
         let mut caught_up = std::pin::pin!(caught_up);
         let mut last_received = Instant::now();
         let mut tick = tokio::time::interval(HEARTBEAT);
@@ -225,6 +235,7 @@ impl Session {
                     control.ask(question.ask, question.answer);
                 }
                 status = writing.as_mut() => return Err(status.into()),
+                // Once per heartbeat interval, check that the agent is alive and do the housekeeping.
                 _ = tick.tick() => {
                     if last_received.elapsed() > UNREACHABLE_AFTER {
                         return Err(Status::deadline_exceeded("the agent stopped responding").into());
@@ -237,7 +248,7 @@ impl Session {
                     control.deny(&now.identities, &denied.identities);
                     denied = now;
                 }
-                Ok(()) = authorities.changed() => control.renew_after_ms = Some(self.renewal_wait()),
+                Ok(()) = authorities.changed() => control.renew_after_ms = Some(self.renewal_delay_ms()),
                 Ok(()) = rates.changed() => control.rates.enqueue(&rates.borrow_and_update(), &self.cluster),
                 () = entry.replaced.cancelled() => return Err(superseded()),
                 () = life.as_mut() => return Ok(End::Move),
@@ -248,8 +259,9 @@ impl Session {
         }
     }
 
-    /// A random delay that spreads the renewals of this hub's agents.
-    fn renewal_wait(&self) -> u64 {
+    /// Picks a random delay after which the agent should renew its certificate. The range grows with the number of
+    /// sessions, so that agents do not all renew together.
+    fn renewal_delay_ms(&self) -> u64 {
         let sessions = u64::try_from(self.context.registry.sessions()).unwrap_or(u64::MAX);
         rand::random_range(0..=sessions.saturating_mul(RENEWAL_MS))
     }
@@ -297,11 +309,13 @@ async fn caught_up(mut recovering: watch::Receiver<bool>, began_in_recovery: boo
     }
 }
 
+/// Returns the end of a session that a newer session of the same agent has replaced.
 fn superseded() -> End {
     End::Refused(Status::aborted("a newer session of this agent took over"))
 }
 
-/// The next message for the agent. Control messages go before assignments.
+/// Takes the next message for the agent, control messages before assignments. `at` is the store revision that the watch
+/// has reached. `None` means that the next assignment was skipped.
 async fn next_message(
     control: &mut ControlMessages,
     queue: &mut Queue,
@@ -322,7 +336,7 @@ impl ControlMessages {
         self.heartbeat.is_some()
             || !self.questions.is_empty()
             || !self.denied.is_empty()
-            || self.rates.waits()
+            || self.rates.has_unsent()
             || self.renew_after_ms.is_some()
     }
 
@@ -335,7 +349,8 @@ impl ControlMessages {
         heartbeat.or_else(denied).or_else(renew).or_else(rates).or_else(|| self.questions.pop().map(ToAgent::Ask))
     }
 
-    /// Queues the deny list entries that the agent has not received yet.
+    /// Queues, in batches, the deny list entries that are new or changed since `already_sent`. An entry maps an
+    /// identity to the time up to which its certificates are revoked.
     fn deny(&mut self, current: &BTreeMap<String, Timestamp>, already_sent: &BTreeMap<String, Timestamp>) {
         let changes = current.iter().filter(|(identity, before)| already_sent.get(*identity) != Some(*before));
         let identities: Vec<v1::DeniedIdentity> = changes
@@ -355,8 +370,8 @@ impl ControlMessages {
         self.questions.push(ask);
     }
 
+    /// Passes the agent's reply to the requester, unless it has stopped waiting.
     fn answer(&mut self, reply: v1::AskReply) {
-        // The requester may have stopped waiting.
         if let Some(answer) = self.pending_requests.remove(&reply.id) {
             let _ = answer.send(reply);
         }

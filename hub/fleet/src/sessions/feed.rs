@@ -47,7 +47,10 @@ pub(super) struct Queue {
 }
 
 impl Feed {
-    /// Resumes from the agent's cursor if it is valid in this epoch; otherwise starts a full sync.
+    /// Opens the feed of a cluster's assignments. It resumes after `cursor`, the store revision up to which the agent
+    /// is in sync, or else starts a full sync.
+    ///
+    /// `same_history` says that the cursor comes from the store's current epoch, so no restore has invalidated it.
     pub(super) async fn open(
         objects: &Objects,
         cluster: &str,
@@ -58,6 +61,7 @@ impl Feed {
         let prefix = assignments_prefix(cluster);
         let failed = |source| ObjectError::Store { key: prefix.clone(), source };
         if same_history && cursor > Revision(0) && cursor <= objects.store.revision() {
+            // `known_bug!` injects a fault on purpose, to check that the simulation finds it.
             let after = if known_bug!(FeedSkipsOfflineChanges) { objects.store.revision() } else { cursor };
             match objects.store.watch(&prefix, after).await {
                 Ok(watch) => {
@@ -68,6 +72,7 @@ impl Feed {
                     }
                     return Ok(Self { watch, queue, full: false });
                 }
+                // The store cannot replay the changes since the cursor, so fall back to a full sync.
                 Err(StoreError::Compacted { .. } | StoreError::FutureRevision { .. }) => {}
                 Err(error) => return Err(failed(error)),
             }
@@ -120,12 +125,12 @@ impl Queue {
         if resolved.generation > kv.mod_revision || !resolved.features.is_empty() {
             self.pending.insert(id.to_owned(), resolved.generation);
         }
-        self.remember(id, resolved.secrets);
+        self.track_secrets(id, resolved.secrets);
         Ok(())
     }
 
     /// Records which Secrets an assignment uses, so that a change to one sends the assignment again.
-    fn remember(&mut self, id: &str, secrets: BTreeSet<String>) {
+    fn track_secrets(&mut self, id: &str, secrets: BTreeSet<String>) {
         if secrets.is_empty() {
             self.secrets.remove(id);
         } else {
@@ -133,6 +138,7 @@ impl Queue {
         }
     }
 
+    /// Queues the assignment with this store key, keeping the newest revision at which it changed.
     fn enqueue(&mut self, key: &str, revision: Revision) {
         if let Some((_, id)) = split_assignment_key(key) {
             let newest = self.pending.entry(id.to_owned()).or_insert(revision);
@@ -155,18 +161,23 @@ impl Queue {
         }
     }
 
-    /// Schedules another `Synced` if the revision has advanced.
+    /// Requests another `Synced` message, which advances the agent's cursor. It is sent only once the store revision
+    /// has advanced.
     pub(super) fn schedule_synced(&mut self) {
         self.sync_pending = true;
     }
 
-    /// Whether [`Queue::next`] has a message.
+    /// Whether there is something to send: a queued assignment, or a requested `Synced` message for a revision `at`
+    /// that is newer than the last one sent.
     pub(super) fn has_work(&self, at: Revision) -> bool {
         !self.pending.is_empty() || (self.sync_pending && self.synced.is_none_or(|synced| synced < at))
     }
 
-    /// The message for the next queued id, or `Synced` at the watch's revision `at` if none is queued. Returns `None`
-    /// if that assignment is withheld or cannot be decoded.
+    /// Takes the next queued assignment and builds its `Assign` or `Withdraw` message. Returns `None` if that
+    /// assignment is withheld or cannot be decoded.
+    ///
+    /// If the queue is empty, returns `Synced`, which confirms that the agent has everything up to the watch's revision
+    /// `at`.
     pub(super) async fn next(&mut self, at: Revision) -> Result<Option<Message>, ObjectError> {
         let Some((id, revision)) = self.pending.pop_first() else {
             self.sync_pending = false;
@@ -177,13 +188,17 @@ impl Queue {
             })));
         };
         self.sync_pending = true;
+
+        // Read the assignment's current state. If it was deleted, withdraw it.
         self.withheld.remove(&id);
         let Some((kv, resolved)) = read(&self.objects, &assignment_key(&self.cluster, &id)).await? else {
             self.secrets.remove(&id);
             return Ok(Some(Message::Withdraw(v1::Withdraw { id, generation: revision.0 })));
         };
         let Some(resolved) = resolved else { return Ok(None) };
-        self.remember(&id, resolved.secrets);
+        self.track_secrets(&id, resolved.secrets);
+
+        // Withhold an assignment that the agent is too old for, or that does not fit in a message.
         if let Some(why) = features::too_old("the agent", &self.features, &resolved.features) {
             tracing::debug!(key = kv.key, "an assignment is not sent: {why}");
             self.withheld.insert(id);
@@ -205,7 +220,8 @@ impl Queue {
     }
 }
 
-/// Reads an assignment and its Secrets consistently. Returns `None` if the assignment was deleted.
+/// Reads an assignment and its Secrets consistently. Returns `None` if the assignment was deleted. The inner `Option`
+/// is `None` if it cannot be decoded.
 ///
 /// Without the second read, a Secret written after the assignment's deletion could give the assignment a higher
 /// generation than the deletion, and the agent would ignore the deletion as stale.
@@ -224,8 +240,8 @@ async fn read(objects: &Objects, key: &str) -> Result<Option<(KeyValue, Option<R
     }
 }
 
-/// The generation and the secrets of a stored assignment. If the assignment cannot be decoded, logs that and returns
-/// `None`.
+/// Decodes a stored assignment and reads the Secrets that it names. Its generation is the highest revision among itself
+/// and those Secrets. Logs and returns `None` if it cannot be decoded.
 async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, ObjectError> {
     let work = match Work::from_json(&kv.value) {
         Ok(work) => work,
@@ -243,35 +259,35 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
     if matches!(&work, Work::Paused(paused) if paused.without_secrets) {
         return Ok(Some(resolved));
     }
-    let mut read: HashMap<String, Option<Stored<Secret>>> = HashMap::new();
-    let nearby_places = work.preconditions().into_iter().flat_map(Preconditions::endpoints);
+    let mut secret_cache: HashMap<String, Option<Stored<Secret>>> = HashMap::new();
+    let precondition_endpoints = work.preconditions().into_iter().flat_map(Preconditions::endpoints);
     for reference in
-        work.endpoints().chain(work.fallback_endpoints()).chain(nearby_places).flat_map(Endpoint::hub_secrets)
+        work.endpoints().chain(work.fallback_endpoints()).chain(precondition_endpoints).flat_map(Endpoint::hub_secrets)
     {
         let key = Secret::INFO.key(&reference.namespace, &reference.name);
-        if !read.contains_key(&key) {
+        if !secret_cache.contains_key(&key) {
             let secret = match objects.get::<Secret>(&reference.namespace, &reference.name, Consistency::Stale).await {
-                // The agent reports an unreadable Secret as missing, and the cluster's other work goes on.
+                // This hub has all keys, so no hub can decrypt the Secret. Treat it as missing: the agent reports that,
+                // and the cluster's other work goes on.
                 Err(ObjectError::Vault { .. }) if objects.vault.complete_since().is_some() => None,
                 found => found?,
             };
-            read.insert(key.clone(), secret);
+            secret_cache.insert(key.clone(), secret);
         }
-        // Track missing Secrets too, so that their creation is noticed.
-        if let Some(Some(secret)) = read.get(&key) {
+        if let Some(Some(secret)) = secret_cache.get(&key) {
             resolved.generation = resolved.generation.max(secret.revision);
-            if let Some(value) = plain(&secret.object, &reference.key) {
+            if let Some(value) = secret_text(&secret.object, &reference.key) {
                 resolved.values.insert(Endpoint::secret_id(reference), value);
             }
         }
+        // Track missing Secrets too, so that the assignment is sent again when they are created.
         resolved.secrets.insert(key);
     }
     Ok(Some(resolved))
 }
 
-/// The decoded value of one key of a Secret. The value comes from the same read as the Secret's revision, so a
-/// generation always has the same content.
-fn plain(secret: &Secret, key: &str) -> Option<String> {
+/// Returns one entry of a Secret, decoded from base64. `None` if the entry is missing or is not UTF-8 text.
+fn secret_text(secret: &Secret, key: &str) -> Option<String> {
     String::from_utf8(STANDARD.decode(secret.data.get(key)?).ok()?).ok()
 }
 

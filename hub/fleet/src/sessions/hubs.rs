@@ -28,7 +28,7 @@ use crate::peers::Peers;
 
 /// Interval for forwarding heartbeats to the leader: a fifth of the time until a cluster is Suspect.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
-/// Older heartbeats are not forwarded; the leader has long since acted on them.
+/// The maximum age of an agent's heartbeat that is still forwarded to the leader.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The implementation of the gRPC `HubService`.
@@ -78,13 +78,16 @@ impl HubService for HubCalls {
         let v1::AskAgentRequest { cluster, ask } = request.into_inner();
         let ask = ask.unwrap_or_default();
         if ask.question.is_none() {
-            let here = self.has_session(&cluster);
-            let reply = here.then(v1::AskReply::default);
-            return reply.map(Response::new).ok_or_else(|| AskError::NotHere { cluster }.into());
+            return if self.has_session(&cluster) {
+                Ok(Response::new(v1::AskReply::default()))
+            } else {
+                Err(AskError::NotHere { cluster }.into())
+            };
         }
         Ok(Response::new(self.context.registry.ask(&cluster, ask).await?))
     }
 
+    /// Records the agent heartbeats that another hub forwards to this hub as the leader.
     async fn beats(&self, request: Request<v1::BeatsRequest>) -> Result<Response<v1::BeatsResponse>, Status> {
         for beat in request.into_inner().beats {
             self.context.liveness.record_heartbeat(&beat.cluster, Duration::from_millis(beat.age_ms));
@@ -92,6 +95,7 @@ impl HubService for HubCalls {
         Ok(Response::new(v1::BeatsResponse {}))
     }
 
+    /// Issues a new certificate to the calling hub, provided that it is a member of the fleet.
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.clone());
         let Some(Identity::Hub { id }) = peer.map(|verified| verified.identity.clone()) else {

@@ -40,7 +40,7 @@ type Shares = BTreeMap<String, Option<u64>>;
 pub(super) struct Allocations {
     /// The shares, grouped by the cluster whose agent moves the bytes.
     shares: Arc<BTreeMap<String, Shares>>,
-    /// The start of the leases; `None` before the first computation.
+    /// When the leases began: the start of the last linearizable read. `None` before the first computation.
     confirmed: Option<Instant>,
 }
 
@@ -63,16 +63,18 @@ impl RateSender {
     pub(super) fn enqueue(&mut self, computed: &Allocations, cluster: &str) {
         let own = computed.shares.get(cluster).cloned().unwrap_or_default();
         let (last_shares, last_confirmed) = &self.last_sent;
-        let changes = own != *last_shares || (!own.is_empty() && computed.confirmed != *last_confirmed);
+        let has_changed = own != *last_shares;
+        let was_renewed = !own.is_empty() && computed.confirmed != *last_confirmed;
         self.last_sent = (own, computed.confirmed);
-        self.waiting |= changes;
+        self.waiting |= has_changed || was_renewed;
     }
 
-    pub(super) fn waits(&self) -> bool {
+    pub(super) fn has_unsent(&self) -> bool {
         self.waiting
     }
 
-    /// The latest allocations, if unsent.
+    /// Builds the message with the latest allocations and the time left on their lease, and marks them as sent. Returns
+    /// `None` if they were sent already.
     pub(super) fn take(&mut self) -> Option<v1::Rates> {
         let (shares, confirmed) = &self.last_sent;
         let left = confirmed.map_or(Duration::ZERO, |since| LEASE.saturating_sub(since.elapsed()));
@@ -125,14 +127,15 @@ impl Rates {
         let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
         loop {
             let changed = tokio::select! {
-                events = links.next() => inputs.links(objects, &events.map_err(failed)?),
-                events = clusters.next() => inputs.clusters(objects, &events.map_err(failed)?),
-                events = migrates.next() => inputs.migrates(objects, &events.map_err(failed)?),
+                events = links.next() => inputs.apply_links(objects, &events.map_err(failed)?),
+                events = clusters.next() => inputs.apply_clusters(objects, &events.map_err(failed)?),
+                events = migrates.next() => inputs.apply_migrates(objects, &events.map_err(failed)?),
                 _ = renew.tick() => {
                     let read_started = Instant::now();
+                    // The value is unused: the read only proves that this hub still reaches a quorum.
                     objects.store.get(EPOCH_KEY, Consistency::Linearizable).await.map_err(failed)?;
                     self.computed.send_modify(|computed| computed.confirmed = Some(read_started));
-                    // A Link's time window may have begun or ended without any event.
+                    // Recompute if any Link has time windows, because a window begins or ends without an event.
                     inputs.links.values().any(|link| !link.spec.windows.is_empty())
                 }
             };
@@ -158,6 +161,7 @@ struct RateInputs {
 }
 
 impl RateInputs {
+    /// Reads all Links, clusters and running transfers from the store.
     async fn load(objects: &Objects) -> Result<Self, ObjectError> {
         let mut inputs = Self::default();
         for link in list::<Link>(objects).await? {
@@ -183,8 +187,8 @@ impl RateInputs {
         Arc::new(all)
     }
 
-    /// Applies Link events. Always returns true, since any of them may change the shares.
-    fn links(&mut self, objects: &Objects, events: &[Arc<Event>]) -> bool {
+    /// Applies watch events of Links. Returns whether the shares must be recomputed, which is always so.
+    fn apply_links(&mut self, objects: &Objects, events: &[Arc<Event>]) -> bool {
         for event in events {
             match read::<Link>(objects, event) {
                 Some(link) => self.links.insert(link.metadata.name.clone(), link),
@@ -194,8 +198,9 @@ impl RateInputs {
         true
     }
 
-    /// Applies cluster events. They are frequent, so only label changes return true.
-    fn clusters(&mut self, objects: &Objects, events: &[Arc<Event>]) -> bool {
+    /// Applies watch events of Clusters. Returns whether the shares must be recomputed, which is so only if a cluster's
+    /// labels have changed or a cluster was added or removed.
+    fn apply_clusters(&mut self, objects: &Objects, events: &[Arc<Event>]) -> bool {
         let mut changed = false;
         for event in events {
             let now = read::<Cluster>(objects, event);
@@ -209,8 +214,9 @@ impl RateInputs {
         changed
     }
 
-    /// Applies migration events. Every report causes an event, so only changes to the `Transfer` return true.
-    fn migrates(&mut self, objects: &Objects, events: &[Arc<Event>]) -> bool {
+    /// Applies watch events of migrations. Returns whether the shares must be recomputed, which is so only if a running
+    /// transfer has begun, ended or changed. Mere progress does not count.
+    fn apply_migrates(&mut self, objects: &Objects, events: &[Arc<Event>]) -> bool {
         let mut changed = false;
         for event in events {
             let now = read::<DataMigrate>(objects, event).as_ref().and_then(Transfer::of);

@@ -33,7 +33,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const PARALLEL: usize = 16;
 /// Maximum assignments with an unwritten report; more are rejected with `ResourceExhausted`.
 const MAX_WAITING: usize = 10_000;
-/// Attempts per write before backing off for a second.
+/// Attempts to store one report before it is put back into the inbox for a later retry.
 const TRIES: usize = 3;
 /// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_secs(1);
@@ -100,46 +100,53 @@ enum Outcome {
 }
 
 impl Writer<'_> {
-    /// Writes until the agent disconnects or must be rejected.
+    /// Stores the inbox's reports as they become due, until the agent disconnects or must be rejected. Returns the
+    /// status that ends the session.
     pub(super) async fn run(self) -> Status {
         let mut written: HashMap<String, Written> = HashMap::new();
-        let mut again_at: Option<Instant> = None;
+        let mut next_wake: Option<Instant> = None;
         loop {
             tokio::select! {
                 () = self.inbox.wake.notified() => {}
-                () = sleep_until(again_at) => {}
+                () = sleep_until(next_wake) => {}
             }
+
+            // Store the agent's report about itself. After a transient failure, put it back unless a newer one has
+            // arrived, and retry later.
             let agent = self.inbox.waiting().agent.take();
             if let Some(report) = agent
                 && let Err(status) = Box::pin(agent_identity::update(self.context, self.cluster, &report)).await
             {
                 if matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Aborted) {
                     self.inbox.waiting().agent.get_or_insert(report);
-                    again_at = Some(Instant::now() + RETRY);
+                    next_wake = Some(Instant::now() + RETRY);
                     continue;
                 }
                 return status;
             }
-            let (due, next) = self.due(&written);
-            again_at = next;
+
+            // Store the due reports about assignments, and wake up for the next due report or retry.
+            let (due, next) = self.take_due(&written);
+            next_wake = next;
             if due.is_empty() {
                 continue;
             }
             // Boxed to keep idle sessions small: most sessions have nothing to report most of the time.
             match Box::pin(self.write_all(due, &mut written)).await {
-                Ok(retry) => again_at = again_at.into_iter().chain(retry).min(),
+                Ok(retry) => next_wake = next_wake.into_iter().chain(retry).min(),
                 Err(status) => return status,
             }
         }
     }
 
-    /// Writes the reports. Returns when to retry those that failed.
+    /// Stores the reports concurrently and acknowledges them to the agent. Those that could not be stored go back into
+    /// the inbox; if there are any, returns when to retry them.
     async fn write_all(
         &self,
         due: Vec<(String, StoredReport)>,
         written: &mut HashMap<String, Written>,
     ) -> Result<Option<Instant>, Status> {
-        let mut again_at = None;
+        let mut next_wake = None;
         let mut writes = futures::stream::iter(due)
             .map(|(id, stored)| async move {
                 let outcome = self.write(&id, &stored).await;
@@ -150,7 +157,7 @@ impl Writer<'_> {
             match outcome {
                 Outcome::Deferred => {
                     self.inbox.waiting().reports.entry(id).or_insert(stored);
-                    again_at = Some(Instant::now() + RETRY);
+                    next_wake = Some(Instant::now() + RETRY);
                     continue;
                 }
                 Outcome::Obsolete => {
@@ -166,11 +173,12 @@ impl Writer<'_> {
                 return Err(Status::cancelled("the agent has disconnected"));
             }
         }
-        Ok(again_at)
+        Ok(next_wake)
     }
 
-    /// Takes the reports that are due from the inbox. Also returns when the next remaining report will be due.
-    fn due(&self, written: &HashMap<String, Written>) -> (Vec<(String, StoredReport)>, Option<Instant>) {
+    /// Takes the due reports from the inbox, and returns them with the time at which the next one is due. A report that
+    /// changes only progress waits until `PROGRESS_INTERVAL` after the last write.
+    fn take_due(&self, written: &HashMap<String, Written>) -> (Vec<(String, StoredReport)>, Option<Instant>) {
         let now = Instant::now();
         let mut next: Option<Instant> = None;
         let mut due = Vec::new();
@@ -207,7 +215,8 @@ impl Writer<'_> {
         Outcome::Deferred
     }
 
-    /// One attempt to store a report. Returns `None` if the attempt must be repeated with a fresher read.
+    /// Tries once to store the report of assignment `id`, provided that the assignment exists and no newer report is
+    /// stored. `None` means that the caller should retry with a linearizable read.
     async fn try_write(
         &self,
         id: &str,
@@ -218,6 +227,7 @@ impl Writer<'_> {
         let assignment = assignment_key(self.cluster, id);
         let key = report_key(self.cluster, id);
         let Some(assigned) = store.get(&assignment, consistency).await? else {
+            // A stale read may merely lag behind, so only a linearizable one makes the report obsolete.
             return Ok((consistency == Consistency::Linearizable).then_some(Outcome::Obsolete));
         };
         let current = store.get(&key, consistency).await?;
@@ -244,6 +254,7 @@ impl Writer<'_> {
     }
 }
 
+/// Sleeps until `at`, or forever if it is `None`.
 async fn sleep_until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,

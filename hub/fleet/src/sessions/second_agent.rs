@@ -16,7 +16,7 @@ use super::context::SessionContext;
 
 /// The minimum time between two reports, since a refused agent keeps trying.
 const INTERVAL: SignedDuration = SignedDuration::from_mins(1);
-/// An agent that has not been refused for this long has stopped, or has taken over.
+/// How long after its last refusal a second agent is assumed to be still trying to connect.
 const RECENT: SignedDuration = SignedDuration::from_mins(3);
 
 fn event_name(cluster: &str) -> String {
@@ -28,9 +28,11 @@ async fn last_event(objects: &Objects, cluster: &str) -> Result<Option<Event>, O
     Ok(found.map(|stored| stored.object))
 }
 
-/// When a second agent of `cluster` was last refused, if it may still be trying.
+/// Returns when a second agent of `cluster` was last refused. `None` if there was no refusal within `RECENT`, or if the
+/// store cannot be read.
 pub async fn second_agent_refused_at(objects: &Objects, cluster: &str, now: Timestamp) -> Option<Timestamp> {
-    last_event(objects, cluster).await.ok()??.last_timestamp.filter(|at| now.duration_since(*at) < RECENT)
+    let event = last_event(objects, cluster).await.ok().flatten()?;
+    event.last_timestamp.filter(|at| now.duration_since(*at) < RECENT)
 }
 
 /// Reports that the agent which sent `agent` was refused with `reason`.

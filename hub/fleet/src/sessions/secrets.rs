@@ -9,7 +9,8 @@ use fluvial_raft::{Store, StoreError};
 use futures::future::BoxFuture;
 use tokio::sync::broadcast;
 
-/// Broadcast capacity. A session that lags further rereads all its Secrets.
+/// How many Secret changes are buffered for each session. A session that falls further behind resends every assignment
+/// that uses a Secret.
 const LAG: usize = 256;
 /// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
@@ -46,9 +47,11 @@ impl SecretChanges {
         })
     }
 
+    /// Broadcasts the store key of every changed Secret, until the watch fails.
     async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {
         let mut watch = store.watch(&Secret::INFO.prefix(), store.revision()).await?;
-        // Changes before the watch started were missed. Having no receivers is not an error.
+        // `None` signals that changes before the watch began may have been missed. Sending fails only if there is no
+        // session, which is harmless.
         let _ = self.sender.send(None);
         loop {
             for event in watch.next().await? {

@@ -55,7 +55,8 @@ impl SnapshotError {
         Self::Damaged { what: what.into() }
     }
 
-    /// Converts an I/O error, unwrapping a `SnapshotError` that our readers put inside it.
+    /// Converts an I/O error. An early end of file becomes `Truncated`, and a wrapped `SnapshotError` is unwrapped. Any
+    /// other error is converted by `read`.
     pub(super) fn from_io(error: io::Error, read: impl FnOnce(io::Error) -> Self) -> Self {
         if error.kind() == io::ErrorKind::UnexpectedEof {
             return Self::Truncated;

@@ -45,7 +45,7 @@ const NONCE_PREFIX: usize = 15;
 const DIGEST: usize = 32;
 /// The longest record: the store's largest transaction (2 MiB), a key, and framing.
 const MAX_RECORD: u64 = 4 << 20;
-/// A fast level that compresses catalogs about tenfold.
+/// The zstd compression level. It is fast, and shrinks catalogs about tenfold.
 const LEVEL: i32 = 3;
 
 /// The plaintext header of a snapshot.
@@ -115,8 +115,10 @@ impl PieceCipher {
         Ok(Self { cipher: XChaCha20Poly1305::new(&(**key).into()), prefix, head, next: 0 })
     }
 
-    /// The nonce and associated data of the next piece; `footer` is given for the last.
+    /// Returns the nonce and associated data for the next encrypted piece, and advances the piece number. `footer` is
+    /// given only for the last piece, which authenticates it.
     fn next_nonce(&mut self, footer: Option<&[u8]>) -> (XNonce, Vec<u8>) {
+        // The nonce has 15 random bytes, the 8-byte piece number, and one byte that marks the last piece.
         let mut nonce = [0; 24];
         nonce[..NONCE_PREFIX].copy_from_slice(&self.prefix);
         nonce[NONCE_PREFIX..23].copy_from_slice(&self.next.to_le_bytes());
@@ -127,12 +129,15 @@ impl PieceCipher {
         (nonce.into(), associated_data)
     }
 
+    /// Encrypts the next piece. `footer` is given only for the last piece.
     fn seal(&mut self, piece: &[u8], footer: Option<&[u8]>) -> io::Result<Vec<u8>> {
         let (nonce, aad) = self.next_nonce(footer);
         let sealed = self.cipher.encrypt(&nonce, Payload { msg: piece, aad: &aad });
         sealed.map_err(|_| io::Error::other("cannot encrypt a snapshot chunk"))
     }
 
+    /// Decrypts the next piece, or returns `None` if it fails authentication. `footer` is given only for the last
+    /// piece.
     fn open(&mut self, piece: &[u8], footer: Option<&[u8]>) -> Option<Vec<u8>> {
         let (nonce, aad) = self.next_nonce(footer);
         self.cipher.decrypt(&nonce, Payload { msg: piece, aad: &aad }).ok()
@@ -166,6 +171,8 @@ struct EncryptingWriter<W> {
 }
 
 impl<W: Write> Write for EncryptingWriter<W> {
+    /// Buffers as many bytes as fit in the current piece. A full piece is encrypted only when more bytes follow,
+    /// because the last piece is encrypted differently.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.piece.len() == PIECE {
             let sealed = self.seal.seal(&self.piece, None)?;
@@ -208,7 +215,8 @@ impl<W: Write> Writer<W> {
         self.to.write_all(&bytes)
     }
 
-    /// Completes the snapshot, filling in the byte count of `footer`.
+    /// Completes the snapshot: writes the last encrypted piece, the end marker, `footer` with its byte count filled in,
+    /// and the checksum. Returns the underlying writer.
     pub fn finish(self, footer: Footer) -> io::Result<W> {
         let footer = serde_json::to_vec(&Footer { bytes: self.bytes, ..footer })?;
         let EncryptingWriter { mut to, mut seal, piece } = self.to.finish()?;
@@ -232,7 +240,7 @@ pub struct Source {
     pub epoch: u64,
 }
 
-/// A header for a snapshot that is taken now.
+/// Builds the header of a new snapshot, with a fresh random nonce prefix.
 pub fn header(key: Derivation, created: Timestamp, source: Source) -> Header {
     let Source { trust_domain, cluster, revision, epoch } = source;
     let nonce = STANDARD.encode(rand::random::<[u8; NONCE_PREFIX]>());
@@ -268,6 +276,7 @@ impl<R: Read> HashingReader<R> {
         Ok(taken)
     }
 
+    /// Reads a little-endian `u32`.
     fn number(&mut self) -> io::Result<u32> {
         let mut bytes = [0; 4];
         bytes.copy_from_slice(&self.take(4)?);
@@ -318,6 +327,7 @@ fn damaged(what: impl Into<String>) -> io::Error {
     io::Error::other(SnapshotError::damaged(what))
 }
 
+/// Returns a function that converts an I/O error from reading the snapshot at `path`.
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> SnapshotError + '_ {
     |error| SnapshotError::from_io(error, |source| SnapshotError::Read { path: path.to_owned(), source })
 }

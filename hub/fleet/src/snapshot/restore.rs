@@ -56,7 +56,8 @@ use crate::keys::{KEY_IDS, KEY_REPORTS, key_id_key, rotation_key};
 use crate::recovery::{RECOVERY_KEY, Recovery};
 use crate::sessions::EPOCH_KEY;
 
-/// Minimum revision increase, in case the clock is wrong: a day of 10,000 writes a second.
+/// How far the restored revision at least exceeds the snapshot's, even if the clock is wrong. It covers a day of 10,000
+/// writes a second after the snapshot.
 const MIN_REVISION_JUMP: u64 = 1_000_000_000;
 
 /// How to restore a hub.
@@ -88,6 +89,7 @@ pub struct RestoreReport {
 /// An incomplete file, a wrong password, a non-empty directory or an I/O error. Nothing is created in that case.
 pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> {
     let advertise = advertised(options.advertise.clone(), options.listen)?;
+    // Verify the file and the password before creating anything.
     let contents = inspect(&options.file)?;
     let key = contents.header.key.derive(&options.password)?;
     let mut reader = Reader::open(&options.file, &contents, &key)?;
@@ -99,7 +101,8 @@ pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> 
     if target.exists() && std::fs::read_dir(target).map_err(write_failed)?.next().is_some() {
         return Err(SnapshotError::Taken { path: target.clone() });
     }
-    // Stage next to the target so that it can be renamed into place. Removed on failure.
+    // Build the hub in a temporary directory beside the target, and then rename that into place. The temporary
+    // directory is removed on failure.
     let parent = target.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
     std::fs::create_dir_all(parent).map_err(write_failed)?;
     let staging = tempfile::Builder::new().prefix(".fluvial-restore-").tempdir_in(parent).map_err(write_failed)?;
@@ -132,14 +135,14 @@ struct RestoredCounters {
 }
 
 impl RestoredCounters {
-    /// Derives the counters from the clock. The revision and the epoch exceed the snapshot's even if the clock is
-    /// wrong.
-    fn snapshot(revision: u64, epoch: u64, now: Timestamp) -> Self {
-        let at = |number: i64| u64::try_from(number).unwrap_or_default();
+    /// Chooses the restored store's revision and epoch, and the new hub's id, from the current time. The first two
+    /// exceed the snapshot's `revision` and `epoch` even if the clock is wrong.
+    fn above_snapshot(revision: u64, epoch: u64, now: Timestamp) -> Self {
+        let unsigned = |number: i64| u64::try_from(number).unwrap_or_default();
         Self {
-            revision: at(now.as_microsecond()).max(revision.saturating_add(MIN_REVISION_JUMP)),
-            epoch: at(now.as_millisecond()).max(epoch.saturating_add(1)),
-            hub: at(now.as_second()),
+            revision: unsigned(now.as_microsecond()).max(revision.saturating_add(MIN_REVISION_JUMP)),
+            epoch: unsigned(now.as_millisecond()).max(epoch.saturating_add(1)),
+            hub: unsigned(now.as_second()),
         }
     }
 }
@@ -161,7 +164,7 @@ impl Restoring {
     /// Chooses the new counters and cluster id, and creates an empty store in the staging directory.
     fn begin(contents: &Contents, staging: &Path, advertise: String) -> Result<Self, SnapshotError> {
         let now = SystemClock.now();
-        let above = RestoredCounters::snapshot(contents.header.revision, contents.header.epoch, now);
+        let above = RestoredCounters::above_snapshot(contents.header.revision, contents.header.epoch, now);
         let data_dir = DataDirectory::new(staging);
         let cluster = fresh_uid();
         let seed = Seed {
@@ -194,10 +197,12 @@ impl Restoring {
         let mut batch = Batch::default();
         while let Some(record) = reader.record()? {
             match record {
-                Record::Object(object) => self.object(&object)?,
+                Record::Object(object) => self.restore_object(&object)?,
                 Record::Block(block) => {
                     verify(&block.hash, &block.data)?;
-                    batch.push(block.data).map_or(Ok(()), |full| blocks.restore(&full))?;
+                    if let Some(full) = batch.push(block.data) {
+                        blocks.restore(&full)?;
+                    }
                 }
                 Record::Keys(_) => return Err(SnapshotError::damaged("it contains a duplicate key record")),
             }
@@ -209,8 +214,9 @@ impl Restoring {
 
     /// Copies one stored object into the new store. Objects that belong to the lost hubs are left out, and datasets,
     /// repositories and assignments are adjusted for the restore.
-    fn object(&mut self, object: &v1::SnapshotObject) -> Result<(), SnapshotError> {
+    fn restore_object(&mut self, object: &v1::SnapshotObject) -> Result<(), SnapshotError> {
         let key = object.key.as_str();
+        // The old hub id counter is only remembered, so that `finish` can check the new id against it.
         if key == NEXT_HUB_KEY {
             let number = std::str::from_utf8(&object.value).ok().and_then(|text| text.parse().ok());
             self.next_hub = number.ok_or_else(|| SnapshotError::damaged(format!("{key} holds an invalid number")))?;
@@ -220,7 +226,7 @@ impl Restoring {
             || key.starts_with(HUBS)
             || key.starts_with(KEY_REPORTS)
             || key.starts_with(KEY_IDS)
-            // A rotation of the Secrets key is moot: all Secrets in a snapshot are encrypted with one key.
+            // Drop a rotation of the Secret encryption key, because all Secrets in a snapshot use one key.
             || key == rotation_key(SharedKey::Secrets)
             // Drop the join tokens, because one that was used after the snapshot would become valid again.
             || key.starts_with(&JoinToken::INFO.prefix());
@@ -234,6 +240,8 @@ impl Restoring {
             // The former CA then stays trusted until it is retired.
             return if rotation.phase == Phase::Use { Ok(self.seeding.put(key, &object.value)?) } else { Ok(()) };
         }
+
+        // Adjust the objects whose outdated state could cause writes or pruning. Some assignments are dropped.
         let epoch = self.above.epoch;
         let age = self.age;
         let is_assignment = key.starts_with(ASSIGNMENTS);
@@ -314,16 +322,16 @@ mod tests {
     #[test]
     fn counters_exceed_all_earlier_values_even_when_restored_twice() {
         let at = |seconds: i64| Timestamp::from_second(1_800_000_000 + seconds).unwrap();
-        let first = RestoredCounters::snapshot(500, 1, at(0));
+        let first = RestoredCounters::above_snapshot(500, 1, at(0));
         assert_eq!(
             first,
             RestoredCounters { revision: 1_800_000_000_000_000, epoch: 1_800_000_000_000, hub: 1_800_000_000 }
         );
-        let second = RestoredCounters::snapshot(500, 1, at(1));
+        let second = RestoredCounters::above_snapshot(500, 1, at(1));
         assert!(second.revision > first.revision && second.epoch > first.epoch && second.hub > first.hub);
-        let of_the_second = RestoredCounters::snapshot(second.revision + 7, second.epoch, at(2));
+        let of_the_second = RestoredCounters::above_snapshot(second.revision + 7, second.epoch, at(2));
         assert!(of_the_second.revision > second.revision + 7 && of_the_second.epoch > second.epoch);
-        let wrong_clock = RestoredCounters::snapshot(second.revision, second.epoch, Timestamp::UNIX_EPOCH);
+        let wrong_clock = RestoredCounters::above_snapshot(second.revision, second.epoch, Timestamp::UNIX_EPOCH);
         assert_eq!(wrong_clock.revision, second.revision + MIN_REVISION_JUMP);
         assert_eq!(wrong_clock.epoch, second.epoch + 1);
     }

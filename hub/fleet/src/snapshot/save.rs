@@ -39,8 +39,9 @@ use crate::sessions::epoch_at;
 /// The number of keys listed at a time. A page takes about half a megabyte, or half a gigabyte with the largest values
 /// (2 MiB).
 const PAGE: usize = 256;
-/// The size of a response chunk, and the number buffered.
+/// The number of bytes that are collected before they are sent to the client as one chunk.
 const CHUNK: usize = 256 * 1024;
+/// The number of chunks that may wait for the client.
 const CHUNKS: usize = 8;
 /// How many unreadable Secrets the footer names.
 const MAX_NAMED_SECRETS: u64 = 20;
@@ -106,7 +107,8 @@ impl Saver {
         Ok(receiver)
     }
 
-    /// Writes the whole snapshot. Runs on the blocking pool.
+    /// Writes the whole snapshot: the header, the shared keys, all objects and their manifest blocks. `first` is the
+    /// first page of the store's listing, and fixes the revision. Runs on the blocking pool.
     fn write(
         &self,
         writer: ChunkWriter,
@@ -144,19 +146,11 @@ impl Saver {
             let after = page.items.last().map(|kv| kv.key.clone());
             for kv in page.items {
                 if kv.key.starts_with(&datasets) {
-                    // A version that was adopted without its manifest has no blocks on any hub, so they do not count as
-                    // missing.
-                    let status = self.objects.decode::<Dataset>(&kv).ok().and_then(|stored| stored.object.status);
-                    let versions =
-                        status.into_iter().flat_map(|status| status.versions).filter(|version| version.lacks_manifest);
-                    let lacking: Vec<_> = versions.filter_map(|version| version.root.parse().ok()).collect();
-                    for NamedRoot { root, is_needed } in named_roots(&kv.value) {
-                        let is_needed = is_needed && !lacking.contains(&root);
-                        roots.push(PendingBlock { hash: root.block(), is_needed });
-                    }
+                    self.collect_roots(&kv, &mut roots);
                 }
+                // A Secret that cannot be decrypted is left out, and the footer reports it.
                 let value = if let Some(name) = kv.key.strip_prefix(&secrets) {
-                    let Some(sealed) = self.sealed(&kv, &vault, revision)? else {
+                    let Some(sealed) = self.reencrypt(&kv, &vault, revision)? else {
                         footer.unreadable_secrets += 1;
                         if footer.unreadable_secrets <= MAX_NAMED_SECRETS {
                             footer.unreadable_secret_names.push(name.to_owned());
@@ -185,12 +179,25 @@ impl Saver {
         Ok(())
     }
 
+    /// Adds to `roots` the root block of each manifest that the stored dataset names.
+    fn collect_roots(&self, dataset: &KeyValue, roots: &mut Vec<PendingBlock>) {
+        // A version that was adopted without its manifest has no blocks on any hub, so they do not count as missing.
+        let status = self.objects.decode::<Dataset>(dataset).ok().and_then(|stored| stored.object.status);
+        let versions = status.into_iter().flat_map(|status| status.versions).filter(|version| version.lacks_manifest);
+        let lacking: Vec<_> = versions.filter_map(|version| version.root.parse().ok()).collect();
+        for NamedRoot { root, is_needed } in named_roots(&dataset.value) {
+            let is_needed = is_needed && !lacking.contains(&root);
+            roots.push(PendingBlock { hash: root.block(), is_needed });
+        }
+    }
+
     /// Re-encrypts a Secret with the snapshot's vault. Returns `None` if the Secret is unreadable.
-    fn sealed(&self, kv: &KeyValue, vault: &Vault, revision: Revision) -> Result<Option<Vec<u8>>, SaveError> {
+    fn reencrypt(&self, kv: &KeyValue, vault: &Vault, revision: Revision) -> Result<Option<Vec<u8>>, SaveError> {
         match self.objects.vault.open(&kv.key, &kv.value) {
             Ok(plain) => Ok(Some(vault.seal(&kv.key, &plain)?)),
             Err(error) => {
-                // If the Secret has been written since `revision`, a rotation may have retired the key of this value.
+                // If the Secret has been written since `revision`, a rotation may have retired the key of this old
+                // value. Fail then, rather than leave out a Secret that is still readable.
                 let current = Handle::current().block_on(self.objects.store.get(&kv.key, Consistency::Stale))?;
                 if current.is_some_and(|current| current.mod_revision > revision) {
                     Err(error.into())
@@ -201,8 +208,8 @@ impl Saver {
         }
     }
 
-    /// Writes every block below `roots`, fetched from whichever hub has it. Only a block below a needed root can count
-    /// as missing.
+    /// Writes every manifest block in the trees under `roots`, fetched from whichever hub has it. A block that no hub
+    /// has is counted in `footer` as missing if its root is marked `is_needed`.
     fn write_blocks(
         &self,
         mut roots: Vec<PendingBlock>,
@@ -210,7 +217,8 @@ impl Saver {
         footer: &mut Footer,
     ) -> Result<(), SaveError> {
         let get = self.blocks.getter();
-        // 32 bytes per block of up to 256 KiB, so the set is about 1/10,000 of the blocks' size.
+        // Remember the blocks already visited, because manifests share them. The set stays small: it takes 32 bytes for
+        // a block of up to 256 KiB.
         let mut seen = HashSet::new();
         // Walk the needed trees first, so that a missing block that they share with other trees is counted.
         roots.sort_by_key(|root| root.is_needed);

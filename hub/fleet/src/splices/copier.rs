@@ -18,8 +18,9 @@ use tokio_util::sync::CancellationToken;
 /// The buffers of one splice. Requests are small, and responses carry the files.
 const REQUEST_BUFFER: usize = 16 << 10;
 const RESPONSE_BUFFER: usize = 64 << 10;
-/// Under a bandwidth limit, a connection sends at most one second's bytes divided by this number at a time. Even with a
-/// low limit and a thousand connections, each then gets a turn before its agent considers it dead.
+/// Into how many turns one second's bandwidth is divided; a connection sends at most one turn's bytes at a time.
+///
+/// Even with a low limit and a thousand connections, each then sends something before its agent considers it dead.
 const TURNS_PER_SECOND: u64 = 256;
 /// Unused bandwidth is saved up for this long, so that none is lost when a timer fires late.
 const BURST: Duration = Duration::from_millis(20);
@@ -38,7 +39,7 @@ impl Pacer {
         Self { bytes_per_second: bytes_per_second.max(TURNS_PER_SECOND), free_at: Mutex::new(Instant::now()) }
     }
 
-    /// Charges bytes that were just sent, and returns how long their connection must pause.
+    /// Counts bytes that were just sent against the limit, and returns how long their connection must pause.
     fn charge(&self, bytes: usize) -> Duration {
         let now = Instant::now();
         let mut free_at = self.free_at.locked();
@@ -96,8 +97,8 @@ async fn forward(
     buffer_bytes: usize,
     pacer: Option<&Pacer>,
 ) -> io::Result<()> {
-    let turn = pacer.and_then(|pacer| usize::try_from(pacer.bytes_per_second / TURNS_PER_SECOND).ok());
-    let mut buffer = vec![0; buffer_bytes.min(turn.unwrap_or(usize::MAX))];
+    let bytes_per_turn = pacer.and_then(|pacer| usize::try_from(pacer.bytes_per_second / TURNS_PER_SECOND).ok());
+    let mut buffer = vec![0; buffer_bytes.min(bytes_per_turn.unwrap_or(usize::MAX))];
     let copying = async {
         loop {
             let count = tokio::time::timeout(SILENCE_TIMEOUT, from.read(&mut buffer)).await??;
