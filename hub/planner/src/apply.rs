@@ -17,16 +17,16 @@ use tracing::debug;
 use super::context::PlannerContext;
 use super::informer::{self, InformerCache, Revisioned};
 
-/// The maximum number of assignments, each with its report, that one step of an operation removes, so that the step
-/// fits into a transaction of any store. Removing them queues their owner again, which then removes the rest.
+/// The maximum number of assignments, with their reports, that one transaction removes. It fits the limits of any
+/// store. The removal queues their owner again, which then removes the rest.
 pub(super) const UNASSIGN_BATCH: usize = 50;
 
 /// A transaction builder.
 #[derive(Default)]
 pub(super) struct Change {
     pub(super) txn: Txn,
-    /// The keys that already have a precondition. This is a set because a dataset in ten thousand clusters has as many
-    /// keys.
+    /// The keys that already have a precondition. A set keeps the lookup fast for a dataset with work in ten thousand
+    /// clusters.
     compared: HashSet<String>,
 }
 
@@ -100,8 +100,11 @@ impl Change {
         self.put_work(cluster, work, current.map(|current| current.revision))
     }
 
-    /// Makes `desired` the only work of `owner` (see [`InformerCache::work_of`]). Each piece of work is first
-    /// restricted to what the grants allow `object`.
+    /// Makes `desired`, a list of clusters and their work, the only assignments of `owner` (see
+    /// [`InformerCache::work_of`]).
+    ///
+    /// Work that the AccessGrants refuse to `object` is left out, or stays paused if it is already assigned. At most
+    /// `UNASSIGN_BATCH` obsolete assignments are removed in one call.
     pub(super) fn set_work(
         &mut self,
         informer: &InformerCache,
@@ -145,12 +148,13 @@ impl Change {
             self.delete(assignment_key(cluster, id), revision);
         }
         if informer.has_report(cluster, id) {
-            // No precondition: a concurrent report is for work that has ended.
+            // Delete the report unconditionally: even one that was written concurrently is about work that has ended.
             self.txn.ops.push(Op::Delete { key: report_key(cluster, id) });
         }
     }
 
-    /// Commits, and returns the conflicting key if there was a conflict.
+    /// Commits the transaction, and returns the key whose precondition failed, if any. `None` also covers an empty
+    /// transaction and an unknown outcome.
     pub(super) async fn commit_or_conflict(self, context: &PlannerContext) -> Result<Option<String>, ObjectError> {
         if self.is_empty() {
             return Ok(None);
@@ -163,7 +167,8 @@ impl Change {
         }
     }
 
-    /// Commits unless empty. Returns true on success; after a conflict, the watch triggers a new plan.
+    /// Commits the transaction. Returns true if it was committed or is empty, and false after a conflict or an unknown
+    /// outcome. In those cases the object is planned again later.
     pub(super) async fn commit(self, context: &PlannerContext) -> Result<bool, ObjectError> {
         if self.is_empty() {
             return Ok(true);

@@ -32,9 +32,10 @@ use super::informer::{InformerCache, NamespacedName, QueueItem, Revisioned};
 
 /// How long a cluster that is being removed may take to clean up before it is cut off.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Age at which an otherwise unchanged `lastSeen` is refreshed. A fraction of the clusters is written each second, so
-/// `lastSeen` is never more than a minute old.
+/// The age at which a live cluster's `lastSeen` is written again, even if nothing else in its status has changed.
 const LAST_SEEN_INTERVAL: Duration = Duration::from_secs(45);
+/// The number of one-second ticks over which the refreshes of `lastSeen` are spread, so that it is never more than a
+/// minute old.
 const LAST_SEEN_SPREAD: usize = 15;
 /// The platform name reported by agents that manage an API server.
 const KUBERNETES: &str = "kubernetes";
@@ -44,7 +45,8 @@ const STATUS_BATCH: usize = 100;
 const TRANSITION_BATCH: usize = 50;
 /// Attempts per batch; each retry drops the cluster that conflicted.
 const STATUS_ATTEMPTS: usize = 5;
-/// Nodes revoked per transaction, within the limits of any store. The write queues the cluster again for the rest.
+/// The number of nodes revoked in one transaction, which fits the limits of any store. The write queues the cluster
+/// again, so the remaining nodes follow.
 const REVOKE_BATCH: usize = 25;
 
 /// Updates every cluster's liveness state. `leading` is how long this hub has been the leader.
@@ -55,6 +57,7 @@ pub(super) async fn update_liveness(
     leading: Duration,
 ) -> Result<(), ObjectError> {
     let now = context.clock.now();
+    // Find the clusters whose state or generation has changed, and those that need only a fresher `lastSeen`.
     let mut changed: Vec<LivenessUpdate<'_>> = Vec::new();
     let mut refreshed: Vec<LivenessUpdate<'_>> = Vec::new();
     for (name, cluster) in &informer.clusters {
@@ -81,9 +84,12 @@ pub(super) async fn update_liveness(
             refreshed.push(update);
         }
     }
-    // Spread the refreshes over several ticks, so that the whole fleet is not written at once.
+
+    // Refresh only the oldest on each tick, so that the whole fleet is not written together.
     refreshed.sort_by_key(|update| update.cluster.status.as_ref().and_then(|s| s.last_seen));
     refreshed.truncate((informer.clusters.len() / LAST_SEEN_SPREAD).max(STATUS_BATCH));
+
+    // Write in batches. A permanent failure of a single cluster is reported and does not stop the others.
     let mut batches: VecDeque<_> = changed.chunks(TRANSITION_BATCH).chain(refreshed.chunks(STATUS_BATCH)).collect();
     while let Some(batch) = batches.pop_front() {
         match (write_batch(context, batch, now).await, batch) {
@@ -141,7 +147,8 @@ impl LivenessUpdate<'_> {
     }
 }
 
-/// Writes all the states atomically, or returns the conflicting key.
+/// Writes the clusters' liveness states, with Events for lost and reconnected clusters, in one transaction. Returns the
+/// key of a cluster that changed concurrently; nothing is written then.
 async fn write(
     context: &PlannerContext,
     updates: &[&LivenessUpdate<'_>],
@@ -166,6 +173,8 @@ async fn write(
             event::record(context, &mut change, "", cluster.as_owner(), notice)?;
         }
     }
+
+    // Commit, and log the changes of state unless there was a conflict.
     let conflict = change.commit_or_conflict(context).await?;
     for update in updates.iter().filter(|update| conflict.is_none() && update.state != update.cluster.state()) {
         let cluster = &update.cluster.metadata.name;
@@ -193,11 +202,12 @@ pub(super) async fn reconcile(
         return revoke_nodes(context, cluster, *revision).await;
     }
     let Some(since) = cluster.metadata.deletion_timestamp else { return Ok(()) };
+
+    // Give the agent until the deadline to clean up. Send the request first: if its caches stay in use past the
+    // deadline, the agent can then still finish after it has been cut off.
     let waited = context.clock.now().duration_since(since).unsigned_abs();
-    // Ask the agent to clean up before waiting. If its caches stay in use past the deadline, it then already has the
-    // request, and can finish after it has been cut off.
-    let has_left = has_left(context, informer, cluster).await?;
-    if waited < LEAVE_TIMEOUT && (may_still_clean(informer, name, cluster) || !has_left) {
+    let is_cleaned_up = request_cleanup(context, informer, cluster).await?;
+    if waited < LEAVE_TIMEOUT && (may_still_clean(informer, name, cluster) || !is_cleaned_up) {
         return Ok(());
     }
     // The Cluster stays until the owners of its other finalizers have removed them.
@@ -205,6 +215,9 @@ pub(super) async fn reconcile(
     if !others.is_empty() {
         return Ok(());
     }
+
+    // Collect the ids of the cluster's remaining assignments and reports. The cleanup request (`leave/`) does not count
+    // as work.
     let revision = *revision;
     let key = cluster.key();
     let operations = informer.assignments.keys().chain(informer.reports.keys()).filter(|(cluster, _)| cluster == name);
@@ -213,7 +226,7 @@ pub(super) async fn reconcile(
         informer.dataset_work.in_cluster(name).map(str::to_owned).chain(operations).collect();
     let remaining_ids = Vec::from_iter(remaining_ids);
     let has_work = !remaining_ids.iter().all(|id| id.starts_with("leave/"));
-    if !has_left || has_work {
+    if !is_cleaned_up || has_work {
         warn!(
             cluster = name,
             assignments = remaining_ids.len(),
@@ -228,7 +241,8 @@ pub(super) async fn reconcile(
         revoke(context, &mut change, &identity, |before| Revocation { before }.to_bytes()).await?;
         change.commit(context).await?;
     }
-    // There may be more assignments than fit into one transaction.
+
+    // Remove the remaining assignments in batches, since they may not fit into one transaction.
     for batch in remaining_ids.chunks(UNASSIGN_BATCH) {
         let mut change = Change::default();
         for id in batch {
@@ -240,7 +254,7 @@ pub(super) async fn reconcile(
     context.still_leading().await.map_err(|source| ObjectError::Store { key: key.clone(), source })?;
     let registrar = Registrar { objects: &context.objects, clock: &context.clock, cluster: name };
     if let Err(error) = registrar.retain(&BTreeSet::new(), &BTreeSet::new()).await {
-        // Retried in the next round.
+        // The Cluster is kept, so the planner's next round tries again.
         warn!(cluster = name, %error, "cannot deregister the cluster's objects");
         return Ok(());
     }
@@ -303,9 +317,13 @@ async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Rev
     Ok(())
 }
 
-/// Asks a cluster's agent to remove Fluvial's Kubernetes objects and external engines. Returns whether all of them are
-/// gone.
-async fn has_left(context: &PlannerContext, informer: &InformerCache, cluster: &Cluster) -> Result<bool, ObjectError> {
+/// Asks a leaving cluster's agent to remove Fluvial's Kubernetes objects and external engines. Returns true once it
+/// reports them gone, or if there is nothing to remove or it never connected.
+async fn request_cleanup(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    cluster: &Cluster,
+) -> Result<bool, ObjectError> {
     let status = cluster.status.clone().unwrap_or_default();
     let has_engines = status.engines.iter().any(|name| fluvial_model::engines::definition(name).is_some());
     if (status.platform != KUBERNETES && !has_engines) || status.last_seen.is_none() {
@@ -322,13 +340,17 @@ async fn has_left(context: &PlannerContext, informer: &InformerCache, cluster: &
     Ok(matches!(report, Some(Report::Leave(leave)) if leave.left))
 }
 
-/// Whether the agent has connected and still has something to clean up.
+/// Whether a leaving cluster's agent may still have something to clean up: assigned work that does more than read, or
+/// cached bytes.
+///
+/// This also holds until the cluster's state is `Leaving`. It never holds for an agent that has never connected.
 fn may_still_clean(informer: &InformerCache, name: &str, cluster: &Cluster) -> bool {
     let status = cluster.status.clone().unwrap_or_default();
     if status.last_seen.is_none() {
         return false;
     }
-    // The dataset controller unassigns caches once the cluster is Leaving; migrations end on their own.
+    // Waiting is enough: the dataset controller unassigns caches once the cluster is Leaving, and migrations end on
+    // their own.
     let assigned = |id: &str| informer.dataset_work.get(name, id).is_some_and(|piece| piece.assigned.is_some());
     let has_work = |((assignee, _), work): (&NamespacedName, &Revisioned<Work>)| {
         assignee == name && !matches!(work.value, Work::Leave(_))

@@ -21,7 +21,8 @@ pub struct PlannerContext {
 }
 
 impl PlannerContext {
-    /// A linearizable read, which fails without a quorum. Call it before a step that cannot be undone.
+    /// Checks with a linearizable read that this hub still reaches a quorum, and so is not a cut-off former leader.
+    /// Call it before a step that cannot be undone.
     pub(super) async fn still_leading(&self) -> Result<(), StoreError> {
         self.objects.store.get("/system/epoch", Consistency::Linearizable).await.map(|_| ())
     }

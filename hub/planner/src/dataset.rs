@@ -46,7 +46,10 @@ pub(super) struct Outcome {
     pub(super) is_unfinished: bool,
 }
 
-/// Reconciles independent datasets.
+/// Reconciles the named datasets concurrently, reading them from the store in batches of limited size. Returns the
+/// outcome of each that succeeded.
+///
+/// A dataset that fails permanently is reported to `failures`. Any other error ends the call.
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -80,7 +83,8 @@ pub(super) async fn reconcile(
     Ok(done)
 }
 
-/// Reconciles one dataset.
+/// Plans a dataset from its `stored` value, or cleans up after it if that is `None`. Returns the name with the outcome,
+/// because concurrent calls finish in any order.
 async fn reconcile_one<'a>(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -101,7 +105,8 @@ async fn reconcile_one<'a>(
     (name, outcome)
 }
 
-/// Cleans up after a deleted dataset.
+/// Cleans up after a deleted dataset: releases its reservations, removes its assignments and CacheLocations, and
+/// updates the status of the mounts and runtimes that name it.
 async fn forget(context: &PlannerContext, informer: &InformerCache, name: &DatasetName) -> Result<(), ObjectError> {
     let mut change = Change::default();
     protection::forget(informer, name);
@@ -120,7 +125,8 @@ async fn forget(context: &PlannerContext, informer: &InformerCache, name: &Datas
     Ok(())
 }
 
-/// Writes a dataset's assignments, status and locations.
+/// Plans a dataset, and writes the result: its status and assignments, the status of its mounts and runtimes, and its
+/// CacheLocations.
 async fn plan(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -131,9 +137,12 @@ async fn plan(
     let leaving = dataset.status.iter().chain([&next.status]).flat_map(dataset_controller::leaving);
     let places: Vec<_> = leaving.filter_map(DatasetCopy::place).collect();
     if !places.is_empty() {
-        // Copies are about to be removed. Decide again, knowing what else is stored at or near their places.
+        // Copies are about to be removed. Load the sources and copies near their locations and decide again, so that
+        // the model can check for overlaps.
         next = decide(context, informer, &registry::around(context, informer, places).await?, name, &dataset);
     }
+
+    // Complete the plan with what CopyRules and Quotas require, and write the status if it has changed.
     Box::pin(registry::note_mirrored_source(context, informer, &dataset, &mut next.status)).await?;
     let mut change = Change::default();
     protection::apply(context, informer, (name, &dataset), &mut next.status, &mut change).await?;
@@ -146,6 +155,8 @@ async fn plan(
     } else {
         change.require_revision(dataset.key(), Some(revision));
     }
+
+    // Write the new and changed assignments, and remove those that the plan no longer has.
     let mut desired: HashSet<(&str, String)> = HashSet::new();
     for (cluster, work) in &next.assignments {
         let id = work.0.id();
@@ -156,23 +167,28 @@ async fn plan(
         }
         desired.insert((cluster, id));
     }
+    // Keep the assignments that are still writing a copy's description, although later plans do not list them.
     desired.extend(dataset_controller::copies::descriptions::being_written(&next.status));
     retire_work(&mut change, informer, name, desired)?;
+
+    // Update the status of the dataset's mounts and runtimes.
     for mount in informer.mounts_of(name) {
         if let Some(status) = next.mounts.get(&mount.value.metadata.name) {
             put_mount(context, &mut change, mount, status.clone())?;
         }
     }
     put_runtimes(context, &mut change, informer, name, Some(&dataset));
+
+    // Commit, and then write the CacheLocations separately.
     match change.commit_for(context, name.key(), Some(revision)).await {
         Ok(is_committed) => {
-            let wrote_all = write_statuses(context, informer, name, next.cache_locations).await?;
+            let wrote_all = write_cache_locations(context, informer, name, next.cache_locations).await?;
             Ok(Outcome { was_written: has_status_changed && is_committed, is_unfinished: !wrote_all })
         }
         // An assignment that cannot be stored does not keep the other clusters from getting theirs, so still write the
         // locations.
         Err(error) if error.is_permanent() => {
-            write_statuses(context, informer, name, next.cache_locations).await.and(Err(error))
+            write_cache_locations(context, informer, name, next.cache_locations).await.and(Err(error))
         }
         Err(error) => Err(error),
     }
@@ -198,11 +214,12 @@ fn record_engine_exit(
     event::record(context, change, &dataset.metadata.namespace, object, notice)
 }
 
-/// Writes the dataset's CacheLocations. Returns false if more remain.
+/// Writes up to `LOCATION_BATCH` of the dataset's changed CacheLocations, and deletes those that are not in
+/// `locations`. Returns false if more remain to be written.
 ///
 /// The locations are written after the assignments and in batches: a dataset in thousands of clusters has as many
 /// locations, and newer requests must not wait behind them.
-async fn write_statuses(
+async fn write_cache_locations(
     context: &PlannerContext,
     informer: &InformerCache,
     name: &DatasetName,
@@ -217,6 +234,8 @@ async fn write_statuses(
     let wrote_all = changed.len() <= LOCATION_BATCH;
     changed.truncate(LOCATION_BATCH);
     changed.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
+
+    // Read the stored objects, whose metadata is kept. Skip any that turns out to be up to date.
     let is_known = |location: &&CacheLocation| informer.locations.get(name, &location.spec.cluster).is_some();
     let keys: Vec<String> = changed.iter().filter(is_known).map(Resource::key).collect();
     let stored = gather::read(&context.objects, &CacheLocation::INFO.prefix(), &keys).await?;
@@ -237,7 +256,7 @@ async fn write_statuses(
         change.put(context, &location, known.map(|known| known.revision))?;
     }
     retire_locations(&mut change, informer, name, &wanted_names);
-    change.commit_unbatched(context).await?;
+    change.commit_without_owner(context).await?;
     Ok(wrote_all)
 }
 
@@ -249,6 +268,7 @@ pub(super) fn decide(
     name: &DatasetName,
     dataset: &Dataset,
 ) -> Plan {
+    // Collect the Placements that select the dataset, and the reports on its work.
     let placements: Vec<(&Placement, &Decision)> = informer
         .placements
         .range((name.namespace().to_owned(), String::new())..)
@@ -260,8 +280,10 @@ pub(super) fn decide(
     let reports: BTreeMap<NamespacedName, &StoredReport> = reports
         .filter_map(|(cluster, id, piece)| Some(((cluster.to_owned(), id.to_owned()), piece.report.as_deref()?)))
         .collect();
+
+    // Sort the dataset's unfinished migrations into the lists that the model takes.
     let running = informer.migrations_of(name);
-    // The model takes two lists: the migrations that make a new copy, and those that work on an existing one.
+    // `migrations` make a new copy, and `syncs` work on an existing one. Dry runs count as neither.
     let [migrations, syncs] = [true, false].map(|makes_new_copy| {
         let chosen =
             running.iter().filter(|m| !m.spec.common.dry_run && m.spec.mode.makes_new_copy() == makes_new_copy);
@@ -291,7 +313,8 @@ pub(super) fn decide(
     })
 }
 
-/// The versions of `dataset` that unfinished jobs read, each with the cluster, if any, whose pods mount it.
+/// Lists the versions of `dataset` that unfinished jobs have pinned as their inputs. If a job's pods mount the pinned
+/// version, its entry also names their cluster.
 fn job_inputs<'a>(informer: &'a InformerCache, name: &DatasetName, dataset: &Dataset) -> Vec<JobInput<'a>> {
     let mut pinned = Vec::new();
     for job in informer.operations.unfinished_on::<DataProcess>(name) {
@@ -310,7 +333,8 @@ fn job_inputs<'a>(informer: &'a InformerCache, name: &DatasetName, dataset: &Dat
     pinned
 }
 
-/// Writes the status of the dataset's runtimes if it changed.
+/// Adds a write for each runtime object of the dataset (such as an AlluxioRuntime) whose status has changed. `dataset`
+/// is `None` if it was deleted.
 fn put_runtimes(
     context: &PlannerContext,
     change: &mut Change,
@@ -323,7 +347,8 @@ fn put_runtimes(
         let mut status = cached.runtime.status(dataset_status.unwrap_or(&DatasetStatus::default()));
         let conditions_of = |status: &Value| Vec::<Condition>::deserialize(&status["conditions"]).unwrap_or_default();
         let mut conditions = conditions_of(&status);
-        // Start from the stored conditions, which have the transition times.
+        // Keep the stored conditions, except the engine's own, so that unchanged conditions keep their transition
+        // times.
         conditions.extend(
             conditions_of(&cached.object["status"])
                 .into_iter()
@@ -364,18 +389,16 @@ fn retire_work<'a>(
 ) -> Result<(), ObjectError> {
     for mount in informer.mounts_of(name) {
         let cluster = mount.value.spec.cluster.as_str();
-        // If the plan has dropped the work of an assigned mount that can be paused, keep it in its paused form.
-        if let Some(cluster_object) = informer.clusters.get(cluster)
-            && let Some(work) = dataset_controller::paused_mount(
-                &mount.value,
-                cluster_object,
-                &informer.boundary(&mount.value.metadata),
-            )
-            && let Some(assigned) =
-                informer.dataset_work.get(cluster, &work.id()).and_then(|piece| piece.assigned.as_ref())
-            && keep.insert((cluster, work.id()))
-            && !informer.dataset_work.is(assigned, &work)
-        {
+        let Some(cluster_object) = informer.clusters.get(cluster) else { continue };
+        let boundary = informer.boundary(&mount.value.metadata);
+        let Some(work) = dataset_controller::paused_mount(&mount.value, cluster_object, &boundary) else { continue };
+        let Some(assigned) = informer.dataset_work.get(cluster, &work.id()).and_then(|piece| piece.assigned.as_ref())
+        else {
+            continue;
+        };
+        // If the plan has dropped this mount's work, keep the assignment in its paused form.
+        let was_dropped = keep.insert((cluster, work.id()));
+        if was_dropped && !informer.dataset_work.is(assigned, &work) {
             change.put_work(cluster, &work, Some(assigned.revision))?;
         }
     }

@@ -16,7 +16,8 @@ use super::informer::{DatasetName, InformerCache, NamespacedName};
 /// namespace are listed.
 const MAX_SINGLE_LISTS: usize = 64;
 
-/// Gathers the inputs of [`expiry::apply`] and calls it. Returns when the expiry must be checked again.
+/// Updates the expiry in a Placement's `status`, by gathering the inputs of [`expiry::apply`] and calling it. Returns
+/// when the expiry must be checked again, if ever.
 pub(super) async fn apply(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -42,11 +43,13 @@ pub(super) async fn apply(
         let is_placed = |dataset: &str, cluster: &String| {
             datasets.contains(dataset) && status.clusters.binary_search(cluster).is_ok()
         };
+        // Look for a mount of one of the Placement's datasets in one of its clusters.
         let mounts = informer.mounts.range((namespace.clone(), String::new())..);
         inputs.mount = mounts
             .take_while(|((mount_namespace, _), _)| mount_namespace == namespace)
             .map(|(_, mount)| &mount.value)
             .find(|mount| is_placed(&mount.spec.dataset, &mount.spec.cluster));
+        // Find the latest activity on those datasets in those clusters, from the usage records.
         let prefixes = if datasets.len() > MAX_SINGLE_LISTS {
             vec![format!("{}{namespace}/", usage::PREFIX)]
         } else {

@@ -17,7 +17,8 @@ pub(super) async fn read(
     Ok(read_up_to(objects, prefix, keys, usize::MAX).await?.0)
 }
 
-/// Like [`read`], but stops once it has `max_bytes` of values. Also returns how many of the keys it has looked up.
+/// Reads the sorted `keys` under `prefix` from the local replica, until the values reach `max_bytes`. Returns the
+/// values found, and how many of the keys were looked up.
 pub(super) async fn read_up_to(
     objects: &Objects,
     prefix: &str,

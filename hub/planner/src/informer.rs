@@ -101,7 +101,7 @@ fn owner_of(work: &Work) -> Option<String> {
 /// Schedules the reading of a Placement's CacheLocations, from which its readiness is derived.
 #[derive(Debug, Default)]
 pub(super) struct CacheCheck {
-    /// Whether the Placement's current conditions come from a reading of its CacheLocations.
+    /// Whether the Placement's current conditions were computed from its CacheLocations.
     pub(super) is_judged: bool,
     /// Whether the CacheLocations must be read again.
     pub(super) is_wanted: bool,
@@ -141,7 +141,7 @@ pub(super) struct InformerCache {
     pub(super) storage_revisions: BTreeMap<String, Revision>,
     pub(super) clusters: BTreeMap<String, Cluster>,
     grants: BTreeMap<String, IdentityGrant>,
-    /// Which locations each cluster's cloud identity is lent for. Also attached to every cluster in `clusters`.
+    /// The locations for which each cluster's cloud identity may be used. Also attached to every cluster in `clusters`.
     pub(super) loans: Arc<Loans>,
     pub(super) links: BTreeMap<String, Link>,
     pub(super) cluster_revisions: BTreeMap<String, Revision>,
@@ -172,7 +172,8 @@ impl InformerCache {
         }
     }
 
-    /// The revision of an assignment, if there is one.
+    /// Returns the store revision of an assignment, whether it belongs to a dataset, an operation or a repository.
+    /// `None` if it does not exist.
     pub(super) fn assigned_at(&self, cluster: &str, id: &str) -> Option<Revision> {
         let dataset_work = self.dataset_work.get(cluster, id).and_then(|piece| Some(piece.assigned.as_ref()?.revision));
         dataset_work.or_else(|| Some(self.assignments.get(&(cluster.to_owned(), id.to_owned()))?.revision))
@@ -206,7 +207,8 @@ impl InformerCache {
         in_namespace.map(|(_, mount)| mount).filter(|mount| mount.value.spec.dataset == name.name())
     }
 
-    /// The unfinished migrations of a dataset, the oldest first.
+    /// Returns a dataset's unfinished migrations, the oldest first. A recurring migration is left out, since only its
+    /// runs copy anything.
     pub(super) fn migrations_of(&self, dataset: &DatasetName) -> Vec<&DataMigrate> {
         let unfinished = self.operations.unfinished_on::<DataMigrate>(dataset);
         let mut migrations: Vec<&DataMigrate> =
@@ -238,7 +240,8 @@ impl InformerCache {
         }
     }
 
-    /// Caches a dataset, an operation, or another object that says where and how data is kept.
+    /// Decodes and caches a written object according to the kind in its key, and queues the objects that depend on it.
+    /// Kinds that are not matched here go to `put_fleet_object`.
     fn put_object(&mut self, objects: &Objects, kv: &KeyValue) {
         let key = kv.key.as_str();
         if let Some(name) = DatasetName::of_key(key) {
@@ -271,27 +274,28 @@ impl InformerCache {
             }
         } else if key.starts_with(&DatasetMount::INFO.prefix()) {
             if let Some(stored) = read::<DatasetMount>(objects, kv) {
-                let named = named(&stored.value);
-                self.work_queue.dataset(DatasetName::new(&named.0, &stored.value.spec.dataset));
+                let object_key = namespaced_name(&stored.value);
+                self.work_queue.dataset(DatasetName::new(&object_key.0, &stored.value.spec.dataset));
                 self.enqueue_owners(&stored.value.metadata);
-                self.mounts.insert(named, stored);
+                self.mounts.insert(object_key, stored);
             }
         } else if key.starts_with(&Placement::INFO.prefix()) {
             if let Some(stored) = read::<Placement>(objects, kv) {
-                let named = named(&stored.value);
-                let old = self.placements.insert(named.clone(), stored);
-                self.enqueue_placement(&named, old.map(|old| old.value.spec));
+                let object_key = namespaced_name(&stored.value);
+                let old = self.placements.insert(object_key.clone(), stored);
+                self.enqueue_placement(&object_key, old.map(|old| old.value.spec));
             }
         } else if key.starts_with(&CopyRule::INFO.prefix()) {
             if let Some(stored) = read::<CopyRule>(objects, kv) {
-                self.put_rule(named(&stored.value), stored);
+                self.put_rule(namespaced_name(&stored.value), stored);
             }
         } else {
             self.put_fleet_object(objects, kv);
         }
     }
 
-    /// Caches a value that describes the fleet: its clusters, Storages, links, grants, limits and identity.
+    /// Decodes and caches a written value that concerns the whole fleet, such as a Cluster, Storage, Link or Quota,
+    /// according to its key. Ignores keys that planning does not need.
     fn put_fleet_object(&mut self, objects: &Objects, kv: &KeyValue) {
         let key = kv.key.as_str();
         if key.starts_with(&Cluster::INFO.prefix()) {
@@ -341,8 +345,8 @@ impl InformerCache {
         }
     }
 
-    /// Caches a Storage, queues the objects that its change affects, and updates the loans of cloud identities if
-    /// needed.
+    /// Caches a Storage and queues the objects that its change affects. If the old or new Storage lets a cluster use
+    /// its own cloud identity, those permissions (`loans`) are recomputed.
     fn put_storage(&mut self, stored: Revisioned<Storage>) {
         let name = stored.value.metadata.name.clone();
         let differs = |old: &Storage| old.spec != stored.value.spec || old.observed() != stored.value.observed();
@@ -365,7 +369,7 @@ impl InformerCache {
     /// changed, the Placements of its namespace are queued too.
     fn put_dataset(&mut self, name: DatasetName, dataset: &Dataset) {
         let waiting: Vec<_> =
-            self.migrations_of(&name).into_iter().map(|m| (DataMigrate::INFO.kind, named(m))).collect();
+            self.migrations_of(&name).into_iter().map(|m| (DataMigrate::INFO.kind, namespaced_name(m))).collect();
         self.work_queue.operations.extend(waiting);
         self.work_queue.written_dataset(name.clone());
         let changes = self.datasets.put(name.clone(), dataset);
@@ -383,7 +387,8 @@ impl InformerCache {
         }
     }
 
-    /// Records the Quota `NAMESPACE/NAME` or its deletion.
+    /// Caches the Quota with the key `NAMESPACE/NAME`, or forgets it if `quota` is `None`. If that changes the
+    /// namespace's limit on cache bytes, queues its datasets that have caches.
     fn set_quota(&mut self, key: &str, quota: Option<Revisioned<Quota>>) {
         if let Some((namespace, name)) = key.split_once('/')
             && self.quotas.set(namespace, name, quota)
@@ -436,6 +441,8 @@ impl InformerCache {
             self.reports.remove(&(cluster.to_owned(), id.to_owned()));
             return;
         }
+
+        // Any other key belongs to an object, whose kind the key's prefix shows.
         let in_namespace = |prefix: String| {
             key.strip_prefix(&prefix)?.split_once('/').map(|(ns, name)| (ns.to_owned(), name.to_owned()))
         };
@@ -444,7 +451,9 @@ impl InformerCache {
                 self.work_queue.storage(&storage);
             }
             self.note_cache_change(name.clone());
-            self.count_for_rules(&name, None, true);
+            // A deletion changes which CopyRules select the dataset, as new labels do.
+            let has_new_labels = true;
+            self.count_for_rules(&name, None, has_new_labels);
             self.work_queue.dataset(name);
         } else if let Some((operation, _)) = self.operations.parse_key(key) {
             if let Some(deleted) = self.operations.remove(&operation) {
@@ -459,18 +468,18 @@ impl InformerCache {
             self.repositories.remove(name);
             self.refresh_loans();
             self.work_queue.repositories.insert(name.to_owned());
-        } else if let Some(named) = in_namespace(DatasetMount::INFO.prefix()) {
-            if let Some(gone) = self.mounts.remove(&named) {
-                self.work_queue.dataset(DatasetName::new(&named.0, &gone.value.spec.dataset));
+        } else if let Some(object_key) = in_namespace(DatasetMount::INFO.prefix()) {
+            if let Some(gone) = self.mounts.remove(&object_key) {
+                self.work_queue.dataset(DatasetName::new(&object_key.0, &gone.value.spec.dataset));
             }
-        } else if let Some(named) = in_namespace(Placement::INFO.prefix()) {
-            self.decisions.remove(&named);
-            self.cache_checks.remove(&named);
-            if let Some(gone) = self.placements.remove(&named) {
-                self.enqueue_selected(&named.0, [&gone.value.spec]);
+        } else if let Some(object_key) = in_namespace(Placement::INFO.prefix()) {
+            self.decisions.remove(&object_key);
+            self.cache_checks.remove(&object_key);
+            if let Some(gone) = self.placements.remove(&object_key) {
+                self.enqueue_selected(&object_key.0, [&gone.value.spec]);
             }
-        } else if let Some(named) = in_namespace(CopyRule::INFO.prefix()) {
-            self.remove_rule(&named);
+        } else if let Some(object_key) = in_namespace(CopyRule::INFO.prefix()) {
+            self.remove_rule(&object_key);
         } else if let Some(key) = key.strip_prefix(&CacheLocation::INFO.prefix()) {
             if let Some(dataset) = self.locations.remove(key) {
                 self.work_queue.dataset(dataset);
@@ -505,7 +514,7 @@ impl InformerCache {
     }
 }
 
-fn named<R: Resource>(object: &R) -> NamespacedName {
+fn namespaced_name<R: Resource>(object: &R) -> NamespacedName {
     (object.meta().namespace.clone(), object.meta().name.clone())
 }
 

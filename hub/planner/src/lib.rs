@@ -59,9 +59,9 @@ const TICK: Duration = Duration::from_secs(1);
 const FIRST_TICK: Duration = Duration::from_millis(25);
 /// Maximum event batches (a few thousand events each) applied before planning, so that ticks are not starved.
 const BATCHES: usize = 32;
-/// How long to wait for the next batch.
+/// How long the planner waits for the next batch of watch events while its cache is behind the store.
 const CATCH_UP: Duration = Duration::from_millis(200);
-/// Maximum debounce delay after a slow round.
+/// The longest time for which the planner collects further events before it begins the next round.
 const MAX_DEBOUNCE: Duration = Duration::from_millis(500);
 /// Minimum interval between garbage collection passes.
 const GC_INTERVAL: Duration = Duration::from_secs(10);
@@ -133,7 +133,8 @@ async fn leadership_lost(mut leadership: tokio::sync::watch::Receiver<fluvial_ra
     let _ = leadership.wait_for(|l| !l.is_self || l.term != term).await;
 }
 
-/// Reconciles until the store fails.
+/// Runs the leader's main loop until the store fails. Each round reconciles the queued objects, and then waits for
+/// watch events or the periodic tick, which queue more.
 async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: Watch) -> Result<(), ObjectError> {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -148,8 +149,9 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
         if backlog > 0 && informer.work_queue.backlog_len() == 0 {
             info!(datasets = std::mem::take(&mut backlog), took = ?leading.elapsed(), "all datasets were reconciled");
         }
-        // Debounce for as long as the round took, so that at most half the time goes into plans that the next events
-        // make obsolete. Time spent on the backlog does not count, because waiting would save none of that work.
+        // Before the next round, collect events for as long as this round took. At most half the time then goes into
+        // plans that new events make obsolete. Time spent on the backlog is left out, because waiting would save none
+        // of that work.
         let debounce_end = tokio::time::Instant::now() + started.elapsed().saturating_sub(on_backlog).min(MAX_DEBOUNCE);
         tokio::select! {
             biased;
@@ -173,7 +175,8 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
                 informer.enqueue_for_changed_clusters();
                 quotas::tick(context, &mut informer).await?;
                 operations::expire(context, &informer).await?;
-                // Count the interval from the end of this tick, so that slow ticks cannot starve events.
+                // Count the interval from the end of this tick, so that slow ticks cannot starve events. A new leader
+                // ticks faster: the interval is a quarter of its time in office, up to `TICK`.
                 tick.reset_after((leading.elapsed() / 4).clamp(FIRST_TICK, TICK));
             }
             events = watch.next() => {
@@ -250,10 +253,13 @@ async fn reconcile(
             on_backlog += batch_started.elapsed();
         }
     }
-    // Queue the unfinished datasets only now. They can continue once the informer cache has seen their writes.
+    // Queue the unfinished datasets only after the loop, because they cannot continue before the informer cache has
+    // seen their writes.
     for name in requeue {
         informer.work_queue.dataset(name);
     }
+
+    // Finish with the objects whose status sums up datasets and their work.
     for key in informer.work_queue.take_rules() {
         let outcome = protection::reconcile(context, informer, &key).await;
         failures.isolate(context, QueueItem::Rule(key), outcome).await?;
@@ -283,8 +289,8 @@ async fn housekeeping(context: &PlannerContext) -> Infallible {
         if let Err(error) = quota::refresh(&context.objects).await {
             warn!(error = %chain(&error), "failed to refresh quota usage");
         }
-        // Spend about 1% of the time scanning. Use the faster of the last two passes, because a single slow pass may
-        // only have waited for the store.
+        // Pause for 100 times as long as a pass takes, so that scanning uses about 1% of the time. Go by the faster of
+        // the last two passes, because one slow pass may only have waited for the store.
         let elapsed = started.elapsed();
         pause = GC_INTERVAL.max(elapsed.min(previous) * 100);
         previous = elapsed;

@@ -28,7 +28,8 @@ fn key(millisecond: i64, id: &str) -> String {
     format!("{PREFIX}{millisecond:016}-{id}")
 }
 
-/// Adds the event for a job's change from `before` to `after`, if the change has an event and a server is configured.
+/// Adds to `change` the OpenLineage event for a job's change from `before` to `after`, for later delivery. Does nothing
+/// if no lineage server is configured or the change needs no event.
 pub(crate) fn enqueue(context: &PlannerContext, change: &mut Change, before: &DataProcess, after: &DataProcess) {
     let now = context.clock.now();
     if context.lineage_server.is_some()
@@ -55,7 +56,8 @@ pub(crate) async fn deliver(context: &PlannerContext) -> Infallible {
 /// at the first that fails for another reason.
 async fn deliver_page(context: &PlannerContext, server: &LineageServer) -> Result<(), String> {
     let store = &context.objects.store;
-    let oldest = key(context.clock.for_deletions().as_millisecond() - MAX_AGE_MILLISECONDS, "");
+    // Keys sort by time, so any event with a smaller key than this has expired.
+    let expiry_key = key(context.clock.for_deletions().as_millisecond() - MAX_AGE_MILLISECONDS, "");
     let request = ListRequest {
         prefix: PREFIX.to_owned(),
         limit: Some(1000),
@@ -63,7 +65,7 @@ async fn deliver_page(context: &PlannerContext, server: &LineageServer) -> Resul
         ..ListRequest::default()
     };
     for event in store.list(request).await.map_err(|error| chain(&error))?.items {
-        if event.key < oldest {
+        if event.key < expiry_key {
             warn!(key = %event.key, "dropped an OpenLineage event that could not be delivered for a day");
         } else {
             match server.send(event.value.to_vec()).await {

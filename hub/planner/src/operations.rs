@@ -89,6 +89,7 @@ pub(super) async fn reconcile(
     failures: &mut Failures,
     kinds: &[Registration],
 ) -> Result<(), ObjectError> {
+    // Remove the assignments of deleted operations, by making their desired work empty.
     for uid in informer.work_queue.take_orphans() {
         if !informer.operations.exists(&uid) {
             let mut change = Change::default();
@@ -96,6 +97,8 @@ pub(super) async fn reconcile(
             change.commit(context).await?;
         }
     }
+
+    // Reconcile the queued operations kind by kind. The cached reasons for waiting are valid for only one round.
     let queued = informer.work_queue.take_operations();
     informer.operations.queue_reasons = None;
     for registration in kinds {

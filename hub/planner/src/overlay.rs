@@ -32,7 +32,7 @@ impl Overlay {
         self.writes.locked()
     }
 
-    /// Writes a key, or deletes it.
+    /// Writes a key in memory, or deletes it if `value` is `None`, and records a watch event for `take_events`.
     pub(super) fn set(&self, key: String, value: Option<Vec<u8>>) {
         let revision = self.revision();
         let value =
@@ -62,6 +62,7 @@ impl Store for Overlay {
         self.real.list(request).await
     }
 
+    /// Applies the writes in memory. The preconditions are ignored, because there is only one writer.
     async fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
         for op in txn.ops {
             match op {

@@ -22,9 +22,12 @@ const PART_BYTES: usize = 512 * 1024;
 /// Parts committed concurrently, sharing the store's group commits.
 const CONCURRENCY: usize = 4;
 
-/// Splits `txn` into three results: the transaction that writes `owner` (empty if there is no such write), the other
-/// parts, and the preconditions that the parts share, without the owner's.
+/// Splits `txn` into transactions of limited size.
+///
+/// Returns the transaction that writes the key `owner` (without writes if there is none), the other parts, and the
+/// preconditions that the caller must add to each of those parts.
 fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
+    // A precondition on a written key goes with that write. The others are shared by all parts.
     let written: HashSet<String> = txn.ops.iter().map(|op| op.key().to_owned()).collect();
     let (of_written_keys, mut shared): (Vec<_>, Vec<_>) =
         txn.compares.into_iter().partition(|compare| written.contains(compare.key()));
@@ -32,6 +35,8 @@ fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
         of_written_keys.into_iter().map(|compare| (compare.key().to_owned(), compare)).collect();
     let mut first = Txn { compares: shared.clone(), ops: Vec::new(), audit: txn.audit };
     shared.retain(|compare| compare.key() != owner);
+
+    // Fill each part up to its limits on writes and bytes.
     let mut parts: Vec<Txn> = Vec::new();
     let mut part = Txn::default();
     let mut bytes = 0;
@@ -69,8 +74,9 @@ impl Change {
         self.commit_in_parts(context, Some((owner, revision))).await
     }
 
-    /// Commits in parts, without an owner's revision as a precondition.
-    pub(super) async fn commit_unbatched(self, context: &PlannerContext) -> Result<bool, ObjectError> {
+    /// Commits in as many transactions as needed, none of them conditional on an owning object. Returns true if all of
+    /// them committed.
+    pub(super) async fn commit_without_owner(self, context: &PlannerContext) -> Result<bool, ObjectError> {
         self.commit_in_parts(context, None).await
     }
 
@@ -86,6 +92,8 @@ impl Change {
         if self.txn.ops.len() <= PART_OPS && bytes <= PART_BYTES {
             return self.commit(context).await;
         }
+
+        // Write the owner first, and make the other parts conditional on its resulting revision.
         let name = owner.as_ref().map_or("", |(name, _)| name.as_str());
         let (first, parts, mut shared_compares) = split(self.txn, name);
         if let Some((key, mut revision)) = owner {
@@ -98,6 +106,8 @@ impl Change {
                 None => Compare::Absent { key },
             });
         }
+
+        // Commit the other parts concurrently.
         let commits = parts.into_iter().map(|mut part| {
             part.compares.extend(shared_compares.iter().cloned());
             committed(context, part)
@@ -108,8 +118,8 @@ impl Change {
         while let Some(outcome) = commits.next().await {
             match outcome {
                 Ok(revision) => is_complete &= revision.is_some(),
-                // Continue with the other parts: the assignments of other clusters do not depend on an assignment that
-                // is too large.
+                // Report a permanent error only at the end, so that one oversized assignment does not keep the other
+                // clusters from getting theirs.
                 Err(error) if error.is_permanent() => refused = Some(error),
                 Err(error) => return Err(error),
             }

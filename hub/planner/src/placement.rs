@@ -17,7 +17,8 @@ use super::expiry;
 use super::informer::{InformerCache, NamespacedName};
 use super::placement_health;
 
-/// Maximum reasons in the status: at about 80 bytes each, 20 KB in an object rewritten on every change.
+/// The maximum number of reasons in a Placement's status. At about 80 bytes each they take 20 KB, which is rewritten on
+/// every change.
 const REASONS: usize = 256;
 /// How many of a Placement's datasets are read to find out which cloud identities the Placement needs.
 const SAMPLE: usize = 32;
@@ -35,6 +36,8 @@ pub(super) async fn reconcile(
     };
     let mut placement = stored.value;
     let previous = placement.status.clone().unwrap_or_default();
+
+    // Choose among the clusters that the namespace is granted and that have the datasets' cloud identities.
     let failover = placement.failover_after().map(|after| Failover { after, now: context.clock.now() });
     let mut refused = without_identity(context, informer, &placement).await?;
     let scope = informer.boundary(&placement.metadata).scope;
@@ -63,6 +66,8 @@ pub(super) async fn reconcile(
     if named.is_empty() && decision.clusters.len() < wanted && !informer.clusters.keys().all(is_granted) {
         decision.reasons.extend([not_chosen(None)]);
     }
+
+    // Build the new status, check the expiry, and record an Event if the Placement has just expired.
     let chosen = informer.datasets.chosen(&key.0, &placement.spec.datasets);
     let mut status = PlacementStatus {
         observed_generation: placement.metadata.generation,
@@ -93,9 +98,12 @@ pub(super) async fn reconcile(
         decision = Decision { clusters, requeue_at, ..Decision::default() };
     }
     if informer.decisions.get(key).is_none_or(|old| old.clusters != decision.clusters) {
-        // The dataset controller reads the decision from the informer, so no watch event would queue the datasets.
+        // Queue the datasets here. The dataset controller reads the decision from memory, so no watch event would queue
+        // them.
         informer.work_queue.datasets(chosen.names());
     }
+
+    // Add the readiness conditions, remember the decision, and write the status if it has changed.
     Box::pin(placement_health::update(context, informer, key, (&placement, &decision), &mut status)).await?;
     informer.decisions.insert(key.clone(), decision);
     if status != previous {

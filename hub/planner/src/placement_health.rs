@@ -20,13 +20,14 @@ use super::informer::{DatasetName, InformerCache, Locations, NamespacedName};
 
 /// The number of locations that are read at a time. The reading stops at the first batch that has a problem.
 const BATCH: usize = 256;
-/// The pause after a reading, as a multiple of its duration.
+/// After reading a Placement's CacheLocations, the planner waits this many times as long before it reads them again.
 const PAUSE_FACTOR: u32 = 20;
 
 /// Pairs of a dataset and a cluster.
 type Caches<'a> = Box<dyn Iterator<Item = (&'a DatasetName, &'a String)> + Send + 'a>;
 
-/// Sets the conditions in a Placement's next status.
+/// Sets the readiness conditions in a Placement's next status. This may need its CacheLocations, which are read only if
+/// they have changed and not too often; until then the old conditions stay.
 pub(super) async fn update(
     context: &PlannerContext,
     informer: &mut InformerCache,
@@ -48,6 +49,7 @@ pub(super) async fn update(
     });
     let check = informer.cache_checks.entry(key.clone()).or_default();
     let readiness = if let Some(obstacle) = obstacle {
+        // The obstacle decides the readiness, so the locations need not be read now.
         check.is_wanted = health::is_new(placement, now);
         check.is_judged = false;
         obstacle
@@ -57,8 +59,10 @@ pub(super) async fn update(
         check.is_judged = false;
         Readiness::new(Health::Reconciling, "Filling", "its caches are being assigned")
     } else if check.is_judged && !check.is_wanted {
+        // No location has changed since the last reading.
         return Ok(());
     } else if check.not_before.is_some_and(|time| Instant::now() < time) {
+        // The last reading was too recent, so leave this one to a later tick.
         check.is_wanted = true;
         return Ok(());
     } else {
@@ -76,7 +80,8 @@ pub(super) async fn update(
     Ok(())
 }
 
-/// The datasets and clusters whose locations must be read to know whether they satisfy the Placement.
+/// Lists the pairs of dataset and cluster whose CacheLocation must be read from the store. A pair is left out if its
+/// cached phase already shows that it satisfies the Placement.
 fn doubtful<'a>(
     locations: &'a Locations,
     placement: &'a Placement,

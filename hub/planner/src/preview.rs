@@ -41,7 +41,8 @@ pub struct Preview {
 }
 
 impl Preview {
-    /// Reads what is needed to plan copies of a namespace to the Storages at `targets`.
+    /// Creates a preview for planning copies of a namespace's datasets to the locations `targets`. It loads the fleet's
+    /// objects, and only those datasets that can affect the plan.
     pub fn load<'a>(
         objects: &'a Objects,
         clock: SharedClock,
@@ -106,7 +107,8 @@ impl Preview {
         Ok(())
     }
 
-    /// Adds or replaces a dataset, with the grant that the API would create for new sources.
+    /// Adds or replaces a dataset in the preview. If its spec is new, also adds the IdentityGrant that the API would
+    /// create automatically for its sources.
     pub async fn put_dataset(&self, dataset: &Dataset) -> Result<(), ObjectError> {
         let meta = &dataset.metadata;
         let stored = self.objects().get::<Dataset>(&meta.namespace, &meta.name, Consistency::Stale).await?;
@@ -151,7 +153,8 @@ impl Preview {
         })
     }
 
-    /// Updates the status of a dataset. Returns the scan that is due and has no report yet, with its cluster.
+    /// Plans a dataset and updates its status. Returns the next scan to run, with its cluster, or `None` once every
+    /// scan has a report.
     pub fn plan_scan(&mut self, dataset: &mut Dataset) -> Result<Option<(String, Work)>, ObjectError> {
         self.catch_up();
         let informer = &*self.informer;
@@ -171,8 +174,8 @@ impl Preview {
     }
 }
 
-/// Removes the pending cleanup of earlier versions from a dataset's copies. A real pass would wait for the cleanup and
-/// then do the same work, so the preview skips it.
+/// Returns the dataset without its copies' pending cleanup of earlier versions. A real sync would wait for that cleanup
+/// and then copy the same files, so a preview need not wait.
 fn without_maintenance(mut dataset: Dataset) -> Dataset {
     dataset.status.iter_mut().flat_map(|status| &mut status.homes).for_each(|copy| copy.keeping.maintenance = None);
     dataset

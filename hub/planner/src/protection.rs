@@ -18,8 +18,8 @@ use super::operations::child;
 /// How many datasets the message of a rule names.
 const NAMED: usize = 3;
 
-/// Updates the protection in the dataset's next status, and adds the matching starts and cancellations of operations to
-/// `change`.
+/// Plans the copies that CopyRules and drains require of a dataset. Updates `status.protection`, and adds to `change`
+/// the syncs to start and to cancel.
 pub(super) async fn apply(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -43,6 +43,7 @@ pub(super) async fn apply(
         let value = child::to_value(&operation)?;
         match Box::pin(child::create(context, change, &kind, value, Origin::Run { parent })).await? {
             Ok(()) => {
+                // Record the start in the status, and delete the finished operation that this one replaces.
                 let previous = find(&protection::started(status, &start)).filter(|old| old.value.phase().is_final());
                 previous.into_iter().for_each(|old| change.delete(old.value.key(), old.revision));
             }
@@ -52,8 +53,8 @@ pub(super) async fn apply(
     Ok(())
 }
 
-/// Has the model plan the protection of a dataset, and enters its requests in the rule queue. Returns the actions,
-/// without the operations that have to wait for a slot.
+/// Has the model decide which operations to start and cancel for a dataset's CopyRules and drains. An operation is
+/// dropped from the result if its Storage has no free slot; it waits in the queue.
 fn decide(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -84,6 +85,8 @@ fn decide(
         deletion_time: context.clock.for_deletions(),
     };
     let mut actions = protection::plan(&inputs, status);
+
+    // Put the dataset back into the Storages' queues, and keep only the starts that get a slot.
     let running = status.protection.iter().flat_map(|protection| &protection.tasks).filter(|task| task.running);
     let held = (running.map(|task| task.storage.clone()).collect(), std::mem::take(&mut actions.promised));
     let requests = actions.start.iter().map(|start| (start.storage.as_str(), start.urgency));
@@ -97,7 +100,8 @@ pub(super) fn forget(informer: &InformerCache, name: &DatasetName) {
     informer.rule_queue.locked().release(name);
 }
 
-/// Writes the status of a rule.
+/// Updates a CopyRule's status: how many of its datasets are protected, and its readiness, with the problems of the
+/// first few that are not.
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &InformerCache,

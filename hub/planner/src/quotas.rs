@@ -24,14 +24,15 @@ pub(super) fn limit_caches(informer: &InformerCache, name: &DatasetName, dataset
     });
 }
 
-/// Frees the shares of a deleted dataset.
+/// Frees the cache bytes that a deleted dataset has reserved under its namespace's Quota.
 pub(super) fn forget(informer: &InformerCache, name: &DatasetName) {
     if informer.quotas.limit(name.namespace(), |spec| spec.cache_bytes).is_some() {
         with_shares(informer, name.namespace(), |all| all.set(name, Shares::new()));
     }
 }
 
-/// Runs `work` on a namespace's cache shares. On first use, the shares are initialized from the caches' reports.
+/// Runs `work` on the record of how a namespace's cache quota is divided among its datasets, under a lock. On first
+/// use, that record is built from the reports of the native caches.
 fn with_shares<T>(informer: &InformerCache, namespace: &str, work: impl FnOnce(&mut CacheShares) -> T) -> T {
     let reported = || {
         let mut by_dataset = BTreeMap::<&str, Shares>::new();

@@ -17,7 +17,10 @@ use fluvial_raft::Consistency;
 use super::context::PlannerContext;
 use super::informer::InformerCache;
 
-/// The registry, extended with everything that lies near `places`. For a folder, `Place::server` is its cluster.
+/// Returns a copy of the planner's registry that also lists the sources, copies and repositories that may overlap
+/// `places`.
+///
+/// A place is a folder, a bucket prefix or an SFTP path. The model checks the result before it changes files there.
 pub(super) async fn around(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -28,12 +31,14 @@ pub(super) async fn around(
     let scopes: Vec<Place> = places.into_iter().flat_map(|place| in_each_scope(informer, place)).collect();
     let nested: BTreeSet<_> = scopes.iter().flat_map(|place| index.nested_with(place)).collect();
     for name in &nested {
-        // Read these datasets in full: places with nested paths need their filters and keys, which the index does not
-        // have.
+        // Read the whole dataset: judging an overlap of nested paths needs its filters and credentials, which the index
+        // does not keep.
         if let Some(stored) = context.objects.get::<Dataset>(name.namespace(), name.name(), Consistency::Stale).await? {
             registry.occupants.extend(overlaps::of_dataset(&stored.object, &informer.storages));
         }
     }
+
+    // Add the other directories that could be aliases of these places, and all backup repositories.
     let loaded: BTreeSet<_> = nested.iter().map(|name| (name.namespace(), name.name())).collect();
     let scopes: BTreeSet<Place> = scopes.into_iter().map(|place| Place { path: String::new(), ..place }).collect();
     let beside = scopes.iter().flat_map(|scope| index.directories_beside(scope));
@@ -44,8 +49,8 @@ pub(super) async fn around(
     Ok(registry)
 }
 
-/// Sets the condition that says that a dataset's source is a mirror of another dataset. The lookup runs at the first
-/// scan after a change of the spec, and at every scan while the condition is set.
+/// Sets or clears the condition that warns that a dataset's source is another dataset's mirror. It is checked at the
+/// first scan after a change of the spec, and at every scan while it is set.
 pub(super) async fn note_mirrored_source(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -70,8 +75,8 @@ pub(super) async fn note_mirrored_source(
     Ok(())
 }
 
-/// The names under which a place may be indexed. A folder appears once for each cluster on its machine, and once
-/// without a cluster, for datasets that name none.
+/// Lists the forms in which a location may be indexed. A folder is listed once for each cluster on the same machine,
+/// and once without a cluster. Any other location has only one form.
 fn in_each_scope(informer: &InformerCache, place: Place) -> Vec<Place> {
     /// The boot ID that the cluster's agent has reported. Clusters on the same machine have the same one.
     fn boot(cluster: &Cluster) -> Option<&str> {

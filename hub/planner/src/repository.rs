@@ -33,7 +33,8 @@ pub(super) async fn reconcile(
             now: context.clock.now(),
         };
         let mut next = repository::step(&inputs);
-        // Work with preconditions must be checked for overlaps, so decide again with the places near the repository.
+        // If the work has preconditions, load the sources and copies near the repository and decide again, so that the
+        // model can check for overlaps.
         let created = next.assignment.as_ref().filter(|(_, work)| work.preconditions.is_some());
         if let Some(place) = created.and_then(|(cluster, work)| work.endpoint.place(cluster)) {
             let registry = registry::around(context, informer, vec![place]).await?;

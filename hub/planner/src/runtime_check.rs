@@ -27,8 +27,11 @@ pub fn check_runtimes<'a>(
     Box::pin(check(objects, info, object, old))
 }
 
-/// The body of [`check_runtimes`]. A write that keeps the spec, or updates an object that is being deleted, is not
-/// checked.
+/// Checks that a written Dataset and its runtimes, or a written runtime and its Dataset, fit together, and returns the
+/// warnings.
+///
+/// A fatal mismatch is an error, unless the `old` object already had one. A write that keeps the spec, or updates an
+/// object that is being deleted, is not checked.
 async fn check(
     objects: &Objects,
     info: &KindInfo,

@@ -12,8 +12,8 @@ use super::operations;
 
 /// Events are applied in batches, because a wake-up for each would slow down the follower's writes.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a follower keeps changed objects queued. The last leader may not have planned them, so a new leader takes
-/// them first.
+/// How often a follower clears its work queue. It keeps recently changed objects queued because the leader may fail
+/// before planning them; a new leader then takes them first.
 const QUEUE_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Follows the store until this hub becomes the leader. Returns the term, an informer cache that has every write of

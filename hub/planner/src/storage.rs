@@ -10,10 +10,12 @@ use super::apply::Change;
 use super::context::PlannerContext;
 use super::informer::{InformerCache, StorageUsage};
 
-/// How many records of orphans one reconciliation deletes. Their deletion enqueues the Storage again.
+/// How many obsolete records of deleted datasets' copies one reconcile deletes. Their deletion enqueues the Storage
+/// again, so the rest follow.
 const DELETED_AT_ONCE: usize = 100;
 
-/// Deletes a Storage's obsolete orphan records, and updates its status: its usage and, during a drain, the progress.
+/// Updates a Storage's status: its usage and, during a drain, the progress. Also deletes the obsolete records of copies
+/// that deleted datasets have left in it.
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &mut InformerCache,
@@ -29,6 +31,8 @@ pub(super) async fn reconcile(
     let (Some(storage), Some(revision)) = (informer.storages.get(name), informer.storage_revisions.get(name)) else {
         return Ok(());
     };
+
+    // Count the copies and bytes. During a drain, the `Drained` condition says whether any copies are left.
     let previous = storage.status.clone().unwrap_or_default();
     let StorageUsage { homes, bytes } = informer.datasets.usage(name);
     let orphaned_bytes = informer.orphaned_copies.bytes_in(storage);

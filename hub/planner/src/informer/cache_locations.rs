@@ -15,7 +15,7 @@ use super::names::DatasetName;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Located {
     pub(crate) revision: Revision,
-    /// The location's phase, if the location covers the whole dataset rather than only some paths, and pods can mount
+    /// The cache's phase. `None` if it covers only some paths of the dataset, or if a problem keeps pods from mounting
     /// it.
     pub(crate) whole_phase: Option<CachePhase>,
     fingerprint: u64,
@@ -60,7 +60,7 @@ impl Locations {
         self.known.get(&*[dataset.as_str(), ".", cluster].concat())
     }
 
-    /// A dataset's locations, with their names.
+    /// Iterates over a dataset's CacheLocations, each with its object name `DATASET.CLUSTER`.
     pub(crate) fn of(&self, dataset: &DatasetName) -> impl Iterator<Item = (&str, &Located)> {
         let start = format!("{dataset}.");
         let name_offset = dataset.namespace().len() + 1;
@@ -85,6 +85,7 @@ impl Locations {
         located.fingerprint == self.fingerprint(status)
     }
 
+    /// Whether two CacheLocations have the same status, ignoring the report time.
     pub(crate) fn have_same_status(&self, one: &CacheLocation, other: &CacheLocation) -> bool {
         self.fingerprint(one.status.as_ref()) == self.fingerprint(other.status.as_ref())
     }

@@ -15,8 +15,8 @@ use jiff::{SignedDuration, Timestamp};
 use super::names::DatasetName;
 use super::places::{Entries, Places};
 
-/// How long a dataset whose scan is due but has not happened waits before it is queued again, per thousand datasets in
-/// the fleet. The delay grows with the fleet because many datasets may be waiting.
+/// The delay before a dataset that is still due is queued again, for every thousand datasets in the fleet. It grows
+/// with the fleet because many datasets may be waiting.
 const REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(1);
 /// The requeue delay while a dataset's sources are unavailable, and the upper bound of the usual delay. An outage may
 /// affect all datasets of a cloud for days.
@@ -108,7 +108,7 @@ impl Datasets {
         self.usage.get(storage).copied().unwrap_or_default()
     }
 
-    /// The bytes that a namespace has in Storages.
+    /// Returns the total size in bytes of a namespace's copies in all Storages.
     pub(crate) fn stored_by(&self, namespace: &str) -> u64 {
         self.stored.get(namespace).copied().unwrap_or(0)
     }
@@ -152,6 +152,9 @@ impl Datasets {
         let homes: Box<[KnownCopy]> = homes
             .map(|copy| KnownCopy { storage: self.intern_storage(&copy.storage), bytes: copy.bytes + copy.kept_bytes })
             .collect();
+
+        // The dataset is next due at the earliest of its deadlines: for a scan, version expiry, descriptions or
+        // CopyRules.
         let expiry = dataset.status.as_ref().and_then(|status| retention::due(&dataset.metadata, status));
         let description = dataset.status.as_ref().and_then(descriptions::due);
         let due = rescan::due(dataset)
@@ -161,7 +164,8 @@ impl Datasets {
             .chain(dataset.status.as_ref().and_then(protection::due))
             .min();
         let has_source_problem = dataset.status.as_ref().is_some_and(|status| {
-            // Slow down the requeueing only if all rules are met. An unmet rule has deadlines that must not be missed.
+            // A source problem slows down the requeueing, so it counts only if all CopyRules are met. An unmet rule has
+            // deadlines that must not be missed.
             let is_met = status
                 .protection
                 .as_ref()
@@ -173,6 +177,8 @@ impl Datasets {
             self.clusters.insert(interned.clone());
             interned
         });
+
+        // Replace the old entry in each index: by location, Storage usage, labels and due time.
         let old = self.known.remove_entry(&name);
         let places = match &old {
             Some((name, old)) => self.places.put(name, &old.places, dataset),
@@ -182,7 +188,7 @@ impl Datasets {
             Some((name, old)) => {
                 changes.labels = *old.labels != dataset.metadata.labels;
                 if old.homes != homes {
-                    changes.storages = self.account(&name, &old.homes, &homes);
+                    changes.storages = self.update_usage(&name, &old.homes, &homes);
                 }
                 if changes.labels {
                     self.leave_label_group(&name, &old.labels);
@@ -195,7 +201,7 @@ impl Datasets {
                 (name, labels)
             }
             None => {
-                changes.storages = self.account(&name, &[], &homes);
+                changes.storages = self.update_usage(&name, &[], &homes);
                 let labels = self.join_label_group(&name, &dataset.metadata.labels);
                 (name, labels)
             }
@@ -213,10 +219,11 @@ impl Datasets {
             self.due.remove(&(due, name.clone()));
         }
         self.places.remove(name, &old.places);
-        self.account(name, &old.homes, &[])
+        self.update_usage(name, &old.homes, &[])
     }
 
-    /// Returns up to `max` datasets whose scan is due, most overdue first, and requeues them at the back.
+    /// Returns up to `max` datasets that are due to be reconciled, the most overdue first. Each becomes due again after
+    /// a delay, in case its reconcile does not settle it.
     pub(super) fn take_due(&mut self, now: Timestamp, max: usize) -> Vec<DatasetName> {
         let due = self.due.iter().take_while(|(due, _)| *due <= now).take(max);
         let due: Vec<(Timestamp, DatasetName)> = due.cloned().collect();
@@ -248,7 +255,7 @@ impl Datasets {
     }
 
     /// Replaces a dataset's `old` copies with its `new` copies in the usage totals. Returns the affected Storages.
-    fn account(&mut self, name: &DatasetName, old: &[KnownCopy], new: &[KnownCopy]) -> Vec<Arc<str>> {
+    fn update_usage(&mut self, name: &DatasetName, old: &[KnownCopy], new: &[KnownCopy]) -> Vec<Arc<str>> {
         let [before, after] = [old, new].map(|homes| homes.iter().map(|copy| copy.bytes).fold(0, u64::saturating_add));
         if before != after {
             let known = self.stored.remove_entry(name.namespace());

@@ -16,12 +16,14 @@ pub(crate) struct Drains {
 }
 
 impl Drains {
-    /// The number of copies that cannot leave the Storage, as found under its current spec.
+    /// Counts the copies that cannot be moved out of a draining Storage until a user acts. Findings about an earlier
+    /// spec of the Storage do not count.
     pub(crate) fn stalled_in(&self, storage: &Storage) -> u64 {
         self.counts.get(&storage.observed()).copied().unwrap_or_default()
     }
 
-    /// Updates the counts for a dataset, which is `None` if it was deleted. Returns the Storages that this concerns.
+    /// Recounts a dataset's copies that cannot be moved out of a draining Storage. `dataset` is `None` if it was
+    /// deleted. Returns the Storages whose counts may have changed.
     pub(super) fn count(&mut self, name: &DatasetName, dataset: Option<&Dataset>) -> Vec<String> {
         let old = self.stalled.remove(name).unwrap_or_default();
         let new = dataset.and_then(stalled_copies).unwrap_or_default();

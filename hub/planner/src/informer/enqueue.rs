@@ -40,7 +40,8 @@ impl InformerCache {
         self.mounts.iter().map(|((namespace, _), mount)| DatasetName::new(namespace, &mount.value.spec.dataset))
     }
 
-    /// Enqueues unfinished operations on every tick: a wait may have ended, or a write may have conflicted.
+    /// Enqueues the unfinished and recurring operations, all repositories, and the clusters with a pending removal or
+    /// revocation. It runs on every tick, as a wait may have ended or a write conflicted.
     pub(crate) fn enqueue_unfinished(&mut self) {
         self.enqueue_operations(|operation| !operation.phase().is_final() || operation.repeats());
         self.work_queue.repositories.extend(self.repositories.keys().cloned());
@@ -67,7 +68,8 @@ impl InformerCache {
         }
     }
 
-    /// Enqueues the Placements whose readiness may have changed because their caches have changed.
+    /// Enqueues the Placements whose readiness must be checked because their datasets' caches have changed. A check
+    /// waits until its `not_before` time.
     pub(crate) fn enqueue_cache_checks(&mut self) {
         let changed = std::mem::take(&mut self.changed_caches);
         let namespaces: BTreeSet<&str> = changed.iter().map(DatasetName::namespace).collect();
@@ -79,6 +81,8 @@ impl InformerCache {
             {
                 let choice = &placement.value.spec.datasets;
                 let has_changed = |name: &String| changed.contains(&DatasetName::new(namespace, name));
+                // A Placement with a label selector is checked after any change in its namespace, without matching the
+                // labels.
                 check.is_wanted |= choice.selector.is_some() || choice.names.iter().any(has_changed);
             }
             if check.is_wanted && check.not_before.is_none_or(|time| time <= now) {
@@ -100,7 +104,7 @@ impl InformerCache {
         self.enqueue_unfinished();
     }
 
-    /// Handles a Storage change, which may affect every placement decision.
+    /// Enqueues all datasets, Placements and unfinished operations, because a changed Storage may affect any of them.
     pub(super) fn enqueue_for_storage(&mut self) {
         self.work_queue.datasets(self.datasets.names().cloned().collect());
         self.enqueue_placements_and_operations();
@@ -153,11 +157,13 @@ impl InformerCache {
         self.work_queue.operations.extend(owners.cloned());
     }
 
-    /// Enqueues the owner of an assignment, whose id is `KIND/NAMESPACE/NAME/UID`.
+    /// Enqueues the dataset, repository or operation that owns the assignment `id`, which has the form
+    /// `KIND/NAMESPACE/NAME/UID`. If the operation is gone, its work is queued for cleanup.
     pub(super) fn enqueue_work_owner(&mut self, id: &str) {
         if let Some(dataset) = work::owner(id) {
             let dataset = DatasetName::from(dataset);
-            // The syncs that follow the dataset read the reports of its watches.
+            // A watch reports changes at the dataset's sources, so also enqueue the continuous syncs that wait for
+            // those.
             if id.starts_with("watch/") {
                 let followers =
                     self.operations.unfinished_on::<DataMigrate>(&dataset).filter(|operation| operation.follows());

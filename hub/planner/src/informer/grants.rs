@@ -8,14 +8,18 @@ use fluvial_model::tenancy::residency::Boundary;
 use super::InformerCache;
 
 impl InformerCache {
-    /// Applies a write or a deletion to the grants. Call it for every key.
+    /// Applies a write, or a deletion if `value` is `None`, to the cached AccessGrants, and notes whether everything
+    /// must be planned again. Call it for every key; it ignores unrelated ones.
     pub(super) fn update_grants(&mut self, key: &str, value: Option<&[u8]>) {
         let grants = Arc::make_mut(&mut self.registry.grants);
         let was_open = grants.is_open();
         let namespace_count = grants.namespaces.len();
-        // Replanning is not needed while `open` allows everything, nor when a namespace is created or deleted, since it
-        // is empty then.
-        if grants.apply(key, value) && !(was_open && grants.is_open()) && grants.namespaces.len() == namespace_count {
+        let has_changed = grants.apply(key, value);
+        // No plan is affected while the AccessGrant `open` allows everything.
+        let stays_open = was_open && grants.is_open();
+        // Creating or deleting a namespace affects no plan either, because the namespace is empty then.
+        let has_same_namespaces = grants.namespaces.len() == namespace_count;
+        if has_changed && !stays_open && has_same_namespaces {
             self.have_grants_changed = true;
         }
     }
@@ -27,7 +31,7 @@ impl InformerCache {
         }
     }
 
-    /// The limits that the AccessGrants set on the places and clusters that `object` may use.
+    /// Returns the limits that the AccessGrants set on the clusters, folders and Storages that `object` may use.
     pub(crate) fn boundary<'a>(&'a self, object: &'a ObjectMeta) -> Boundary<'a> {
         Boundary::of(&self.registry.grants, &self.clusters, object)
     }

@@ -28,13 +28,15 @@ struct ListedWork {
 }
 
 impl InformerCache {
-    /// Lists the whole store, including every acknowledged write, and starts a watch.
+    /// Builds the cache by listing the whole store, including every acknowledged write. Returns it with the watch that
+    /// keeps it current.
     pub(crate) async fn follow(objects: &Objects, decoders: Vec<Decoder>) -> Result<(Self, Watch), ObjectError> {
         let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
         let linearizable = ListRequest { prefix: "/".to_owned(), limit: Some(1), ..ListRequest::default() };
         let revision = objects.store.list(linearizable).await.map_err(failed)?.revision;
         let mut informer = Self { revision, operations: Operations::new(decoders), ..Self::default() };
 
+        // List the assignments and reports in a second task, while this task lists everything else.
         let work = AbortOnDropHandle::new(tokio::spawn(list_work(objects.clone())));
         let listed_revision =
             list(objects, "/", &WORK_PREFIXES, |page| informer.ingest(objects, &page)).await.map_err(failed)?;
@@ -125,7 +127,7 @@ async fn list(
             visit(items);
             return Ok(page.revision);
         }
-        // Prefetch the next page meanwhile.
+        // Read the next page while this one is being visited.
         page = tokio::join!(read(after), async { visit(items) }).0?;
     }
 }

@@ -229,8 +229,10 @@ impl Operations {
         self.by_key.iter()
     }
 
+    /// Iterates over all operations of kind `O`.
     pub fn of_kind<O: Operation>(&self) -> impl Iterator<Item = &O> {
         let entries = self.by_key.range((O::INFO.kind, NamespacedName::default())..);
+        // The keys sort by kind, so the first operation of another kind ends the range.
         entries.map_while(|(_, cached)| Some(cached.typed()?.value))
     }
 

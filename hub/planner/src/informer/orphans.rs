@@ -20,8 +20,8 @@ struct Entry {
 }
 
 impl Entry {
-    /// Whether the orphan takes space in `storage`: no dataset has taken its place, and it was not left in an earlier
-    /// Storage of the same name.
+    /// Whether this copy of a deleted dataset still takes space in `storage`. It does not if another dataset has taken
+    /// it over, or if it belongs to an earlier Storage of the same name.
     fn counts_for(&self, storage: &Storage) -> bool {
         !self.is_taken && (self.storage_uid.is_empty() || self.storage_uid == storage.metadata.uid)
     }
@@ -48,7 +48,8 @@ impl Orphans {
         Some(storage)
     }
 
-    /// Marks the orphans at whose places the dataset has verified copies. Returns their Storages.
+    /// Marks a deleted dataset's leftover copy as taken over if `dataset` now has a verified copy at the same location.
+    /// Returns the Storages of the marked copies.
     pub(super) fn take_over(&mut self, dataset: &Dataset) -> Vec<String> {
         let mut storages = Vec::new();
         if self.0.is_empty() {
@@ -66,18 +67,21 @@ impl Orphans {
         storages
     }
 
-    /// The names of the Storages that have records.
+    /// Returns the names of the Storages that hold copies of deleted datasets.
     pub(super) fn storages(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
     }
 
-    /// The space that orphans take in a Storage.
+    /// Returns the bytes that copies of deleted datasets still take in a Storage.
     pub(crate) fn bytes_in(&self, storage: &Storage) -> u64 {
         let entries = self.0.get(&storage.metadata.name).into_iter().flat_map(BTreeMap::values);
         entries.filter(|entry| entry.counts_for(storage)).map(|entry| entry.bytes).fold(0, u64::saturating_add)
     }
 
-    /// The keys and revisions of up to `limit` records whose copies have an owner again, or whose Storage was deleted.
+    /// Returns the store keys and revisions of up to `limit` orphan records of Storage `name` that can be deleted.
+    ///
+    /// A record describes a deleted dataset's copy. It is obsolete once another dataset has taken the copy over, or the
+    /// Storage was deleted (`storage` is `None`) or replaced.
     pub(crate) fn obsolete(&self, name: &str, storage: Option<&Storage>, limit: usize) -> Vec<(String, Revision)> {
         let entries = self.0.get(name).into_iter().flatten();
         let obsolete = entries.filter(|(_, entry)| !storage.is_some_and(|storage| entry.counts_for(storage)));

@@ -1,4 +1,5 @@
-//! An index of the sources and copies of all datasets by place, for finding the nearby places of a target.
+//! An index of the sources and copies of all datasets by place (a folder, a bucket prefix or an SFTP path). It finds
+//! those that may overlap a target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,8 +30,8 @@ pub(super) struct Entries(Box<[(Key, Role)]>);
 #[derive(Debug, Default)]
 pub(crate) struct Places(BTreeMap<(Key, DatasetName, Role), Option<Box<Directory>>>);
 
-/// The group of places that could be the same place under different names: all buckets with one name, all folders of
-/// one cluster, or all SFTP places.
+/// Returns the first part of a location's index key. Locations share it if they could be the same under different
+/// names: buckets with one name, folders of one cluster, or any SFTP paths.
 fn scope(place: &Place) -> String {
     match place.kind {
         StoreKind::Folder => format!("folder {} ", place.server),
@@ -40,7 +41,8 @@ fn scope(place: &Place) -> String {
 }
 
 impl Places {
-    /// Replaces the entries of a dataset.
+    /// Replaces a dataset's `old` index entries with those of its current sources and copies. Returns the new entries,
+    /// which the caller passes as `old` next time.
     pub(super) fn put(&mut self, name: &DatasetName, old: &Entries, dataset: &Dataset) -> Entries {
         self.remove(name, old);
         let sources = overlaps::sources(dataset).into_iter().filter_map(|source| {
@@ -99,8 +101,8 @@ impl Places {
         entries.filter(|((.., role), _)| *role == Role::Copy).map(|((_, name, _), _)| name).collect()
     }
 
-    /// The directories in the same scope as `place`. Their endpoints have no options or filters, which the index does
-    /// not keep.
+    /// Lists the sources and copies that could be an alias of the directory `place`: the folders of the same cluster,
+    /// or all SFTP paths. Their endpoints lack options and filters, which are not indexed.
     pub(crate) fn directories_beside(&self, place: &Place) -> impl Iterator<Item = Occupant> + use<'_> {
         let scope = scope(place);
         let cluster = if place.kind == StoreKind::Folder { place.server.clone() } else { String::new() };

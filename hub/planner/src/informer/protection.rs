@@ -31,7 +31,8 @@ impl InformerCache {
         }
     }
 
-    /// Updates the tallies for a dataset that was written or deleted, and enqueues the affected rules and drains.
+    /// Updates the per-rule and per-drain counts after a dataset was written, or deleted if `dataset` is `None`.
+    /// Enqueues the CopyRules and Storages whose status may change.
     pub(super) fn count_for_rules(&mut self, name: &DatasetName, dataset: Option<&Dataset>, has_new_labels: bool) {
         self.work_queue.storages.extend(self.drains.count(name, dataset));
         if self.rules.count(name, dataset) || has_new_labels {
@@ -61,8 +62,8 @@ impl InformerCache {
         }
     }
 
-    /// Enqueues the datasets that are scanned by a cluster that has changed since the last tick, and the datasets with
-    /// unmet rules or failed caches, which may be waiting for such a cluster or for a route to it.
+    /// Enqueues the datasets that the clusters changed since the last tick may affect. These are the datasets that they
+    /// scan, and all with unmet CopyRules or failed caches, which may await a cluster.
     pub(crate) fn enqueue_for_changed_clusters(&mut self) {
         let changed = std::mem::take(&mut self.changed_clusters);
         if !changed.is_empty() {
@@ -75,6 +76,8 @@ impl InformerCache {
     /// Enqueues the datasets whose turn in the rule queue has come. When this hub becomes cut off from most Storages or
     /// recovers, also enqueues the datasets with unmet rules, whose delays then start again.
     pub(crate) fn enqueue_for_rules(&mut self, now: Timestamp) {
+        // `steady_since` is `None` while this hub is cut off from most Storages, and otherwise the time since which it
+        // has reached them.
         let steady_since = (!availability::is_cut_off(&self.storages)).then(|| self.steady_since.unwrap_or(now));
         if std::mem::replace(&mut self.steady_since, steady_since) != steady_since {
             self.work_queue.datasets(self.rules.unmet());

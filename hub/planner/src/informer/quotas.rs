@@ -27,7 +27,8 @@ pub(crate) struct CacheShares {
 }
 
 impl CacheShares {
-    /// Replaces a dataset's shares, and updates the total, the datasets that are short of bytes, and `has_freed`.
+    /// Replaces the cache bytes that a dataset has reserved under its namespace's Quota. Also updates the total,
+    /// whether the dataset needs more, and whether bytes were freed.
     pub(crate) fn set(&mut self, dataset: &DatasetName, shares: Shares) {
         let sum = |shares: &Shares| shares.values().map(|share| share.bytes).sum::<u64>();
         let old = self.by_dataset.remove(dataset).as_ref().map_or(0, sum);

@@ -40,7 +40,8 @@ pub(crate) struct RuleQueue {
 }
 
 impl RuleQueue {
-    /// Takes a dataset out of all queues, and returns what it held.
+    /// Frees a dataset's slots, promised bytes and queue positions in all Storages. Returns them, so that `enter` can
+    /// keep the dataset's order of arrival.
     pub(crate) fn release(&mut self, dataset: &DatasetName) -> Held {
         let held = self.datasets.remove(dataset).unwrap_or_default();
         held.running.iter().for_each(|storage| self.queue_of(storage).running -= 1);
@@ -60,8 +61,11 @@ impl RuleQueue {
         self.storages.get(storage).map_or(0, |queue| queue.promised)
     }
 
-    /// Puts a dataset back into the queues after [`Self::release`]. A request that was already waiting keeps its order
-    /// of arrival. Returns, for each request, whether it got a slot.
+    /// Puts a dataset back into the Storages' queues after [`Self::release`], which returned `before`. Returns, for
+    /// each request to start an operation in a Storage, whether it got a slot.
+    ///
+    /// `running` lists the Storages in which the dataset already runs an operation, and `promised` the bytes reserved
+    /// in each Storage. A request that was already waiting keeps its order of arrival.
     pub(crate) fn enter<'a>(
         &mut self,
         dataset: &DatasetName,

@@ -77,7 +77,8 @@ impl Rules {
         Some(old)
     }
 
-    /// The rules that name a dataset or may select it, in the order of their names.
+    /// Returns the keys of the CopyRules that may apply to a dataset: those that name it, and all in its namespace that
+    /// have a label selector.
     pub(super) fn concerned(&self, dataset: &DatasetName) -> BTreeSet<NamespacedName> {
         let namespace = dataset.namespace();
         let selecting =
@@ -107,17 +108,17 @@ impl Rules {
         self.shares.len()
     }
 
-    /// The datasets for which a rule or a drain is not met.
+    /// Lists the datasets that do not yet satisfy a CopyRule, or must still leave a draining Storage.
     pub(super) fn unmet(&self) -> Vec<DatasetName> {
         self.tallies.values().flat_map(|tally| tally.unmet.keys()).map(|(_, name)| name.clone()).collect()
     }
 
-    /// Updates the tallies for a dataset, which is `None` if it was deleted. Returns whether the dataset is or was
-    /// under a rule.
+    /// Recounts a dataset in the per-rule tallies of met and unmet datasets. `dataset` is `None` if it was deleted.
+    /// Returns whether a rule applies to it now or did before.
     pub(super) fn count(&mut self, name: &DatasetName, dataset: Option<&Dataset>) -> bool {
         let old = self.shares.remove(name).unwrap_or_default();
         let protection = dataset.and_then(|dataset| dataset.status.as_ref()?.protection.as_ref());
-        // Take the dataset out of the tallies that counted it, and then count it by its new status.
+        // Take the dataset out of the tallies that counted it, and drop those that become empty.
         for Share { observed, unmet } in &old {
             let Some(tally) = self.tallies.get_mut(observed) else { continue };
             match unmet {
@@ -128,6 +129,8 @@ impl Rules {
                 self.tallies.remove(observed);
             }
         }
+
+        // Count it again under each rule in its new status.
         let Some(protection) = protection else { return !old.is_empty() };
         let shares = protection.rules.iter().map(|state| {
             let interned = self.tallies.get_key_value(state.observed.as_str()).map(|(interned, _)| interned.clone());

@@ -86,6 +86,7 @@ pub(crate) struct DatasetWorkIndex {
 impl DatasetWorkIndex {
     /// Records a summary of an assignment: its fingerprint, the features that it needs and, for a cache, its versions.
     pub(super) fn assign(&mut self, cluster: &str, id: &str, work: &Work, revision: Revision) {
+        // `root` is set only for a cache that is meant to hold the dataset's current version.
         let cache = if let Work::Cache(work) = work { Some(work) } else { None };
         let assigned = Assigned {
             revision,
@@ -102,6 +103,7 @@ impl DatasetWorkIndex {
     /// Records the latest report on an assignment.
     pub(super) fn report(&mut self, cluster: &str, id: &str, report: StoredReport) {
         let report = Some(Box::new(report));
+        // Look the entry up directly first, which is cheaper than the interning in `piece`.
         match self.pieces.get_mut(&(id.into(), cluster.into())) {
             Some(piece) => piece.report = report,
             None => self.piece(cluster, id).report = report,
@@ -116,7 +118,7 @@ impl DatasetWorkIndex {
         self.change(cluster, id, |piece| piece.report = None);
     }
 
-    /// Whether the stored assignment equals `work`.
+    /// Whether the stored assignment that `assigned` summarizes equals `work`, judged by their hashes.
     pub(crate) fn is(&self, assigned: &Assigned, work: &Work) -> bool {
         assigned.fingerprint == self.fingerprints.hash_one(work)
     }
@@ -170,7 +172,7 @@ impl DatasetWorkIndex {
 
     /// The entry for `id` in `cluster`, which is created if it is missing.
     fn piece(&mut self, cluster: &str, id: &str) -> &mut WorkEntry {
-        // Intern the strings by reusing those of existing entries.
+        // Save memory by sharing the strings of an existing entry with the same cluster or id.
         let cluster: Arc<str> = cluster.into();
         let near = self.by_cluster.range((cluster.clone(), "".into())..).next();
         let cluster = near.map(|(near, _)| near).filter(|near| **near == cluster).cloned().unwrap_or(cluster);

@@ -15,10 +15,10 @@ use super::entry::NamespacedName;
 use super::names::DatasetName;
 use super::operations::OperationKey;
 
-/// Batches up to this size still get high priority.
+/// The largest number of datasets that can be queued together at high priority. More go to the backlog.
 const SMALL_BATCH: usize = 1000;
-/// The queue with the lowest priority is served once in this many turns of the backlog, so that a series of bulk
-/// changes does not starve it.
+/// One in this many batches from the backlog is taken from its lowest-priority part, so that a series of bulk changes
+/// does not starve that part.
 const TURNS_FOR_LAST: usize = 16;
 
 /// A round-robin queue of datasets.
@@ -165,8 +165,8 @@ impl WorkQueue {
             self.first.insert(name);
         }
     }
-    /// Notes that the planner wrote a dataset of the backlog, so that the resulting event waits for the rest of the
-    /// backlog.
+    /// Notes that the planner has just written a dataset from the backlog. The write's watch event then queues the
+    /// dataset at the end of the backlog, instead of at high priority.
     pub(crate) fn expect_own_write(&mut self, name: DatasetName) {
         self.own_writes.insert(name);
     }
@@ -178,7 +178,8 @@ impl WorkQueue {
         self.datasets(affected);
         self.last.waiting.extend(all);
     }
-    /// Enqueues datasets, at low priority if there are many.
+    /// Enqueues datasets: a small batch at high priority, and a large one in the backlog, unless every dataset is there
+    /// already.
     pub(crate) fn datasets(&mut self, names: Vec<DatasetName>) {
         if names.len() <= SMALL_BATCH {
             names.into_iter().for_each(|name| self.dataset(name));
@@ -237,6 +238,8 @@ impl WorkQueue {
         if !takes_backlog {
             return self.first.take(max);
         }
+        // Serve the main backlog (`later`) before the datasets that probably need no write (`last`), except once in
+        // `TURNS_FOR_LAST` turns.
         self.backlog_turns += 1;
         let is_turn_of_last = self.backlog_turns.is_multiple_of(TURNS_FOR_LAST) && !self.last.waiting.is_empty();
         if is_turn_of_last || self.later.waiting.is_empty() { self.last.take(max) } else { self.later.take(max) }

@@ -17,9 +17,11 @@ fn copy_of(work: &Work) -> Option<&MigrateWork> {
     }
 }
 
-/// The bytes that a copy has reserved under its namespace's quota. A dry run reserves none.
+/// Returns the bytes that a copy has reserved under its namespace's quota. `None` for other work, a dry run, or a copy
+/// without a limit.
 fn reserved(work: &Work) -> Option<u64> {
-    Some(copy_of(work).filter(|copy| !copy.is_dry_run())?.allowance.as_ref()?.reserved)
+    let copy = copy_of(work).filter(|copy| !copy.is_dry_run())?;
+    copy.allowance.as_ref().map(|allowance| allowance.reserved)
 }
 
 /// Records the bytes that an operation's plan reserves, before the plan is committed.
@@ -49,8 +51,8 @@ fn reserved_by_others(informer: &InformerCache, own: &MigrateWork) -> u64 {
     by_operation.into_values().fold(0, u64::saturating_add)
 }
 
-/// Sets how many bytes a copy into a Storage may have. This is done when the copy begins, and again when its agent has
-/// listed more bytes than the allowance.
+/// Sets `work.allowance`: how many bytes the namespace's quota lets a copy into `storage` have. It is set when the copy
+/// begins, and again when its agent has listed more bytes than were allowed.
 pub(super) fn update(
     informer: &InformerCache,
     work: &mut MigrateWork,
@@ -69,6 +71,8 @@ pub(super) fn update(
     if (limit.is_none() && work.allowance.is_none()) || !is_limited || work.cancel {
         return;
     }
+
+    // Find out how many bytes the agent has listed, if it already runs this pass of the copy.
     let is_same_pass = |other: &Work| copy_of(other).is_some_and(|copy| copy.pass_number() == work.pass_number());
     let running = informer.work_of(&work.operation).find(|assigned| is_same_pass(assigned.work));
     let listed_bytes = match running.as_ref().and_then(|assigned| assigned.report) {
@@ -86,6 +90,9 @@ pub(super) fn update(
     if !is_due {
         return;
     }
+
+    // Request the growth from the existing copy's size to the listed size, or to the dataset's size if nothing is
+    // listed yet.
     let uri = work.target.uri.to_string();
     let mut homes = dataset_status.into_iter().flat_map(|dataset_status| &dataset_status.homes);
     let dataset_copy = homes.find(|dataset_copy| dataset_copy.uri == uri && dataset_copy.storage == storage);
@@ -98,11 +105,11 @@ pub(super) fn update(
     let stored = informer.datasets.stored_by(&work.dataset.namespace);
     let reserved = reserved_by_others(informer, work);
     work.allowance = limit.map(|limit| Box::new(copies::allow(&Usage { limit, stored, reserved }, request)));
-    if work
+    let must_wait = work
         .allowance
         .as_ref()
-        .is_some_and(|allowance| allowance.refusal.is_none() && listed_bytes > Some(allowance.bytes))
-    {
+        .is_some_and(|allowance| allowance.refusal.is_none() && listed_bytes > Some(allowance.bytes));
+    if must_wait {
         "waiting for other copies, which have reserved the rest of the quota's storageBytes"
             .clone_into(&mut status.message);
     }

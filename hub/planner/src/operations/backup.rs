@@ -12,6 +12,7 @@ use crate::context::PlannerContext;
 use crate::informer::{Dependent, InformerCache, assignments};
 
 impl Handler for DataBackup {
+    /// Gathers a backup's inputs, and has the model decide its next status and assignment.
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
         let assigned = assignments!(informer, &self.metadata.uid, Backup).next();
@@ -34,16 +35,20 @@ impl Handler for DataBackup {
             dependency_state: dependencies::dependency_state(informer, OperationKind::DataBackup, self).as_ref(),
             now: context.clock.now(),
         });
+
+        // New work records the namespace's uid and creation time, since a later namespace may have the same name.
         if assigned.is_none()
             && let Some((_, work)) = &mut next.assignment
         {
             work.incarnation = incarnation(&context.objects, &self.metadata.namespace).await?.map(Box::new);
         }
+        // Restrict the sources to what the namespace is granted.
         if let Some(((cluster, work), stored)) = next.assignment.as_mut().zip(dataset.as_ref()) {
             informer.boundary(&self.metadata).confine_sources(&stored.object, cluster, &mut work.sources);
         }
         let mut plan =
             Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Backup);
+        // Write the dataset's new status, if the step has one, in the same transaction.
         if let Some((status, mut stored)) = next.dataset.zip(dataset) {
             stored.object.status = Some(status);
             plan.change.put(context, &stored.object, Some(stored.revision))?;

@@ -39,7 +39,8 @@ pub(super) async fn check<O: Handler>(
     let bound_uids = operation.operation_status().map(|status| status.dataset_uids.clone()).unwrap_or_default();
     let ends_if_deleted = recurs || operation.ends_with_dataset(informer.work_of(&meta.uid).next().is_some());
     let (_, dataset_name) = operation.dataset_of();
-    // The operation is already bound to its one dataset, and would outlive it, so there is nothing to look up.
+    // Skip the lookup if the operation is already bound to its one dataset and would continue even if that dataset were
+    // deleted.
     if !ends_if_deleted && !bound_uids.is_empty() && !dataset_name.is_empty() {
         return Ok(Outcome::Unchanged);
     }
@@ -50,6 +51,8 @@ pub(super) async fn check<O: Handler>(
     if lost.is_none() && uids == bound_uids {
         return Ok(Outcome::Unchanged);
     }
+
+    // Store the new uids. If a needed dataset was deleted, `lost` says why, and the operation ends.
     let mut next = operation.clone();
     let now = context.clock.now();
     let status = next.operation_status_mut();

@@ -16,7 +16,8 @@ pub(crate) struct Refused {
     pub is_final: bool,
 }
 
-/// Adds the creation of an operation to `change`, if admission accepts the operation.
+/// Adds the creation of an operation to `change`, if admission accepts the operation. The inner error is admission's
+/// refusal; the outer one is a failure of the store.
 pub(crate) async fn create(
     context: &PlannerContext,
     change: &mut Change,

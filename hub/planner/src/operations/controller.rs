@@ -31,7 +31,8 @@ pub(super) async fn reconcile<O: Handler>(
     informer.operations.starting.remove(&current.value.meta().uid);
     match binding::check(context, informer, &current.value).await? {
         Outcome::Unchanged => {}
-        // Only store the binding. The write's watch event queues the operation again.
+        // The operation's dataset has appeared. Store only its uid now; the write's watch event queues the operation
+        // again.
         Outcome::Bound(bound) => {
             let mut change = Change::default();
             change.put(context, &*bound, Some(current.revision))?;
@@ -39,6 +40,7 @@ pub(super) async fn reconcile<O: Handler>(
         }
         Outcome::Ended(plan) => return commit(context, informer, &current, *plan).await,
     }
+    // A recurring operation only starts runs, and a paused one is not planned.
     if let Some(repetition) = current.value.repetition() {
         return schedule::reconcile(context, informer, &current, &repetition).await;
     }
@@ -93,7 +95,8 @@ fn take_slots<O: Handler>(context: &PlannerContext, informer: &mut InformerCache
     plan
 }
 
-/// Charges the step to the namespace's quotas, or fails the operation if they do not allow it.
+/// Adds the plan's cost to the spending in the namespace's Quotas. If their budget is insufficient, returns a plan
+/// without work that fails the operation.
 async fn charge<O: Handler>(context: &PlannerContext, mut plan: Plan<O>) -> Result<Plan<O>, ObjectError> {
     let (Some(cost), now) = (&plan.cost, context.clock.now()) else { return Ok(plan) };
     match cost::charge(&context.objects, &plan.operation.meta().namespace, cost, now).await? {
@@ -129,7 +132,8 @@ async fn commit<O: Handler>(
         change.put(context, &operation, Some(current.revision))?;
     }
     change.set_work(informer, &operation.meta().uid, operation.meta(), &work)?;
-    // An operation with many passes gets an Event for its first start only.
+    // Record an Event when the operation enters a phase other than Pending. One that copies in several passes returns
+    // to Executing for each, but gets an Event only for the first.
     let has_started = current.value.operation_status().is_some_and(|status| status.started_time.is_some());
     let is_next_pass = has_started
         && (current.value.phase(), operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing);

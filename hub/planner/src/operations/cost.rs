@@ -8,8 +8,8 @@ use fluvial_model::tenancy::budget;
 use fluvial_raft::Consistency;
 use jiff::Timestamp;
 
-/// Returns the preconditions and writes that charge a migration's cost to the namespace, or why its budget is
-/// insufficient.
+/// Builds the preconditions and writes that add a migration's cost to each Quota of the namespace. The inner error says
+/// why a budget is insufficient; the outer one is a failure of the store.
 pub(super) async fn charge(
     objects: &Objects,
     namespace: &str,

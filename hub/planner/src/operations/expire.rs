@@ -17,13 +17,15 @@ const DEFAULT_TTL_SECONDS: i64 = 30 * 86_400;
 /// waiting for.
 pub(crate) async fn expire(context: &PlannerContext, informer: &InformerCache) -> Result<(), ObjectError> {
     let now = context.clock.for_deletions();
+    // Collect the operations that others still wait for with `runAfter`.
     let mut awaited = BTreeSet::new();
     for ((_, (namespace, _)), cached) in informer.operations.iter() {
         if let Some(predecessor) = cached.object.awaits() {
             awaited.insert((predecessor.kind.as_str(), (namespace.clone(), predecessor.name.clone())));
         }
     }
-    // The latest success and the latest failure of each series stay, since health reports are based on them.
+    // Find when each command last succeeded and last failed. The default TTL spares those two operations, since health
+    // reports are based on them.
     let mut latest = HashMap::new();
     for ((kind, _), cached) in informer.operations.iter() {
         if let Some(series) = series(kind, &*cached.object) {
@@ -36,13 +38,11 @@ pub(crate) async fn expire(context: &PlannerContext, informer: &InformerCache) -
         let (kind, _) = key;
         let is_superseded =
             |finished| series(kind, &**operation).is_some_and(|series| latest[&series] > Some(finished));
-        if let Some(finished) = operation.status().and_then(|status| status.finished_time)
-            && let Some(ttl) =
-                operation.ttl_seconds().or_else(|| is_superseded(finished).then_some(DEFAULT_TTL_SECONDS))
-            && now.duration_since(finished).as_secs() >= ttl
-            && !operation.repeats()
-            && !awaited.contains(key)
-        {
+        let Some(finished) = operation.status().and_then(|status| status.finished_time) else { continue };
+        // Without a TTL of its own, an operation expires only after the same command has had the same outcome again.
+        let ttl = operation.ttl_seconds().or_else(|| is_superseded(finished).then_some(DEFAULT_TTL_SECONDS));
+        let has_expired = ttl.is_some_and(|ttl| now.duration_since(finished).as_secs() >= ttl);
+        if has_expired && !operation.repeats() && !awaited.contains(key) {
             let mut change = Change::default();
             change.delete(operation.store_key(), cached.revision);
             change.commit(context).await?;
@@ -51,8 +51,10 @@ pub(crate) async fn expire(context: &PlannerContext, informer: &InformerCache) -
     Ok(())
 }
 
-/// A key that is equal for the operations of the same command with the same outcome. `None` if the default retention
-/// does not apply to the operation.
+/// Returns the key that groups the operations of one command by outcome: kind, namespace, `generateName` and whether it
+/// succeeded.
+///
+/// `None` for an operation with a chosen name or an owner, to which the default TTL does not apply.
 fn series<'a>(kind: &'a str, operation: &'a dyn AnyOperation) -> Option<(&'a str, &'a str, &'a str, bool)> {
     let meta = operation.meta();
     let is_complete = operation.phase() == OperationPhase::Complete;

@@ -15,7 +15,8 @@ use super::child;
 use crate::apply::Change;
 use crate::context::PlannerContext;
 
-/// The next step of a migration with several targets, and the step's writes to the migration's parts.
+/// Decides the next step of a migration with several targets, which runs one child migration (a part) for each. Returns
+/// the plan and the writes that create, cancel or delete parts.
 pub(super) async fn step(
     context: &PlannerContext,
     inputs: &Inputs<'_>,
@@ -30,11 +31,15 @@ pub(super) async fn step(
         stored.extend(context.objects.get::<DataMigrate>(&meta.namespace, name, Consistency::Stale).await?);
     }
     stored.retain(|part| part.object.metadata.owner_references.iter().any(|owner| owner.uid == meta.uid));
+
+    // Gather the other inputs, and let the model decide.
     let quotas = quota::in_namespace(&context.objects, &meta.namespace, Consistency::Stale).await?;
     let quotas: Vec<_> = quotas.into_iter().map(|quota| quota.object).collect();
     let storages = unify_secrets(context, inputs).await?;
     let inputs = &Inputs { storages: storages.as_ref().unwrap_or(inputs.storages), ..*inputs };
     let (mut next, parts) = fan_out::step(inputs, &stored.iter().map(|part| &part.object).collect::<Vec<_>>(), &quotas);
+
+    // Turn the decision into writes. A part that admission refuses is recorded in the migration's status.
     let mut change = Change::default();
     for Stored { object: part, revision } in &stored {
         if parts.delete.contains(&part.metadata.name) {
@@ -54,9 +59,11 @@ pub(super) async fn step(
     Ok((next, change))
 }
 
-/// Returns the Storages with the targets' Secret references unified, so that equal keys have equal references. Returns
-/// `None` unless new copies are being planned. The planning needs this because a store can copy from one target to the
-/// next only if their keys match, and no agent compares the keys before the first copy exists.
+/// Returns a copy of the Storages in which the targets' references to equal Secret values are identical. Returns `None`
+/// unless the migration is pending and makes new copies.
+///
+/// A server can copy directly from one target to the next only if their credentials match. The model sees only
+/// references, so this lets it recognize equal credentials.
 async fn unify_secrets(
     context: &PlannerContext,
     inputs: &Inputs<'_>,

@@ -26,10 +26,13 @@ use crate::informer::{InformerCache, Slots};
 
 /// The label that names the flow an operation is a step of.
 const STEP_OF: &str = "fluvial.io/step-of";
-/// The size of a transaction, less room for the growth of the flow's status, an Event and a Quota.
+/// The maximum size of a flow and a new step's operation together. They share one transaction, in which 32 KiB are kept
+/// for the flow's growing status, an Event and a Quota.
 const MAX_BYTES_WITH_STEP: usize = fluvial_raft::store::MAX_TXN_BYTES - 32 * 1024;
 
 impl Handler for DataFlow {
+    /// Has the model advance the flow from the status of its steps' operations, and adds the writes that start the next
+    /// step or cancel running ones.
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let find = |kind: StepKind, name: &str| {
             informer.operations.find(kind.kind().info.kind, &self.metadata.namespace, name)
@@ -111,12 +114,13 @@ async fn create_step(
     let mut object = json!({
         "apiVersion": kind.info.api_version(), "kind": kind.info.kind, "metadata": metadata, "spec": begin.spec,
     });
+    // A step without a priority of its own inherits the flow's.
     if let Some(priority) = flow.spec.common.priority
         && object["spec"].get("priority").is_none()
     {
         object["spec"]["priority"] = priority.into();
     }
-    // The operation is stored in one transaction with the flow.
+    // The operation is stored in one transaction with the flow, so both must fit into it together.
     let bytes = object.to_string().len() + context.objects.encode(flow)?.len();
     if bytes > MAX_BYTES_WITH_STEP {
         let why = format!(
@@ -125,6 +129,7 @@ async fn create_step(
         );
         return Ok(Err(Refused { why, is_final: true }));
     }
+    // The step waits for missing objects that it names, unless the flow's annotation requires them to exist.
     let references = match flow.metadata.annotations.get(AWAITS_REFERENCES) {
         Some(awaits) if awaits == "false" => References::Required,
         _ => References::Awaited,

@@ -10,8 +10,8 @@ use jiff::Timestamp;
 use super::handler::{Handler, Plan};
 use crate::informer::InformerCache;
 
-/// Why an operation must pause for lack of a grant: a place that it names, or the cluster where it runs, is no longer
-/// granted.
+/// Returns why an operation must pause because its namespace has lost an AccessGrant: for a folder or Storage that it
+/// names, or for a cluster where it runs. `None` if it may go on.
 pub(super) fn pause_reason<O: Handler>(informer: &InformerCache, operation: &O) -> Option<String> {
     // A flow never pauses for a grant. Its steps are checked individually.
     if informer.registry.grants.is_open() || O::INFO.kind == DataFlow::INFO.kind {
@@ -26,8 +26,8 @@ pub(super) fn pause_reason<O: Handler>(informer: &InformerCache, operation: &O) 
     missing_grant.or_else(|| work.find_map(|assigned| boundary.refusal(assigned.cluster, assigned.work)))
 }
 
-/// Amends the plan for `current`. An operation without assigned work waits instead of starting work that the grants
-/// refuse. An operation that has ended drops such work.
+/// Keeps a plan from starting work that the AccessGrants refuse. An operation that has no assignment yet waits instead,
+/// and one that has ended drops the refused work.
 pub(super) fn hold<O: Handler>(informer: &InformerCache, current: &O, mut plan: Plan<O>, now: Timestamp) -> Plan<O> {
     let boundary = informer.boundary(current.meta());
     if plan.operation.phase().is_final() {

@@ -15,6 +15,8 @@ use crate::context::PlannerContext;
 use crate::informer::{InformerCache, Slots, assignments};
 
 impl Handler for DataLoad {
+    /// Gathers a load's inputs, chiefly the caches of its dataset, and has the model decide its next status and its
+    /// assignments.
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
         let dataset_status = dataset.as_ref().and_then(|stored| stored.object.status.as_ref());
@@ -23,7 +25,8 @@ impl Handler for DataLoad {
             .as_ref()
             .zip(version.and_then(|version| version.root.parse().ok()))
             .is_some_and(|(stored, root)| reads::sources(&stored.object, &informer.storages, root).is_empty());
-        // The load can use the caches that are assigned its version, in the clusters that its namespace is granted.
+        // Find the caches that the load can fill: those assigned its version, in clusters that its namespace may use. A
+        // load that names no version fills each cache's current version.
         let mut caches = BTreeMap::new();
         let mut cache_reports = BTreeMap::new();
         for cache in dataset.iter().flat_map(|stored| informer.dataset_work.caches(&stored.object.metadata)) {
@@ -40,6 +43,8 @@ impl Handler for DataLoad {
             caches.insert(cache.cluster.to_owned(), root.to_owned());
             cache_reports.extend(cache.report.map(|all| (cache.cluster.to_owned(), all.of_root(root).unwrap_or(all))));
         }
+
+        // Collect the load's current assignments and reports, and let the model decide.
         let mut assigned = BTreeMap::new();
         let mut reports = BTreeMap::new();
         for load in assignments!(informer, &self.metadata.uid, Load) {
@@ -73,6 +78,7 @@ impl Handler for DataLoad {
         Ok(plan)
     }
 
+    /// A load takes one concurrency slot in each cluster where it has not finished.
     fn slots(&self) -> Slots {
         let unfinished = self.status.iter().flat_map(|status| &status.clusters).filter(|load| !load.phase.is_final());
         Slots { clusters: unfinished.map(|load| load.cluster.clone()).collect(), route: Vec::new() }

@@ -21,6 +21,8 @@ use crate::registry;
 impl Handler for DataMigrate {
     const FINALIZER: Option<&'static str> = Some(MIGRATE_FINALIZER);
 
+    /// Gathers a migration's inputs, has the model decide its next step, and applies the namespace's quota and grants
+    /// to the resulting work.
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
         let assigned = assignments!(informer, &self.metadata.uid, Migrate).next();
@@ -60,12 +62,14 @@ impl Handler for DataMigrate {
         } else {
             (step(context, informer, &inputs).await?, Change::default())
         };
-        // A verification needs no allowance: a full quota must not keep a copy from being repaired.
+        // Limit the copy to the bytes that the storage quota allows. A verification is exempt, because a full quota
+        // must not keep a copy from being repaired.
         let storage = if self.spec.mode == MigrateMode::Verify { None } else { self.target() };
         if let Some(((_, work), storage)) = next.assignment.as_mut().zip(storage) {
             let dataset_status = inputs.dataset.and_then(|dataset| dataset.status.as_ref());
             allowance::update(informer, work, storage, dataset_status, &mut next.status.operation);
         }
+        // Restrict the work to the folders that the namespace is granted.
         if let Some((cluster, work)) = &mut next.assignment {
             informer.boundary(&self.metadata).confine_pass(self, inputs.dataset, cluster, work);
             // A relay reads the sources on the copy's behalf, so it gets the same limits on folders.
@@ -91,6 +95,8 @@ impl Handler for DataMigrate {
         Ok(plan)
     }
 
+    /// A migration takes a concurrency slot in its executing cluster and on each Link of its route. One with several
+    /// targets takes none, because its child migrations take their own.
     fn slots(&self) -> Slots {
         match self.status.as_ref().and_then(|status| status.plan.as_ref()) {
             Some(plan) if !self.fans_out() => Slots { clusters: vec![plan.executor.clone()], route: plan.hops() },
@@ -102,8 +108,10 @@ impl Handler for DataMigrate {
         self.dataset().map(|(namespace, name)| Dependent::Dataset(DatasetName::new(namespace, name)))
     }
 
-    /// A pass over an existing mirror ends when its dataset is deleted, even if it is under way. It replaces and
-    /// removes files, and a later dataset may use those files as its source.
+    /// Whether the migration fails when its dataset is deleted. Only one that is already making a new copy goes on.
+    ///
+    /// Work on an existing copy must stop, because it replaces and removes files that a later dataset may use as its
+    /// source.
     fn ends_with_dataset(&self, has_work: bool) -> bool {
         !has_work || !self.spec.mode.makes_new_copy()
     }
@@ -117,8 +125,8 @@ impl Handler for DataMigrate {
         }
     }
 
-    /// A part pauses with the migration that it belongs to. A migration that has started also pauses while a Link on
-    /// its route is closed.
+    /// Returns why the migration must pause, if it must: its parent migration with several targets is paused, or it has
+    /// started and a Link on its route is closed.
     fn pause_reason(&self, informer: &InformerCache, now: Timestamp) -> Option<String> {
         if self.metadata.labels.contains_key(TARGET_OF) {
             let owners =
@@ -153,7 +161,7 @@ async fn step(
     Ok(migration::step(&Inputs { registry: &registry, ..*inputs }))
 }
 
-/// The reports on the dataset's watches and polls.
+/// Collects the agents' reports on the assignments that watch or poll the dataset's sources for changes.
 fn watches<'a>(informer: &'a InformerCache, dataset: &'a DatasetName) -> Vec<ReportedWatch<'a>> {
     let reports = informer.dataset_work.of(dataset.as_str()).filter_map(|(cluster, id, piece)| {
         let stored = piece.assigned.as_ref().and(piece.report.as_deref())?;

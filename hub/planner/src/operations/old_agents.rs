@@ -9,15 +9,17 @@ use jiff::Timestamp;
 use super::handler::{Handler, Plan};
 use crate::informer::{DatasetName, InformerCache};
 
-/// Amends the plan for `current`. An operation that has not begun stays Pending. An operation that has begun keeps its
-/// work, which the sessions withhold until the agent is upgraded.
+/// Adjusts a plan whose work needs a feature that its agent lacks.
+///
+/// An operation that has not begun stays Pending. One that has begun keeps its work, which is not sent until the agent
+/// is upgraded. One that is cancelled or deleted ends immediately.
 pub(super) fn hold<O: Handler>(informer: &InformerCache, current: &O, mut plan: Plan<O>, now: Timestamp) -> Plan<O> {
     if plan.operation.phase().is_final() {
         return plan;
     }
     if current.is_cancelled() || current.meta().deletion_timestamp.is_some() {
-        // An agent that is too old never gets the work, so it will never confirm that it has stopped. Relays need not
-        // confirm.
+        // An agent that is too old never gets the cancelled work, so it cannot confirm that it has stopped. End the
+        // operation without that confirmation. Relays are ignored, as they never need to confirm.
         let mut awaited = plan.work.iter().filter(|(_, work)| !matches!(work, Work::Serve(_)));
         if let Some(why) = awaited.find_map(|(cluster, work)| too_old(informer, cluster, &features::needed(work))) {
             let message = format!("stopped, but what it has written may remain, because {why}");
@@ -51,8 +53,8 @@ fn too_old(informer: &InformerCache, cluster: &str, needed: &[String]) -> Option
     features::cluster_too_old(informer.clusters.get(cluster)?, needed)
 }
 
-/// If the operation waits for work of its dataset (a scan, or the cache that it reads) that is withheld from an old
-/// agent, returns why.
+/// Returns why the operation is held up if it depends on dataset work that an agent is too old to receive. That work is
+/// the dataset's scan, or the cache that a load or job reads.
 fn withheld_prerequisite<O: Handler>(informer: &InformerCache, plan: &Plan<O>) -> Option<String> {
     let withheld = |cluster: &str, id: &str| {
         too_old(informer, cluster, &informer.dataset_work.get(cluster, id)?.assigned.as_ref()?.features)

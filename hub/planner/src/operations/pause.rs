@@ -25,7 +25,8 @@ pub(super) async fn reconcile<O: Handler>(
     let operation = &current.value;
     let meta = current.value.meta();
     let is_ending = operation.phase().is_final() || operation.is_cancelled() || meta.deletion_timestamp.is_some();
-    // An operation that is ending never stays paused, because its agents must be able to stop and clean up.
+    // Decide whether to pause. A missing grant (`refusal`) comes first, then a user's request, then the kind's own
+    // reason. An operation that is ending never stays paused, because its agents must be able to stop and clean up.
     let refusal = if is_ending { None } else { granted::pause_reason(informer, operation) };
     let reason = if is_ending || refusal.is_some() {
         refusal.clone()
@@ -36,10 +37,12 @@ pub(super) async fn reconcile<O: Handler>(
     };
     let is_paused = operation.phase() == OperationPhase::Paused;
     let is_withheld = |work: &Work| matches!(work, Work::Paused(paused) if paused.without_secrets);
-    // The status of a paused operation has a problem only if a missing grant caused the pause.
+    // Find out whether a missing grant caused the current pause. Only such a pause leaves a problem in the status, or
+    // assignments without their Secrets.
     let was_refused = (is_paused && operation.operation_status().is_some_and(|status| status.problem.is_some()))
         || (!operation.phase().is_final() && informer.work_of(&meta.uid).any(|assigned| is_withheld(assigned.work)));
-    if is_paused == reason.is_some() && refusal.is_none() && !was_refused {
+    let keeps_state = is_paused == reason.is_some();
+    if keeps_state && refusal.is_none() && !was_refused {
         // The operation neither pauses nor resumes, so its assignments stay as they are.
         if is_paused {
             let mut updated = operation.clone();
@@ -57,6 +60,7 @@ pub(super) async fn reconcile<O: Handler>(
     let mut ends_pods = false;
     for assignment in informer.work_of(&meta.uid) {
         let mut work = assignment.work.underlying().clone();
+        // A job with an empty `directory` runs in pods, which a pause ends.
         ends_pods |= matches!(&work, Work::Process(process) if process.directory.is_empty());
         // A relay's work need not be paused, because a relay is idle while its reader is paused.
         if reason.is_some() && !matches!(work, Work::Serve(_)) {
@@ -68,6 +72,8 @@ pub(super) async fn reconcile<O: Handler>(
         }
         desired.push((assignment.cluster.to_owned(), work));
     }
+
+    // Update the status, and commit it together with the assignments.
     let mut updated = operation.clone();
     let status = updated.operation_status_mut();
     status.observed_generation = meta.generation;

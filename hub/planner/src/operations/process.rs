@@ -25,6 +25,7 @@ use crate::informer::{DatasetName, Dependent, InformerCache, Revisioned, assignm
 use crate::openlineage;
 
 impl Handler for DataProcess {
+    /// The datasets whose versions the job has pinned. They are reconciled whenever the job changes.
     fn dependent(&self) -> Option<Dependent> {
         let inputs = self.status.as_ref()?.inputs.iter();
         let names = inputs.map(|input| {
@@ -34,6 +35,7 @@ impl Handler for DataProcess {
         Some(Dependent::Inputs(names.collect()))
     }
 
+    /// Gathers a job's inputs, has the model decide its next step, and adds the writes to its mounts and datasets.
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let assigned = assignments!(informer, &self.metadata.uid, Process).next();
         let report = assigned.as_ref().and_then(|assigned| assigned.report);
@@ -46,7 +48,7 @@ impl Handler for DataProcess {
         let Named { stored, unshared } = if is_settled { Named::default() } else { datasets(context, self).await? };
         let datasets: BTreeMap<_, _> =
             stored.iter().map(|(name, stored)| (name.clone(), stored.object.clone())).collect();
-        // A cluster is chosen only once, by where the main dataset is. Assigned work needs no ranking.
+        // Rank the clusters by how well they can read the main dataset. This is needed only until the job is assigned.
         let dataset = if assigned.is_none() { datasets.get(&self.main_claim().dataset) } else { None };
         let cached = datasets.iter().flat_map(|(name, dataset)| {
             informer.dataset_work.caches(&dataset.metadata).map(|cache| (name.clone(), cache.cluster.to_owned()))
@@ -57,8 +59,9 @@ impl Handler for DataProcess {
             let clusters = &informer.clusters;
             let storages = &informer.storages;
             let links = &informer.links;
-            let named = self.spec.dataset.version.as_ref().zip(dataset.status.as_ref());
-            let version = named.and_then(|(reference, status)| status.resolve_at(reference, context.clock.now()).ok());
+            let requested = self.spec.dataset.version.as_ref().zip(dataset.status.as_ref());
+            let version =
+                requested.and_then(|(reference, status)| status.resolve_at(reference, context.clock.now()).ok());
             let grants = &informer.registry.grants;
             ranking::rank(&ranking::Inputs {
                 dataset,
@@ -71,6 +74,8 @@ impl Handler for DataProcess {
                 caches: &caches,
             })
         });
+
+        // Let the model decide. The write tokens show it whether the job has written through its mounts.
         let own_mounts =
             mounts.iter().map(|entry| &entry.value).filter(|mount| mount.metadata.namespace == self.metadata.namespace);
         let tokens = if is_running { BTreeMap::new() } else { write_tokens(informer, own_mounts) };
@@ -134,7 +139,8 @@ struct Named {
     unshared: BTreeSet<String>,
 }
 
-/// Reads the datasets that a process names and may read.
+/// Reads the datasets that a job names. A dataset of another namespace that the job may not read, or that is missing,
+/// is listed in `unshared` instead.
 async fn datasets(context: &PlannerContext, process: &DataProcess) -> Result<Named, ObjectError> {
     let claims: BTreeMap<_, _> = process.all_claims().into_iter().map(|claim| (claim.dataset.clone(), claim)).collect();
     let mut named = Named::default();
@@ -181,7 +187,8 @@ fn lacks_shared_mount(informer: &InformerCache, process: &DataProcess) -> bool {
     })
 }
 
-/// For each dataset, a token that changes with every write through these mounts.
+/// Returns for each dataset a string that changes whenever something is written through one of these mounts. It joins
+/// the `written` markers in the mounts' reports.
 fn write_tokens<'a>(
     informer: &InformerCache,
     mounts: impl Iterator<Item = &'a DatasetMount>,
@@ -211,7 +218,8 @@ fn caches(context: &PlannerContext, informer: &InformerCache, dataset: &Dataset)
     locations.collect()
 }
 
-/// The unique name of a process's mount.
+/// Returns the name of a job's mount with this index: `process-UID` for the first, and `process-UID-NUMBER` for the
+/// others.
 fn mount_name(operation: &DataProcess, number: usize) -> String {
     let name = format!("process-{}", operation.metadata.uid);
     if number == 0 { name } else { format!("{name}-{number}") }

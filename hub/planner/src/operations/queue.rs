@@ -10,7 +10,8 @@ use jiff::Timestamp;
 
 use crate::informer::{AnyOperation, InformerCache, Slots};
 
-/// Why an operation has to wait for these slots, or `None` if it may start.
+/// Returns why an operation must wait for the concurrency slots that it needs in clusters and on Links, or `None` if it
+/// may start.
 pub(super) fn wait_reason(
     informer: &mut InformerCache,
     operation: &dyn AnyOperation,
@@ -39,7 +40,8 @@ fn limit(informer: &InformerCache, pool: SlotPool<'_>) -> Option<u32> {
     }
 }
 
-/// Why each queued operation waits, by uid. If `own` is given, it joins the queue in place of its cached state.
+/// Evaluates the queue of all operations, and returns by uid why each must wait. One that may start has no entry. If
+/// `own` is given, it replaces that operation's cached state.
 fn reasons<'a>(
     informer: &'a InformerCache,
     own: Option<QueuedOperation<'a>>,

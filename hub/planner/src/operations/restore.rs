@@ -20,6 +20,8 @@ use crate::registry;
 impl Handler for DataRestore {
     const FINALIZER: Option<&'static str> = Some(RESTORE_FINALIZER);
 
+    /// Gathers a restore's inputs, has the model decide its next step, and applies the namespace's quotas and grants.
+    /// Writes the restored dataset if the step produces one.
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
         let assigned = assignments!(informer, &self.metadata.uid, Restore).next();
@@ -39,8 +41,8 @@ impl Handler for DataRestore {
             Some(directory) => Some(&directory.cluster),
             None => informer.storages.get(&self.spec.storage).map(|storage| &storage.spec.cluster),
         };
-        // The places that might overlap with the target can be loaded only once a step has chosen the target's URI.
-        // That step is then repeated with them.
+        // Once the step has chosen the target's URI, load the sources and copies near it and decide again, so that the
+        // model can check for overlaps.
         let is_new = self.status.as_ref().is_none_or(|status| status.uri.is_empty());
         if is_new && let Some(place) = cluster.and_then(|cluster| Place::new(&next.status.uri, cluster)) {
             let registry = registry::around(context, informer, vec![place]).await?;
@@ -49,8 +51,8 @@ impl Handler for DataRestore {
         let mut compares = Vec::new();
         let mut ops = Vec::new();
         let begins = self.spec.directory.is_none() && assigned.is_none() && next.assignment.is_some();
-        // A new dataset is counted against the quota when it is created. The check at the start only avoids a futile
-        // copy.
+        // Check the quota on the number of datasets. A new dataset is counted only when it is created. The same check
+        // runs when the restore begins, merely to avoid a futile copy.
         if dataset.is_none() && (begins || next.dataset.is_some()) {
             match quota::admit(&context.objects, &Dataset::INFO, &self.metadata.namespace, &self.spec.dataset).await? {
                 Err(message) => next = restore::over_quota(&inputs, message),
@@ -64,8 +66,8 @@ impl Handler for DataRestore {
         {
             allowance::update(informer, &mut work.copy, &self.spec.storage, None, &mut next.status.operation);
         }
-        // Record the current incarnation of each allowed namespace, so that the agent can tell its snapshots from those
-        // of an earlier or later namespace with the same name.
+        // Record the uid and creation time of each allowed namespace, so that the agent can tell its snapshots from
+        // those of another namespace with the same name. Drop the namespaces that do not exist.
         if assigned.is_none()
             && let Some((_, work)) = &mut next.assignment
             && let Some(names) = &mut work.namespaces

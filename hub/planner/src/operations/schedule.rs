@@ -27,7 +27,8 @@ use crate::informer::{InformerCache, NamespacedName, Revisioned};
 /// The prefix of the hub's own finalizers.
 const OWN: &str = "fluvial.io/";
 
-/// Reconciles a recurring operation.
+/// Reconciles an operation that recurs on a schedule or on events: starts a run when one is due, cancels and prunes
+/// runs, and updates its status.
 pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -38,7 +39,8 @@ pub(super) async fn reconcile<O: Handler>(
     let mut change = Change::default();
     let meta = operation.meta().clone();
     if meta.deletion_timestamp.is_some() {
-        // The runs are garbage-collected as dependents and do their own cleanup.
+        // Release the hub's finalizers without waiting for the runs, which are garbage-collected and clean up after
+        // themselves.
         operation.meta_mut().finalizers.retain(|finalizer| !finalizer.starts_with(OWN));
         match operation.meta().finalizers.is_empty() {
             true => change.delete(operation.key(), current.revision),
@@ -50,6 +52,8 @@ pub(super) async fn reconcile<O: Handler>(
         change.commit(context).await?;
         return Ok(());
     }
+
+    // Gather the existing runs and the state of the event triggers, and let the model decide.
     let stored_runs: Vec<_> =
         informer.operations.runs_of(O::INFO.kind, &meta).filter_map(|run| run.typed::<O>()).collect();
     let runs = stored_runs.iter().map(|run| Run { name: &run.value.meta().name, status: run.value.operation_status() });
@@ -139,7 +143,8 @@ async fn add_run<O: Recurring>(
     Ok(created.map_err(|refused| refused.why))
 }
 
-/// The current state of each of the operation's event triggers.
+/// Returns one string for each of the operation's event triggers, which describes its current state. The model compares
+/// it with the string that it saw last to detect a new event.
 async fn events<O: Recurring>(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -177,14 +182,16 @@ async fn is_unshared<O: Recurring>(objects: &Objects, operation: &O) -> Result<b
     Ok(Box::pin(shares::shared_dataset(objects, operation.meta(), namespace, name)).await?.is_none())
 }
 
-/// The root of the current version of the dataset that an operation works on.
+/// Returns the root hash of the current version of the operation's dataset. Empty if the dataset is missing or has no
+/// version yet.
 async fn version<O: Recurring>(objects: &Objects, operation: &O) -> Result<String, ObjectError> {
     let (namespace, name) = operation.dataset_of();
     let dataset = objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
     Ok(dataset.and_then(|stored| stored.object.status?.root).unwrap_or_default())
 }
 
-/// The hook's uid and its count of matching events; empty if there are none.
+/// Returns the state of a `CloudEvent` trigger: its SourceHook's uid and the number of matching events that the hook
+/// has received. Empty if there is no such hook or event.
 async fn event_count(objects: &Objects, namespace: &str, rule: &EventRule) -> Result<String, ObjectError> {
     let name = rule.hook.as_deref().unwrap_or_default();
     let Some(hook) = objects.get::<SourceHook>(namespace, name, Consistency::Stale).await? else {
@@ -196,7 +203,8 @@ async fn event_count(objects: &Objects, namespace: &str, rule: &EventRule) -> Re
     Ok(if count == 0 { String::new() } else { format!("{} {count}", hook.object.metadata.uid) })
 }
 
-/// The latest transition of a matching cluster into `state`, or `seen` if that is later.
+/// Returns the state of a trigger on clusters: the time and name of the matching cluster that last entered `state`. The
+/// previous value `seen` is returned if it is later.
 fn last_transition(informer: &InformerCache, rule: &EventRule, state: ClusterState, seen: &str) -> String {
     let matches_rule = |name: &str| rule.cluster.as_deref().is_none_or(|wanted| wanted == name);
     let in_state = informer.clusters.iter().filter(|(name, cluster)| matches_rule(name) && cluster.state() == state);
@@ -208,8 +216,8 @@ fn last_transition(informer: &InformerCache, rule: &EventRule, state: ClusterSta
     times.max().filter(|last| last.as_str() > seen).unwrap_or_else(|| seen.to_owned())
 }
 
-/// Returns the text `below` if a matching cache holds less than the rule's percentage of the dataset, and otherwise an
-/// empty string.
+/// Returns the state of a `CacheBelow` trigger: `below` if a matching cache holds less than the rule's percentage of
+/// the dataset, and otherwise an empty string.
 fn below(informer: &InformerCache, rule: &EventRule, (namespace, name): (&str, &str)) -> String {
     let matches_rule = |cluster: &str| rule.cluster.as_deref().is_none_or(|wanted| wanted == cluster);
     let percent = u128::from(rule.percent.unwrap_or_default());
