@@ -16,8 +16,8 @@ use super::translator::{
 use crate::error::Result;
 use crate::types::Type;
 
-/// The functions that take only numbers. They are refused for times, because SQLite would silently apply them to the
-/// year.
+/// The functions that take only numbers. A time as their argument is refused, because SQLite would silently use only
+/// its year.
 const OF_NUMBERS: &str = "sum avg total abs sign round trunc floor ceil ceiling mod pow power sqrt exp ln log log10";
 
 /// The clauses of a function call other than its arguments.
@@ -68,6 +68,7 @@ impl Translator<'_> {
         if let Some(value) = self.system_function(&name, &call.args)? {
             return Ok(value);
         }
+        // Handle the calls that have no ordinary argument list.
         let list = match &call.args {
             _ if is_set_function(call) => return refuse(&format!("{name} in this place"), "it in FROM"),
             FunctionArguments::List(list) if name == "make_interval" => return self.make_interval(&list.args),
@@ -89,6 +90,8 @@ impl Translator<'_> {
             }
             _ => return refuse(call, "only its arguments"),
         };
+
+        // Translate the arguments.
         let mut arguments = match &list.args[..] {
             [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] => Vec::new(),
             // SQLite cannot count rows of several values, as in `count(DISTINCT (a, b))`, so each row becomes one JSON
@@ -99,6 +102,9 @@ impl Translator<'_> {
             }
             all => self.arguments(&name, &plain_arguments(all)?)?,
         };
+
+        // Translate the clauses. An ordered-set aggregate takes its order from `WITHIN GROUP`, and any other from an
+        // `ORDER BY` among its arguments.
         let is_ordered_set = listed(&name, "percentile_cont percentile_disc mode");
         let order = match (&list.clauses[..], &call.within_group[..], is_ordered_set) {
             ([], [], false) => &[][..],
@@ -123,6 +129,9 @@ impl Translator<'_> {
             Some(WindowType::WindowSpec(window)) => modifiers.suffix += &format!(" OVER {}", self.window(window)?),
             None => {}
         }
+
+        // Choose the translation: an array of percentiles, an emulated aggregate, a scalar function, or else SQLite's
+        // own function with these clauses.
         if let [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Array(fractions)))] = &list.args[..]
             && listed(&name, "percentile_cont percentile_disc")
         {
@@ -138,8 +147,10 @@ impl Translator<'_> {
 
     /// Translates the arguments of the function `name`.
     ///
-    /// Under SQLite's rules a double-quoted word may be a string. For the first argument this holds only in `date` and
-    /// the functions that PostgreSQL lacks.
+    /// Under SQLite's rules, a double-quoted word that names no column is a string.
+    ///
+    /// That is accepted from the second argument on, and for the first only in `date` and the functions that PostgreSQL
+    /// lacks.
     pub(super) fn arguments(&mut self, name: &str, arguments: &[&Expr]) -> Result<Vec<Typed>> {
         let begins_with_text = listed(name, SQLITE_ONLY) || name == "date";
         let argument = |(index, expr): (usize, &&Expr)| {
@@ -156,6 +167,8 @@ impl Translator<'_> {
         let mut order = self.order(&window.order_by, &Columns::default())?;
         let mut frame = String::new();
         if let Some(window_frame) = &window.window_frame {
+            // Translate both bounds of the frame. The end defaults to the current row, and only a bound with an offset
+            // has an expression to translate.
             let mut bounds = Vec::new();
             for bound in
                 [&window_frame.start_bound, window_frame.end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow)]
@@ -188,7 +201,8 @@ impl Translator<'_> {
     /// fraction, or NULL for a group without values.
     fn percentiles(&mut self, name: &str, value: &Typed, fractions: &[Expr], modifiers: &Modifiers) -> Result<Typed> {
         let count = modifiers.apply("count", &value.sql);
-        // The call is repeated for each fraction, so check the size of the text before it is built.
+        // The call is repeated for each fraction, so check that the resulting SQL stays within the size limit before
+        // building it.
         self.count(count.len() * fractions.len())?;
         let mut percentiles = Vec::new();
         for fraction in self.expressions(fractions)? {
@@ -198,7 +212,8 @@ impl Translator<'_> {
         Ok(Typed::new(format!("CASE WHEN {count} > 0 THEN json_array({}) END", joined(&percentiles)), kind))
     }
 
-    /// Translates the aggregates that SQLite lacks. Returns `None` for other functions.
+    /// Translates a PostgreSQL aggregate that SQLite lacks, using SQLite's aggregates and Fluvial's own `fv_`
+    /// functions. Returns `None` for any other function.
     fn aggregate(&mut self, name: &str, arguments: &[Typed], modifiers: &Modifiers) -> Result<Option<Typed>> {
         let Some((first @ Typed { sql: x, kind, .. }, rest)) = arguments.split_first() else { return Ok(None) };
         let (sql, kind) = match (name, rest) {
@@ -207,14 +222,11 @@ impl Translator<'_> {
                 let parts =
                     ["months", "days", "microseconds"].map(|part| modifiers.apply("sum", &format!("fv_{part}({x})")));
                 let sum = format!("fv_interval({})", parts.join(", "));
-                (
-                    if name == "sum" {
-                        sum
-                    } else {
-                        format!("fv_interval_divide({sum}, {})", modifiers.apply("count", x))
-                    },
-                    *kind,
-                )
+                if name == "sum" {
+                    (sum, *kind)
+                } else {
+                    (format!("fv_interval_divide({sum}, {})", modifiers.apply("count", x)), *kind)
+                }
             }
             // Booleans are 0 and 1 in SQLite, so the minimum is their conjunction and the maximum their disjunction.
             ("bool_and" | "every", []) => (modifiers.apply("min", x), Type::Boolean),
@@ -261,8 +273,9 @@ impl Translator<'_> {
             }
             ("stddev" | "stddev_samp" | "stddev_pop" | "variance" | "var_samp" | "var_pop", []) => {
                 let x = self.convert(first.clone(), Type::Numeric(None))?.sql;
-                // The second argument is subtracted from the count: 1 for a sample, and 0 for a population.
-                let variance = modifiers.apply("fv_variance", &format!("{x}, {}", u8::from(!name.ends_with("pop"))));
+                // `fv_variance` divides by the count minus this correction: 1 for a sample, and 0 for a population.
+                let correction = u8::from(!name.ends_with("pop"));
+                let variance = modifiers.apply("fv_variance", &format!("{x}, {correction}"));
                 (
                     if name.starts_with("var") { variance } else { format!("sqrt({variance})") },
                     kind.common(Type::Numeric(None)),
@@ -285,6 +298,8 @@ impl Translator<'_> {
         if is_native && !self.is_postgres() && !is_pattern && !has_places {
             return self.native(name, arguments, &Modifiers::default());
         }
+
+        // Emulate PostgreSQL's function. A call that matches none of its forms is passed on to SQLite.
         let text = |text: &str| Ok(Typed::new(sql_literal(text), Type::Text));
         let value = match (name, &arguments[..]) {
             ("current_user" | "session_user" | "current_role", []) => text(&self.context.user),
@@ -303,8 +318,8 @@ impl Translator<'_> {
                 self.overloaded(name, arguments)
             }
             ("extract", [field, time]) => {
-                // PostgreSQL prints seconds with six decimal places and milliseconds with three. Plural endings are
-                // trimmed, which turns `s` into an empty text and `ms` into `m`.
+                // PostgreSQL prints seconds with six decimal places and milliseconds with three. The field's plural `s`
+                // is trimmed before matching, so the unit `s` appears here as an empty text and `ms` as `m`.
                 let places = match field.sql.to_ascii_lowercase().trim_matches('\'').trim_end_matches('s') {
                     "epoch" | "second" | "sec" | "" if time.kind != Type::Date => 6,
                     "millisecond" | "m" => 3,
@@ -333,7 +348,8 @@ impl Translator<'_> {
         value
     }
 
-    /// Passes a call on to SQLite's function of the same name. SQLite reports the error if there is no such function.
+    /// Passes a call on to SQLite's function of the same name, and infers its result type. Refuses a function that is
+    /// listed in `ADVICE`. An unknown function is left for SQLite to report.
     fn native(&mut self, name: &str, mut arguments: Vec<Typed>, modifiers: &Modifiers) -> Result<Typed> {
         if let Some((_, instead)) = ADVICE.iter().find(|(names, _)| listed(name, names)) {
             return refuse(&format!("{name}()"), instead);
@@ -341,6 +357,7 @@ impl Translator<'_> {
         if listed(name, OF_NUMBERS) && arguments.iter().any(|argument| argument.kind.is_temporal()) {
             return Err(mismatch(name, &arguments));
         }
+        // These forms exist only in SQLite, which is evidence that the statement was written for it.
         self.found.sqlite_spelling |=
             listed(name, "total char") || (listed(name, "min max date") && arguments.len() > 1);
         let first = arguments.first().map_or(Type::Unknown, |first| first.kind);
@@ -436,7 +453,8 @@ impl Translator<'_> {
         })
     }
 
-    /// Translates a function or operator that is listed in [`SIGNATURES`].
+    /// Translates a function or operator by the first entry of [`SIGNATURES`] that accepts its arguments: converts the
+    /// arguments, and fills them into that entry's SQLite template.
     pub(super) fn overloaded(&mut self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
         self.found.postgres_spelling = true;
         if !SIGNATURES.iter().any(|(names, ..)| listed(name, names)) {
@@ -465,6 +483,7 @@ impl Translator<'_> {
                 Err(_) => self.zone(),
             })
         })?;
+        // If the arguments had no time zone, convert a resulting instant back into a time without a zone.
         if !is_zoneless || result != Type::Time {
             return Ok(Typed::new(sql, result));
         }
@@ -488,11 +507,13 @@ impl Translator<'_> {
         ))
     }
 
-    /// Translates `greatest` and `least`. They skip NULL arguments, which SQLite's `max` and `min` do not.
+    /// Translates `greatest` or `least` into SQLite's `function`, which is `max` or `min`. PostgreSQL skips NULL
+    /// arguments, whereas SQLite would return NULL.
     fn extreme(&mut self, function: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
         let kind = self.unify(&mut arguments)?;
         let argument_list = joined(&arguments);
         self.align(&mut arguments)?;
+        // The whole list is repeated for each argument, so check the size limit before building the SQL.
         self.count(argument_list.len() * arguments.len())?;
         // Replace each NULL argument with the first one that is not NULL, which cannot change the result.
         let non_null: Vec<String> = arguments

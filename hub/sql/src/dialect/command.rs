@@ -117,6 +117,7 @@ impl SessionCommand {
             ["savepoint", _] => Self::Savepoint("SAVEPOINT"),
             ["release", _, ..] => Self::Savepoint("RELEASE"),
             ["unlisten", _] => Self::Accepted("UNLISTEN"),
+            // The flag says whether the setting is local to the transaction.
             ["set", "local", ref rest @ ..] => set(rest, true)?,
             ["set", "session", ref rest @ ..] | ["set", ref rest @ ..] => set(rest, false)?,
             ["reset", ref name @ ..] => Self::Reset(unless_all(&setting(name))),
@@ -166,7 +167,8 @@ fn set(words: &[&str], is_local: bool) -> Result<SessionCommand> {
     Ok(SessionCommand::Set { name: setting(name), value: value.concat(), is_local })
 }
 
-/// How many rows a `FETCH` asks for.
+/// Parses how many rows a `FETCH` asks for, from the words before the cursor's name. `ALL` gives `usize::MAX`, and any
+/// direction but forward is refused.
 fn count(direction: &[&str]) -> Result<usize> {
     let words: Vec<&str> = direction.iter().copied().filter(|word| !listed(word, "forward next from in")).collect();
     let count = match words[..] {

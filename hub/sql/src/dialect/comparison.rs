@@ -21,7 +21,7 @@ use crate::types::Type;
 const GENERATED: usize = 1200;
 const ZONES: [&str; 3] = ["UTC", "Europe/Berlin", "America/St_Johns"];
 const FAILED: &str = "ERROR ";
-/// PostgreSQL refuses to run as root.
+/// The user and group id under which PostgreSQL runs if the test runs as root, which PostgreSQL refuses.
 const NOBODY: u32 = 65_534;
 
 struct Generator {
@@ -60,6 +60,9 @@ fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
     let folder = tempfile::tempdir_in("/tmp").unwrap();
     let folder = folder.path();
     fs::set_permissions(folder, Permissions::from_mode(0o777)).unwrap();
+
+    // Write a script that creates and fills the tables, and saves each query's answer or error in a file named after
+    // the query's index.
     let mut script = Vec::new();
     for table in TABLES.iter().filter(|table| rows.contains(&format!("into {} ", table.name))) {
         let columns: Vec<_> =
@@ -75,6 +78,8 @@ fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
         script.push(format!("set timezone = '{zone}'; call ask({}, '{}/{at}')", sql_literal(sql), folder.display()));
     }
     fs::write(folder.join("script"), script.join("\n") + "\n").unwrap();
+
+    // Create a database, run the script in it, and read the answers.
     for (program, arguments) in [
         ("initdb", "-D data --no-sync --auth trust --encoding UTF8 --locale C --lc-ctype C.UTF-8"),
         ("postgres", "--single -D data -F -c jit=off postgres"),
@@ -96,6 +101,7 @@ fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
 /// trailing zeros may differ.
 fn is_equal(found: &str, expected: &str) -> bool {
     let [found, expected] = [found, expected].map(|text| text.split(['|', '\n']).collect::<Vec<_>>());
+    // Numbers may differ by a relative 1e-11, but only if the expected one is fractional or above 1e15.
     let is_close = |one: &str, other: &str| match (one.parse::<f64>(), other.parse::<f64>()) {
         (Ok(x), Ok(y)) => {
             x == y || ((other.contains('.') || y.abs() > 1e15) && (x - y).abs() <= 1e-11 * y.abs().max(1.0))
@@ -121,6 +127,7 @@ fn each_answer_is_postgresqls_or_an_error_that_says_what_to_write() {
         let context = Context { zone: TimeZone::get(zone).unwrap(), ..context(Rules::Postgres) };
         match answer(&database, sql, &context) {
             Ok(found) if is_equal(&found, &expected) => equal += 1,
+            // A generated query may be refused, provided that the error says what to write instead.
             Err(error) if at >= questions.len() && error.message.contains(": write ") => {}
             // PostgreSQL reported an integer overflow. The manual documents that this dialect does not.
             Ok(_) if expected.starts_with(&format!("{FAILED}22003")) => {}

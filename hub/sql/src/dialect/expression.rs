@@ -12,8 +12,8 @@ use crate::types::Type;
 
 const MAX_PARAMETERS: usize = 999;
 
-/// Maps the type names of other databases that SQLite interprets as intended. `string` and `uuid` are left out, because
-/// SQLite would cast such values to numbers.
+/// Returns the type for a name from another SQL dialect, such as `tinyint`. Only names that SQLite's `CAST` treats as
+/// intended are listed: it would turn `string` and `uuid` values into numbers.
 fn foreign_type(name: &str) -> Option<Type> {
     let all = [
         (Type::Integer, "tinyint mediumint int16 int32 int64 hugeint ubigint uint32 uint64"),
@@ -39,7 +39,8 @@ pub(super) fn is_version(name: &Ident) -> bool {
     name.value.to_ascii_lowercase().ends_with("version")
 }
 
-/// A type's name without its schema, and the numbers in its parentheses.
+/// Splits a written type into its lower-case name and its numeric modifiers: `pg_catalog.numeric(10, 2)` becomes
+/// `numeric` and `[10, 2]`.
 fn type_name(written: &DataType) -> (String, Vec<u16>) {
     let text = written.to_string().to_ascii_lowercase().replace('"', "").replace("pg_catalog.", "");
     let mut parts = text.split(['(', ')']);
@@ -75,7 +76,8 @@ pub(super) fn column_name(expr: &Expr) -> String {
     })
 }
 
-/// The result column name that an expression has by itself, and keeps when it is cast.
+/// Returns the result column name that PostgreSQL derives from an expression's column, function or keyword. Such a name
+/// survives a cast. `None` if the expression has none, as for `1 + 2`.
 fn own_name(expr: &Expr) -> Option<String> {
     Some(match expr {
         Expr::Nested(expr)
@@ -105,22 +107,26 @@ fn own_name(expr: &Expr) -> Option<String> {
     })
 }
 
-/// Resolves a column name within one scope. Names that are ambiguous or unknown are left for SQLite to resolve.
+/// Looks up a column, optionally of `table`, in one scope. Returns `None` if the scope does not have it.
+///
+/// If the name is ambiguous or the scope's columns are not all known, returns `written`, the reference as the user
+/// wrote it, for SQLite to resolve.
 fn resolve(scope: &Scope, table: Option<&str>, name: &str, written: &Typed) -> Option<Typed> {
-    let tables = |wanted: &str| scope.tables.iter().find(|(known, _)| known.eq_ignore_ascii_case(wanted));
+    let find_table = |wanted: &str| scope.tables.iter().find(|(known, _)| known.eq_ignore_ascii_case(wanted));
     let columns = match table {
-        Some(table) => &tables(table)?.1,
+        Some(table) => &find_table(table)?.1,
         None => &scope.all,
     };
-    let mut same = columns.known.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
-    match (same.next(), same.next()) {
+    let mut matching = columns.known.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
+    match (matching.next(), matching.next()) {
         (Some((_, value)), None) => Some(value.clone()),
         (Some(_), _) if table.is_none() && scope.tables.len() > 1 => Some(written.clone()),
         (Some(_), _) => columns.get(name).cloned(),
         _ if columns.is_open => Some(written.clone()),
         _ if table.is_some() => None,
-        // A function's alias also names its only column.
-        _ => match tables(name).map(|(_, columns)| &columns.known[..]) {
+        // No column has this name. It may be the alias of a set-returning function, which also names its only column,
+        // or an alias from the select list.
+        _ => match find_table(name).map(|(_, columns)| &columns.known[..]) {
             Some([(_, only)]) if only.sql.ends_with(".`value`") => Some(only.clone()),
             // Set-returning functions are translated to `json_each`, whose extra columns would hide an alias of the
             // same name, so use the alias's expression.
@@ -135,6 +141,7 @@ fn resolve(scope: &Scope, table: Option<&str>, name: &str, written: &Typed) -> O
 impl Translator<'_> {
     /// Translates any expression, within the limits on nesting and size.
     pub(super) fn expression(&mut self, expr: &Expr) -> Result<Typed> {
+        // With grouping sets, a grouped expression has a special translation.
         if !self.scope.grouped.is_empty()
             && let Some(value) = self.in_set(expr)?
         {
@@ -169,6 +176,7 @@ impl Translator<'_> {
     pub(super) fn operand(&mut self, expr: &Expr) -> Result<Typed> {
         match expr {
             Expr::Identifier(name) if name.quote_style == Some('"') && !self.is_postgres() => {
+                // An unknown name is a string. If the scope cannot tell, SQLite decides from the quoted word.
                 Ok(match self.find(None, name) {
                     None => Typed::literal(&name.value),
                     Some(value) if value.kind == Type::Unknown => Typed::new(name.to_string(), Type::Unknown),
@@ -204,7 +212,8 @@ impl Translator<'_> {
             return self.call(&folded(name), Vec::new());
         }
         let found = self.find(qualifiers.last(), name);
-        // An unknown name may be the default name that PostgreSQL gives a result column, as in `ORDER BY count`.
+        // An unknown name may be the default name that PostgreSQL gives a result column, as in `ORDER BY count`. That
+        // is evidence that the statement was written for PostgreSQL.
         self.found.postgres_spelling |=
             found.is_none() && listed(&name.value, "count sum avg min max round date rank row_number");
         Ok(found.unwrap_or_else(|| unresolved(qualifiers.last(), name)))
@@ -225,6 +234,7 @@ impl Translator<'_> {
                     .ok()
                     .and_then(|exponent| (places - i64::from(exponent)).max(0).try_into().ok());
                 let kind = match digits.parse::<i64>() {
+                    // As in PostgreSQL, a literal that fits into 32 bits has the smaller integer type.
                     Ok(..=0x7fff_ffff) => Type::Small,
                     Ok(_) => Type::Integer,
                     Err(_) if digits.starts_with("0x") => Type::Integer,
@@ -245,6 +255,7 @@ impl Translator<'_> {
                     .filter(|number| (1..=MAX_PARAMETERS).contains(number));
                 let number = number
                     .ok_or_else(|| syntax_error(format!("parameters are $1 to ${MAX_PARAMETERS}, not {mark}")))?;
+                // A parameter's type stays unknown until a use of it determines the type.
                 self.parameters.resize(self.parameters.len().max(number), Type::Unknown);
                 let kind = self.parameters[number - 1];
                 let origin = if kind == Type::Unknown { Origin::Parameter(number - 1) } else { Origin::Computed };
@@ -334,6 +345,7 @@ impl Translator<'_> {
     /// value is converted as in PostgreSQL.
     fn cast(&mut self, value: Typed, target: &DataType) -> Result<Typed> {
         let (name, numbers) = type_name(target);
+        // `regclass`, `regtype` and the like are PostgreSQL's ids of system objects.
         if name.starts_with("reg") {
             return Ok(self.object_id(value, &name));
         }
@@ -355,6 +367,7 @@ impl Translator<'_> {
             };
             return Ok(Typed::new(format!("CAST({} AS {affinity})", value.sql), kind));
         }
+        // Convert as PostgreSQL does, applying the type's modifiers: the scale of a number or the length of a text.
         match (kind, &numbers[..]) {
             _ if name.ends_with("[]") => self.convert(value, kind.array()),
             (Type::Numeric(_), []) => {
@@ -367,7 +380,7 @@ impl Translator<'_> {
             (Type::Text, [length]) => {
                 Ok(Typed::new(format!("substr({}, 1, {length})", self.convert(value, kind)?.sql), kind))
             }
-            // A precision below microseconds would need rounding, which is not supported.
+            // A time with fewer than six fractional digits would need rounding, which is not supported.
             (_, [..6]) if kind.is_temporal() => refuse(target, "date_trunc('second', x)"),
             _ => self.convert(value, kind),
         }

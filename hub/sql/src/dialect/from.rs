@@ -46,8 +46,8 @@ impl Translator<'_> {
     /// Translates the comma-separated items of `FROM`, and brings their columns into scope.
     pub(super) fn tables(&mut self, from: &[TableWithJoins]) -> Result<Vec<String>> {
         let tables = from.iter().enumerate().map(|(at, tables)| {
-            // In SQLite a comma binds as tightly as JOIN, which changes the meaning of a right or full join after a
-            // comma.
+            // Refuse a right or full join after a comma. In SQLite a comma binds as tightly as JOIN, so the query would
+            // mean something else than in PostgreSQL.
             let keeps_right = |join: &Join| {
                 matches!(
                     join.join_operator,
@@ -60,7 +60,7 @@ impl Translator<'_> {
             self.joins(tables)
         });
         let tables = tables.collect();
-        // Indexed keys are tracked only for a single table.
+        // `keys` lets `ORDER BY` use a table's index, and is valid only if there is a single table.
         if self.scope.tables.len() > 1 {
             self.scope.keys.clear();
         }
@@ -109,8 +109,10 @@ impl Translator<'_> {
         Ok(sql)
     }
 
-    /// Merges each pair of columns that `USING` names into one column. The columns of the join's two sides begin at the
-    /// indexes `start` and `middle`.
+    /// Merges, in the scope, each pair of columns that a `USING` or `NATURAL` join matches into one column.
+    ///
+    /// `side` is the kind of join, such as `LEFT`. The columns of its left and right operands begin at the indexes
+    /// `start` and `middle`.
     fn merge(&mut self, names: &[String], side: &str, start: usize, middle: usize) -> Result<()> {
         let is_postgres = self.is_postgres();
         let all = &mut self.scope.all.known;
@@ -126,6 +128,8 @@ impl Translator<'_> {
             {
                 return refuse(&format!("USING ({name}) with {} and {}", merged.kind, right.kind), "ON");
             }
+            // The merged column has the right value in a right join, and the left one otherwise. In a full join,
+            // SQLite's unqualified column has whichever is not NULL.
             match side {
                 "RIGHT" => *merged = right,
                 "FULL" => merged.sql = quote_name(name),
@@ -215,7 +219,8 @@ impl Translator<'_> {
         Relation { sql, columns: Columns { known: known.collect(), is_open: table.is_none() } }
     }
 
-    /// Brings a table or a subquery into scope.
+    /// Brings the columns of a table or subquery into scope, under its alias or else under `name`, and applies the
+    /// alias's column names. Returns `sql` as an item of `FROM`.
     fn provide(
         &mut self,
         mut sql: String,
@@ -246,7 +251,8 @@ impl Translator<'_> {
     fn declare(&mut self, sql: &str, mut columns: Columns, name: &str) -> Result<String> {
         let quoted = quote_name(name);
         for (_, value) in &mut columns.known {
-            // A quoted name needs no parentheses, but an expression that begins with one does.
+            // A plain quoted column needs no parentheses. An expression that only begins with a column, such as a JSON
+            // lookup, does.
             value.sql = if value.sql.ends_with('`') {
                 format!("{quoted}.{}", value.sql)
             } else {
@@ -277,7 +283,8 @@ impl Translator<'_> {
         self.declare(&format!("json_each(({rows}))"), columns, &alias.name.value)
     }
 
-    /// Translates a set-returning function. SQLite reads its rows from a JSON array or object.
+    /// Translates a set-returning function in `FROM` into SQLite's `json_each` over a JSON array or object, and brings
+    /// its columns into scope. `is_numbered` stands for `WITH ORDINALITY`.
     fn rows_of(
         &mut self,
         name: &str,
@@ -289,6 +296,7 @@ impl Translator<'_> {
         let table = alias.map_or_else(|| name.to_owned(), |alias| folded(&alias.name));
         let column = |name: &str, sql: &str, kind| (name.to_owned(), Typed::new(sql, kind));
         let texts = format!("fv_json_texts({})", joined(&arguments));
+        // Choose the JSON that holds the rows, and map each result column to the `key` or `value` of `json_each`.
         let (json, mut known) = match (name.replace("jsonb_", "json_").as_str(), &arguments[..]) {
             ("generate_series" | "regexp_split_to_table", _) => {
                 let series = self.overloaded(name, arguments)?;
@@ -320,6 +328,7 @@ impl Translator<'_> {
             }
             known.push(column("ordinality", "`key` + 1", Type::Integer));
         }
+        // Apply the column names of the alias.
         let given = alias.iter().flat_map(|alias| &alias.columns);
         known.iter_mut().zip(given).for_each(|((name, _), given)| *name = folded(&given.name));
         // Wrapping the function in a subquery gives its columns their own names, as USING needs. A subquery cannot
@@ -333,11 +342,13 @@ impl Translator<'_> {
         self.declare(&format!("json_each({json})"), Columns { known, is_open: false }, &table)
     }
 
-    /// Moves a function that returns rows from the select list to `from`.
+    /// Moves a set-returning function from the select list into `from`, and returns the column that replaces it. A
+    /// second such function is refused.
     pub(super) fn joined_function(&mut self, call: &Function, from: &mut Vec<String>) -> Result<Typed> {
         let is_first = !self.scope.tables.iter().any(|(name, _)| listed(name, SET_FUNCTIONS));
         if let (FunctionArguments::List(list), true) = (&call.args, is_first) {
-            from.push(self.rows_of(&unqualified(&call.name), &plain_arguments(&list.args)?, None, false)?);
+            let is_numbered = false;
+            from.push(self.rows_of(&unqualified(&call.name), &plain_arguments(&list.args)?, None, is_numbered)?);
             if let Some((_, value)) = self.scope.all.known.pop() {
                 return Ok(value);
             }
