@@ -96,6 +96,8 @@ impl Location {
     }
 
     /// Opens the backend as a copy target, invisible until [`StorageBackend::commit`].
+    ///
+    /// If folder access is restricted, a local directory that overlaps a closed (protected) path is refused.
     pub fn open_target(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         match self.split()? {
             ("file", rest) => {

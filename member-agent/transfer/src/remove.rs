@@ -20,7 +20,8 @@ pub async fn remove_tree(permit: &Permit) -> Result<(), TransferError> {
     location.open()?.remove_all().await
 }
 
-/// Removes Fluvial's files from the mirror of this job, by a pass from no source. Other people's files stay.
+/// Removes the files that this job has written to its mirror, by running a copy pass with no sources, and then forgets
+/// the job. Other people's files stay.
 pub async fn remove_mirror(
     job: &str,
     permit: &Permit,
@@ -32,7 +33,8 @@ pub async fn remove_mirror(
     let mode = Mode::Mirror { previous, rules: MirrorRules::unlimited() };
     let report = copy(CopyJob { mode, ..CopyJob::new(job, Vec::new(), location.clone()) }, ctx).await?;
     let target = location.open_in_place()?;
-    // Look first, because removing a missing object leaves a delete marker in a bucket with versions.
+    // Remove the table of file owners. Check first that it exists, because removing a missing object leaves a delete
+    // marker in a bucket with versions.
     if target.verify_detail() == Detail::Tags && target.stat(&owners_table()).await.is_ok() {
         target.remove(&owners_table()).await?;
     }

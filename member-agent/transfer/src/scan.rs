@@ -51,12 +51,13 @@ struct Scanner<'a> {
     copied: Option<Copied>,
 }
 
-/// What is known from before a scan.
+/// What earlier scans and syncs have found out about the sources, which saves a scan requests and reads.
 #[derive(Debug, Clone, Default)]
 pub struct ScanHistory {
     /// Where the listing is kept between scans, on the disk of the block store.
     pub listing: Option<PathBuf>,
-    /// A version with digests, whose blocks are in the store. It is the result if the sources still have it.
+    /// The dataset's current version with digests, whose blocks are in the store. If the sources still have the same
+    /// files, the scan returns this root.
     pub current: Option<Root>,
     /// The root of an earlier scan, and the prefixes of all paths that have changed since. No prefix begins with
     /// another or ends with a slash. If the kept listing belongs to that scan, only these prefixes are listed.
@@ -64,13 +65,14 @@ pub struct ScanHistory {
     pub copied: Option<Copied>,
     /// The dataset's generation. Another generation may have other sources.
     pub generation: i64,
-    /// The digests of the files that the sources had last, whose blocks are in the store, and the generation that they
-    /// belong to.
+    /// The manifest with the last known digests of the sources' files, and the dataset generation that it belongs to.
+    /// Its blocks are in the store.
     pub digests: Option<(Digests, i64)>,
 }
 
 impl ScanHistory {
-    /// The known digests, if they belong to the scanned sources. `previous` is the kept listing of these sources.
+    /// Returns the known digests if they belong to the scanned sources: they are of this generation, or `previous`, the
+    /// kept listing of these sources, is of theirs.
     fn digests_of_sources(&self, previous: Option<&Listing>) -> Option<Digests> {
         let (digests, generation) = self.digests?;
         let was_listed = || previous.is_some_and(|kept| kept.kept_as(&generation_name(generation)).is_some());
@@ -88,7 +90,8 @@ fn generation_name(generation: i64) -> String {
 #[allow(clippy::large_enum_variant, reason = "a scan returns one, and nobody collects them")]
 pub enum Scanned {
     Complete(Scan),
-    /// The totals of a listing that lacks the metadata of its objects, or of the beginning of one that was stopped.
+    /// No manifest was built, and only the totals are known. Either the listing lacks its objects' metadata, or it was
+    /// stopped at its limit.
     Listed(Totals),
 }
 
@@ -99,9 +102,9 @@ pub struct Scan {
     pub root: Root,
     /// The manifest's totals.
     pub totals: Totals,
-    /// Whether all files have digests: only if the root is [`ScanHistory::current`].
+    /// Whether all files have digests. That is known only if the root is [`ScanHistory::current`].
     pub digested: bool,
-    /// The root without digests, if the scan has computed any.
+    /// The root of the same manifest without digests. `None` if the scanned manifest has no digests anyway.
     pub listed_root: Option<Root>,
     /// The same files with the digests that were carried over from [`ScanHistory::digests`], if there are any.
     pub carried: Option<Digests>,
@@ -162,6 +165,7 @@ async fn run(
     if let Some(scan) = Box::pin(scanner.changes(scratch.path(), &history, &blocks)).await? {
         return Ok(Scanned::Complete(scan));
     }
+    // Otherwise list all sources.
     let file = scratch.path().join("listed");
     let listed = match scanner.lookups.observe(Step::Source, Listing::to_scan_up_to(&file, mounts, stops_after)).await?
     {
@@ -173,17 +177,19 @@ async fn run(
         }
     };
     // A sync is about to read every object, so a request for the metadata of each would be wasted.
-    if stops_after.is_some() && mounts.iter().any(asks) {
+    if stops_after.is_some() && mounts.iter().any(needs_lookups) {
         let listed = listed.clone();
-        if let Some(totals) = blocking(move || totals_if_undescribed(&listed)).await? {
+        if let Some(totals) = blocking(move || totals_if_metadata_is_missing(&listed)).await? {
             return Ok(Scanned::Listed(totals));
         }
     }
+    // Fetch the missing metadata, and add any files that the tables' commits may name but the listing has missed.
     let tables = Tables::present_in(&listed)?;
     let described = scanner.describe_all(listed, false).await?;
     Box::pin(scanner.complete_tables(scratch.path(), tables, &described)).await?;
     let previous = scanner.previous;
     blocking(move || {
+        // Build the manifest, and note whether any file has a digest that differs from the previous scan.
         let mut known = previous.as_ref().map(Rows::of);
         let mut has_digests = false;
         let mut has_rewrites = false;
@@ -200,6 +206,8 @@ async fn run(
         let manifests = Manifests { root: built.root, listed: listed_root.transpose()?.unwrap_or(built).root };
         // If only the known digests differ, the sources still hold the current version, and no new one is made.
         let current = history.current.filter(|current| has_same_files(*current, built.root, &blocks));
+        // For a new version, carry over the digests of unchanged files. If they already describe this very listing,
+        // they are reused as they are.
         let carry = |known: Digests| {
             let last = previous.as_ref().and_then(|kept| kept.kept_as(&known.root.to_string()));
             if last == Some(manifests) {
@@ -216,8 +224,9 @@ async fn run(
     .await
 }
 
-/// Returns the totals of a listing if any of its objects lacks its metadata.
-fn totals_if_undescribed(listed: &Listing) -> Result<Option<Totals>, TransferError> {
+/// Returns the totals of a listing if any object lacks its metadata, and otherwise `None`. An object that was listed
+/// with its metadata has a revision as its tag.
+fn totals_if_metadata_is_missing(listed: &Listing) -> Result<Option<Totals>, TransferError> {
     let mut rows = Rows::of(listed);
     while let Some(row) = rows.next()? {
         if !row.entry.is_directory() && !row.tag.is_revision() {
@@ -227,8 +236,10 @@ fn totals_if_undescribed(listed: &Listing) -> Result<Option<Totals>, TransferErr
     Ok(None)
 }
 
-/// Stores the report, and keeps the listing for the next scan. The listing is filed under each manifest root of its
-/// version, with and without digests.
+/// Builds a scan's result, stores its report, and keeps the listing for the next scan.
+///
+/// The listing is kept under the name of its generation and under each manifest root of its version, with and without
+/// digests. The caller sets `has_rewrites`.
 fn finish(
     listing: &Listing,
     history: &ScanHistory,
@@ -258,10 +269,12 @@ fn patched(
     history: &ScanHistory,
     blocks: &BlockStore,
 ) -> Result<Scan, TransferError> {
+    // Turn the listing's changed paths into sorted edits. There are none (`None`) if too many paths have changed.
     let edit = |path| listing.get(&path).map(|row| (path, row.map(|row| row.entry)));
     let mut paths = listing.changed(MAX_CHANGES)?;
     paths.iter_mut().for_each(|paths| paths.sort());
     let edits: Option<Vec<Edit>> = paths.map(|paths| paths.into_iter().map(edit).collect()).transpose()?;
+    // Patches the manifest `base` with the edits, or else builds it from the whole listing. `view` maps each entry.
     let build = |base, view: fn(&Entry) -> Entry| {
         let viewed = |(path, entry): &Edit| (path.clone(), entry.as_ref().map(view));
         let built = edits.as_ref().and_then(|edits| blocks.patch(base, &Vec::from_iter(edits.iter().map(viewed))));
@@ -280,13 +293,15 @@ fn patched(
             || (edits.iter().flatten().take(PAGE).all(is_there) && has_same_files(*current, built.root, blocks))
     });
     let manifests = Manifests { root: built.root, listed };
+    // For a new version, carry over the digests of unchanged files.
     let known = history.digests_of_sources(Some(listing)).filter(|_| current.is_none());
     let carried = known.map(|known| Carrier { known, listing, blocks }.after_partial_scan(manifests, built.totals));
     finish(listing, history, (manifests, built.totals), current, carried.transpose()?, blocks)
 }
 
 impl Scanner<'_> {
-    /// Scans only the reported prefixes; `None` if the sources must be listed in full.
+    /// Scans only the prefixes that were reported as changed, and patches the kept listing and its manifests. Returns
+    /// `None` if the sources must be listed in full.
     async fn changes(
         &self,
         scratch: &Path,
@@ -305,6 +320,7 @@ impl Scanner<'_> {
         let history = history.clone();
         let blocks = blocks.clone();
         blocking(move || {
+            // Find out whether any file has a digest that differs from the kept listing.
             let mut rows = Rows::of(&fresh);
             let mut has_rewrites = false;
             while let Some(row) = rows.next()? {
@@ -317,6 +333,7 @@ impl Scanner<'_> {
             let scratch = blocks.scratch()?;
             let listing = kept.take(&scratch.path().join("patched"))?;
             if !listing.replace_prefixes(&prefixes, &fresh, &mounts)? {
+                // Put the listing back without names: the full scan can reuse its rows, but no scan will patch it.
                 return listing.keep(kept.file(), &[], before).map(|()| None);
             }
             Ok(Some(Scan { has_rewrites, ..patched(&listing, before, &history, &blocks)? }))
@@ -324,8 +341,10 @@ impl Scanner<'_> {
         .await
     }
 
-    /// Lists the reported prefixes, and returns the prefixes that were listed. They are widened to the whole table
-    /// wherever a commit has changed, because its data files may be reported only later.
+    /// Lists the prefixes that were reported as changed. Returns the listed prefixes with their listing, or `None` if a
+    /// full listing is needed.
+    ///
+    /// Where a commit has changed, the whole table is listed, because its data files may be reported only later.
     async fn list_changes(
         &self,
         scratch: &Path,
@@ -337,7 +356,8 @@ impl Scanner<'_> {
             .await
         {
             Err(error) if error.is_transient() => Err(error),
-            // An error leads to a full listing, because a policy may allow listing only the source's own prefix.
+            // Any other error falls back to a full listing, because a policy may allow listing only the source's own
+            // prefix.
             listed => Ok(listed.ok().flatten().map(|fresh| (prefixes, fresh))),
         };
         let Some((prefixes, fresh)) = list("changed", disjoint(reported, self.mounts)).await? else { return Ok(None) };
@@ -349,10 +369,14 @@ impl Scanner<'_> {
         list("tables", disjoint(&prefixes.into_iter().chain(whole).collect::<Vec<_>>(), self.mounts)).await
     }
 
-    /// Completes the metadata of a listing's entries, and replaces their tags with revisions.
+    /// Returns a new listing in which the entries of `listed` have their full metadata, and revisions as their tags.
+    ///
+    /// `is_partial` says that `listed` covers only a part of the sources, so its paths are looked up in the previous
+    /// listing one by one.
     async fn describe_all(&self, listed: Listing, is_partial: bool) -> Result<Listing, TransferError> {
         self.lookups.prepare(0);
-        let details: Vec<_> = self.mounts.iter().map(|mount| (mount.backend.source_detail(), asks(mount))).collect();
+        let details: Vec<_> =
+            self.mounts.iter().map(|mount| (mount.backend.source_detail(), needs_lookups(mount))).collect();
         let details: Arc<[_]> = details.into();
         let described = Listing::create(&listed.file().with_extension("described"))?;
         let mut after = None;
@@ -363,6 +387,7 @@ impl Scanner<'_> {
             let written = described.clone();
             let cursor = after.take();
             let copied = self.copied.clone();
+            // Write the rows of the next page that need no request, and collect the others.
             let page = blocking(move || {
                 let page = listing.page(cursor.as_ref())?;
                 let mut done = Vec::new();
@@ -376,16 +401,17 @@ impl Scanner<'_> {
                         (None, Some(copied)) if !row.entry.is_directory() => copied.before_change(&row)?,
                         _ => known.as_mut().and_then(|known| known.seek(&row.path).ok()?),
                     };
-                    let (detail, asks) = details[row.mount];
+                    let (detail, needs_lookup) = details[row.mount];
                     let is_new = known.as_ref().is_none_or(|known| known.tag != row.revision(detail));
+                    // A sync's record of a new or changed object can supply its metadata without a request.
                     if let Some(copied) = &copied
-                        && asks
+                        && needs_lookup
                         && is_new
                         && !is_described(&row)
                     {
                         copied.describe(&mut row)?;
                     }
-                    match without_request(detail, asks, row, known) {
+                    match without_request(detail, needs_lookup, row, known) {
                         Ok(row) => done.push(row),
                         Err(pair) => to_look_up.push(pair),
                     }
@@ -394,6 +420,7 @@ impl Scanner<'_> {
             });
             let Some((last, to_look_up)) = page.await? else { break };
             after = Some(last);
+            // Request the metadata of the remaining rows concurrently.
             if !to_look_up.is_empty() {
                 let lookups: Vec<_> = to_look_up.into_iter().map(|pair| self.describe(&listed, *pair)).collect();
                 let rows: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;
@@ -422,15 +449,18 @@ impl Scanner<'_> {
         Ok(Some(Listed { tag: Tag(String::new()), ..row }))
     }
 
-    /// Fetches the metadata that a row lacks. A file with the same size and time as `known`, from the last scan, keeps
-    /// its digest if its tag is unchanged, and may otherwise be read for a new one.
+    /// Fetches the metadata that a row lacks, and its digest where that is needed to detect a change.
+    ///
+    /// `known` is the row from the last scan. If the size, time and tag are the same, its digest is kept. If only the
+    /// tag differs, the file is read for a new digest.
     async fn look_up(&self, row: &mut Listed, known: Option<Listed>) -> Result<(), TransferError> {
         let mount = &self.mounts[row.mount];
         let backend = &*mount.backend;
         let path = mount.below(&row.path);
-        if asks(mount) && is_described(row) {
+        if needs_lookups(mount) && is_described(row) {
+            // The metadata is already there. Reduce the revision to the plain tag for the comparison below.
             row.tag = Tag(tag_in(&row.tag).to_owned());
-        } else if asks(mount) {
+        } else if needs_lookups(mount) {
             if !row.entry.is_directory() {
                 let found = self.lookups.request(Step::Source, backend.stat(&path)).await?;
                 row.entry = found.entry;
@@ -457,28 +487,35 @@ impl Scanner<'_> {
 }
 
 /// Whether a scan must request the metadata of each object of a mount, because listings lack it.
-fn asks(mount: &OpenMount) -> bool {
+fn needs_lookups(mount: &OpenMount) -> bool {
     mount.backend.source_detail() == Detail::Tags && !mount.backend.capabilities().has_listed_metadata
 }
 
-/// Whether a listed object has its metadata already.
+/// Whether a row is a file that already has its metadata. Such a row has a revision (a tag with a time) as its tag.
 fn is_described(row: &Listed) -> bool {
     matches!(row.entry, Entry::File(_)) && row.tag.is_revision()
 }
 
-/// Returns the entry with its metadata if no request is needed: the entry is unchanged, or it is new and the listing
-/// describes it fully.
-fn without_request(detail: Detail, asks: bool, row: Listed, known: Option<Listed>) -> Result<Listed, Box<Pair>> {
+/// Completes a row without a request, if it is unchanged since the last scan (`known`), or is new and fully described
+/// by the listing.
+///
+/// `Err` is not a failure: it returns both rows for a lookup.
+fn without_request(
+    detail: Detail,
+    needs_lookup: bool,
+    row: Listed,
+    known: Option<Listed>,
+) -> Result<Listed, Box<Pair>> {
     let revision = row.revision(detail);
     match known {
         Some(known)
             if known.tag == revision
                 && !revision.0.is_empty()
-                && (asks || known.entry.without_digest() == row.entry) =>
+                && (needs_lookup || known.entry.without_digest() == row.entry) =>
         {
             Ok(Listed { mount: row.mount, ..known })
         }
-        None if !asks || is_described(&row) => Ok(Listed { tag: revision, ..row }),
+        None if !needs_lookup || is_described(&row) => Ok(Listed { tag: revision, ..row }),
         known => Err(Box::new((row, known))),
     }
 }

@@ -17,7 +17,7 @@ const SCHEMA: &str = "
     CREATE TABLE needed (path TEXT, digest BLOB, is_digest INTEGER, PRIMARY KEY (path, digest)) WITHOUT ROWID;
     CREATE TABLE stored (digest BLOB PRIMARY KEY) WITHOUT ROWID;";
 
-/// The keys of the files that the versions have at one path.
+/// The keys (names in the area of kept files) of the files that the kept versions have at one path.
 #[derive(Default)]
 pub(super) struct Needed {
     pub(super) digests: Vec<Digest>,
@@ -27,11 +27,13 @@ pub(super) struct Needed {
 
 impl Needed {
     fn add(&mut self, key: Digest, is_digest: bool) {
-        if is_digest { &mut self.digests } else { &mut self.others }.push(key);
+        let keys = if is_digest { &mut self.digests } else { &mut self.others };
+        keys.push(key);
     }
 }
 
-/// Whether an area would store two entries of one path under different names, as it does if only one has a digest.
+/// Whether two entries of one path would be saved under different keys (names) in the area of kept files. That happens
+/// if their contents differ, or if only one of them has a digest.
 pub(super) fn has_other_key(base: &Entry, wanted: &Entry) -> bool {
     base.digest() != wanted.digest() || has_other_contents(base, wanted)
 }
@@ -60,13 +62,13 @@ impl Index {
         Ok(Self { tables, blocks, directory })
     }
 
-    /// A file that is removed with the index.
+    /// Returns the path for a temporary file in the index's directory, which is removed when the index is dropped.
     pub(super) fn scratch_file(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    /// Records the files of these versions. Only the first version is read whole; of the others, only the differences
-    /// are read.
+    /// Records the path and key of each non-empty file of these versions. The first version is read whole; of each
+    /// later one, only the differences from its predecessor are read.
     pub(super) fn add_versions(&self, roots: &[Root]) -> Result<(), TransferError> {
         let insert = |page: &[Listed]| {
             self.tables.with("index kept versions", |connection| {
@@ -82,7 +84,7 @@ impl Index {
         roots.iter().try_for_each(|root| self.visit_files(*root, previous.replace(*root), has_other_key, insert))
     }
 
-    /// The files of `root` that `base` lacks, or that `differs` selects.
+    /// Lists the non-empty files of `root` that `base` lacks, or that have changed since `base` according to `differs`.
     pub(super) fn differences(
         &self,
         root: Root,
@@ -105,6 +107,7 @@ impl Index {
     ) -> Result<(), TransferError> {
         let unreadable = |source| TransferError::Manifest { op: "read a kept version", source };
         let mut page = Vec::new();
+        // Adds a non-empty file to the page, and passes the page to `visit` when it is full.
         let mut push = |path: RelativePath, entry: Entry| {
             if matches!(entry, Entry::File(File { size: 1.., .. })) {
                 page.push(Listed { path, entry, tag: Tag(String::new()), mount: 0 });
@@ -112,6 +115,7 @@ impl Index {
             if page.len() == PAGE { visit(&std::mem::take(&mut page)) } else { Ok(()) }
         };
         if let Some(base) = base {
+            // The callback of `diff` cannot return an error, so it stores the error here and stops the comparison.
             let mut pushed = Ok(());
             let mut compare = |Difference { path, change }| {
                 pushed = match change {
@@ -132,7 +136,7 @@ impl Index {
         visit(&page)
     }
 
-    /// The contents that the versions have at a path.
+    /// Returns the keys of the files that the indexed versions have at a path.
     pub(super) fn needed_at(&self, path: &RelativePath) -> Result<Needed, TransferError> {
         self.tables.with("look up kept files", |connection| {
             let mut statement = connection.prepare_cached("SELECT digest, is_digest FROM needed WHERE path = ?1")?;
@@ -166,10 +170,12 @@ impl Index {
         self.exists("SELECT 1 FROM needed WHERE digest = ?1", digest)
     }
 
+    /// Whether this run has already saved or verified the file with this key in the area of kept files.
     pub(super) fn is_stored(&self, digest: Digest) -> Result<bool, TransferError> {
         self.exists("SELECT 1 FROM stored WHERE digest = ?1", digest)
     }
 
+    /// Records that the area of kept files has an intact file with this key.
     pub(super) fn set_stored(&self, digest: Digest) -> Result<(), TransferError> {
         self.execute("INSERT OR IGNORE INTO stored VALUES (?1)", params![digest.as_bytes()])
     }

@@ -26,29 +26,29 @@ const MAX_LOOKUPS: usize = 1000;
 /// The versions that a copy keeps.
 #[derive(Debug, Clone)]
 pub struct Keep {
-    /// Where their files are set aside.
+    /// The area: the location where files of these versions are saved before the copy replaces or removes them.
     pub area: Location,
-    /// Their manifests, oldest first. Their blocks are in the block store.
+    /// The roots of the kept versions' manifests, oldest first. Their blocks are in the block store.
     pub roots: Vec<Root>,
 }
 
 /// The result of checking which kept versions a copy and its area still have.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
-    /// The size of the area.
+    /// The total bytes of the files that are saved for kept versions.
     pub bytes: u64,
     /// Each version that was checked, with the first file that is missing from it, if any.
     pub versions: Vec<(Root, Option<String>)>,
 }
 
-/// One run's work on an area.
+/// Saves and checks the files in a copy's area of kept files, for the duration of one run.
 pub(crate) struct Keeper {
     pub(super) area: Area,
     pub(super) index: Arc<Index>,
     roots: Vec<Root>,
     indexed: OnceCell<()>,
     lookups: AtomicUsize,
-    /// The area as it was when the run first asked [`Self::has_other_object`].
+    /// A listing of the saved files, taken at the first call of [`Self::has_other_object`] and never refreshed.
     listed: OnceCell<Listing>,
     /// One lock for each first byte of a digest. They keep two equal files from being stored at the same time.
     locks: Vec<Mutex<()>>,
@@ -78,16 +78,20 @@ impl Keeper {
         self.indexed.get_or_try_init(add).await.copied()
     }
 
+    /// Locks a key, so that no other task stores a file under it meanwhile. Keys with the same first byte share a lock.
     pub(super) async fn lock(&self, digest: Digest) -> MutexGuard<'_, ()> {
         self.locks[usize::from(digest.as_bytes()[0])].lock().await
     }
 
+    /// Lists the files that the area of kept files has now.
     pub(crate) async fn list(&self) -> Result<Listing, TransferError> {
         self.area.list(&self.index.scratch_file("area")).await
     }
 
-    /// Whether the area already has another object, with a checksum other than `tag`, under the name that this file
-    /// gets without a digest. The file then needs a digest, or readers would get that object in its place.
+    /// Whether the name that `file` gets in the area of kept files without a digest is taken by an object whose
+    /// checksum is not `tag`.
+    ///
+    /// If so, the file needs a digest, or readers would get that other object in its place.
     pub(crate) async fn has_other_object(
         &self,
         path: &RelativePath,
@@ -99,8 +103,11 @@ impl Keeper {
         Ok(stored.is_some_and(|stored| stored.tag != *tag))
     }
 
-    /// Finds the first file that is new in `root` since `base`, and that could be confused with a kept file: the area
-    /// has other contents for the same path, size and time, stored without a digest. `stored` is the area's listing.
+    /// Returns the path of the first file that has changed from `base` to `root` and could be confused with a kept
+    /// file.
+    ///
+    /// That is the case if the area of kept files has other contents for the same path, size and time, stored without a
+    /// digest. `stored` is the area's listing.
     pub(crate) async fn first_rewritten(
         &self,
         stored: &Listing,
@@ -123,9 +130,11 @@ impl Keeper {
         self.first_missing(root, base, is_unique).await
     }
 
-    /// Saves the copy's file in the area if a kept version has it at this path, unless its `replacement` has the same
-    /// contents. The file's digest is taken from `recorded` if that record `is_trusted` and the file has not changed
-    /// since. Otherwise the file is read.
+    /// Saves the copy's file at `path` in the area of kept files, if a kept version needs it and its `replacement` has
+    /// other contents.
+    ///
+    /// The file's digest is taken from `recorded` if that record `is_trusted` and the file has not changed since.
+    /// Otherwise the file is read.
     pub(crate) async fn set_aside(
         &self,
         copy: &dyn StorageBackend,
@@ -134,6 +143,7 @@ impl Keeper {
         replacement: Option<Digest>,
         method: Method,
     ) -> Result<(), TransferError> {
+        // Find the contents that kept versions need at this path. After many lookups, an index is used instead.
         let mut needed = if self.lookups.fetch_add(self.roots.len(), Ordering::Relaxed) < MAX_LOOKUPS {
             let index = self.index.clone();
             let roots = self.roots.clone();
@@ -147,9 +157,11 @@ impl Keeper {
         if needed.digests.is_empty() && needed.others.is_empty() {
             return Ok(());
         }
+        // Find out what the copy has at the path. An intact record is preferred, because it may include the digest.
         let Some(found) = file_at(copy, path).await? else { return Ok(()) };
         let intact = recorded.as_ref().filter(|done| is_trusted && done.target_tag == found.tag);
         let Entry::File(file) = *intact.map_or(&found.entry, |done| &done.entry) else { return Ok(()) };
+        // Save the file for the versions that know it only by its path, size and time.
         let undigested = Wanted::at(path, File { digest: None, ..file });
         if needed.others.contains(&undigested.key) && !self.is_foreign(copy, &found, recorded.as_ref()).await? {
             let _lock = self.lock(undigested.key).await;
@@ -163,10 +175,11 @@ impl Keeper {
         if needed.digests.is_empty() {
             return Ok(());
         }
+        // Save the file for the versions that know it by its digest.
         let digest = match file.digest {
             Some(digest) => digest,
             None => match read_or_blame_file(copy, path, Vec::new, || self.area.digest(copy, &found)).await {
-                // The pass must be able to replace a damaged file.
+                // An unreadable file is not saved, because the pass must be able to replace a damaged file.
                 Err(TransferError::Unreadable { .. }) => return Ok(()),
                 digest => digest?,
             },
@@ -179,7 +192,11 @@ impl Keeper {
         Ok(())
     }
 
-    /// Whether somebody else has replaced a file since it was recorded. Its size and time may be the same.
+    /// Whether another writer has replaced the copy's file since it was `recorded`, even if its size and time are the
+    /// same.
+    ///
+    /// A changed tag counts as a replacement, unless the file still has the recorded digest. Without a recorded tag,
+    /// the result is false.
     async fn is_foreign(
         &self,
         copy: &dyn StorageBackend,
@@ -243,8 +260,10 @@ impl Keeper {
         Ok(None)
     }
 
-    /// Checks for each version that the files in which it differs from `base`, the copy's manifest, still exist. The
-    /// area's files are read if `reads` is set, and otherwise only looked up in its listing `stored`.
+    /// Checks which kept versions are still complete, and measures the area of kept files.
+    ///
+    /// Only the files in which a version differs from `base`, the copy's manifest, are checked. The area's files are
+    /// read if `reads` is set, and otherwise only looked up in its listing `stored`.
     pub(crate) async fn inventory(
         &self,
         copy: &dyn StorageBackend,

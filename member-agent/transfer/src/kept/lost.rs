@@ -1,4 +1,4 @@
-//! Takes the files that no copy has any more out of a version.
+//! Removes lost files from a version's manifest. A file is lost when no copy has it any more.
 
 use fluvial_base::file_report::{self, FileReason, ReportedFile};
 use fluvial_base::manifest::{Edit, RelativePath, Root};
@@ -11,6 +11,7 @@ pub fn without_lost(version: Root, report: Root, blocks: &BlockStore) -> Result<
     for row in file_report::read(report, blocks.getter()) {
         let row = row.map_err(|source| TransferError::Manifest { op: "read the list of lost files", source })?;
         let lost = serde_json::from_str::<ReportedFile>(&row).ok().filter(|file| file.reason == FileReason::Lost);
+        // An edit without an entry removes its path.
         edits.extend(lost.and_then(|file| RelativePath::parse(&file.path).ok()).map(|path| (path, None)));
     }
     edits.sort_by(|(one, _), (other, _)| one.cmp(other));

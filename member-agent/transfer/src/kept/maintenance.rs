@@ -14,8 +14,11 @@ use crate::gate::Permit;
 use crate::records::listing::Listed;
 use crate::{BlockStore, TransferError};
 
-/// Removes all files that no version in `roots` has from the area that `permit` covers. Then adds the files in which
-/// `imports` differ from `base`, the copy's current manifest. The returned inventory describes the imports.
+/// Removes the saved files that no version in `roots` needs from the area of kept files that `permit` covers, and then
+/// imports versions from other copies.
+///
+/// Of each version in `imports`, only the files that differ from `base`, the copy's current manifest, are added. The
+/// returned inventory describes the imports.
 ///
 /// # Errors
 /// Backend errors, or a missing block. The same call resumes.
@@ -29,7 +32,7 @@ pub fn maintain<'a>(
     async move {
         let keep = &Keep { area: permit.target().clone(), roots: roots.to_vec() };
         let keeper = &Keeper::open(keep, blocks)?;
-        // The call is made only because it waits for the calls that an abandoned run of this process has left behind.
+        // The result is unused. The call waits until the backend calls left by an abandoned run have ended.
         keeper.area.backend.target_state().await?;
         if keep.roots.is_empty() {
             return keeper.area.backend.remove_all().await.map(|()| Inventory::default());

@@ -23,7 +23,7 @@ use crate::backend::{Attributes, Detail, Found, Reader, Tag, owners_table};
 use crate::hashing::digest;
 use crate::{BlockStore, TransferError};
 
-/// Files whose entries and places are remembered.
+/// The maximum number of files in each of the caches of an open version.
 const KNOWN_FILES: usize = 1024;
 /// How often a file is looked up again after its tag changed. A pass changes the tag twice: when it links the file, and
 /// when it replaces it.
@@ -39,10 +39,10 @@ pub trait BlockFetcher: Send + Sync + 'static {
     async fn version(&self, root: Root) -> Result<(), TransferError>;
 }
 
-/// Where the contents of a file are.
+/// The backend that has the contents of a file, and the object in that backend.
 type Place = (Arc<dyn Reader>, Found);
 
-/// One version, as a copy and its area have it.
+/// A read-only view of one version. Each file is read from the copy, or from the area where replaced files are saved.
 pub struct KeptVersion {
     pub(super) root: Root,
     pub(super) copy: Arc<dyn Reader>,
@@ -68,10 +68,12 @@ fn unreadable(source: ReadError) -> TransferError {
     TransferError::Manifest { op: "read a kept version", source }
 }
 
+/// Whether an error says that the file was removed or replaced, so that it must be located again.
 fn has_moved(error: &TransferError) -> bool {
     is_gone(error) || matches!(error, TransferError::Changed { .. })
 }
 
+/// Returns `data` if it has this digest. The hashing runs on a blocking thread.
 async fn if_equal(data: Bytes, digest: Digest) -> Result<Option<Bytes>, TransferError> {
     blocking(move || Ok((Digest::of(&data) == digest).then_some(data))).await
 }
@@ -99,19 +101,20 @@ impl KeptVersion {
         }
     }
 
-    /// Opens a version of a copy that has damaged files. Every file is checked by its digest before any part of it is
+    /// Sets whether the copy has damaged files. If it has, every file is checked by its digest before any part of it is
     /// returned.
     #[must_use]
     pub fn of_damaged_copy(self, is_damaged: bool) -> Self {
         Self { is_damaged, ..self }
     }
 
-    /// The version behind a backend, if it is one.
+    /// Downcasts a backend to a `KeptVersion`. Returns `None` for any other kind of backend.
     pub(crate) fn behind(backend: &dyn Reader) -> Option<&Self> {
         backend.as_any()?.downcast_ref()
     }
 
-    /// Whether a path names the copy's table of owners, which belongs to no version.
+    /// Whether a path names the table in which a copy without directories stores its files' owners. That table belongs
+    /// to no version.
     fn is_owners_table(&self, path: &RelativePath) -> bool {
         !self.copy.capabilities().has_directories() && *path == owners_table()
     }
@@ -124,14 +127,17 @@ impl KeptVersion {
         &self.copy
     }
 
+    /// The error for a path that is not a file of this version.
     fn missing(&self, path: &RelativePath) -> TransferError {
         TransferError::NotFound { op: "read", backend: self.name.clone(), path: path.to_string() }
     }
 
+    /// The error for a file of this version whose contents are no longer stored.
     fn lost(&self, path: &RelativePath) -> TransferError {
         TransferError::NotKept { backend: self.name.clone(), path: path.to_string() }
     }
 
+    /// The error for a file that was replaced while it was being read.
     fn changed(&self, path: &RelativePath) -> TransferError {
         TransferError::Changed { backend: self.name.clone(), path: path.to_string() }
     }
@@ -158,6 +164,7 @@ impl KeptVersion {
         self.entries.get_or_insert_async(path, look_up).await
     }
 
+    /// Looks a file up in the version's manifest. Any other kind of entry counts as not found.
     async fn file(&self, path: &RelativePath) -> Result<File, TransferError> {
         match self.entry(path).await? {
             Entry::File(file) => Ok(file),
@@ -169,15 +176,16 @@ impl KeptVersion {
     /// the copy.
     pub(crate) async fn locate(&self, path: &RelativePath) -> Result<Place, TransferError> {
         let file = self.file(path).await?;
-        let fits = |found: &Found| found.entry.totals().bytes == file.size;
+        let has_size = |found: &Found| found.entry.totals().bytes == file.size;
         // Look at the copy before the area. A concurrent pass saves a file in the area before it replaces it.
         let in_copy = file_at(&*self.copy, path).await;
-        if let Some(found) = file_at(&*self.area, &Wanted::at(path, file).name()).await?.filter(fits)
+        if let Some(found) = file_at(&*self.area, &Wanted::at(path, file).name()).await?.filter(has_size)
             && (!self.is_damaged || self.has_contents(&*self.area, &found, &file).await?)
         {
             return Ok((self.area.clone(), found));
         }
-        let found = in_copy?.filter(fits).ok_or_else(|| self.lost(path))?;
+        let found = in_copy?.filter(has_size).ok_or_else(|| self.lost(path))?;
+        // The copy's file is trusted by its size and time, unless the copy is damaged. Otherwise it is checked.
         let stored_time = self.copy.capabilities().stored_time(file.mtime_ns);
         let has_time = matches!(found.entry, Entry::File(there) if there.mtime_ns == stored_time);
         if (has_time && !self.is_damaged) || self.has_contents(&*self.copy, &found, &file).await? {
@@ -186,6 +194,7 @@ impl KeptVersion {
         Err(self.lost(path))
     }
 
+    /// Whether the object `found` in the backend `place` has the contents of `file`.
     async fn has_contents(&self, place: &dyn Reader, found: &Found, file: &File) -> Result<bool, TransferError> {
         match file.digest {
             Some(digest) => Ok(self.digest_of(place, found).await? == digest),
@@ -228,7 +237,8 @@ impl KeptVersion {
         Err(self.changed(path))
     }
 
-    /// Reads a whole file, trying the copy first. Most files are still there, and then cost one request.
+    /// Reads a whole file and checks its digest. The copy is tried before the area of kept files, because most files
+    /// are still in the copy and then cost one request.
     async fn read_whole(&self, path: &RelativePath, size: u64, digest: Digest) -> Result<Bytes, TransferError> {
         let failure = match self.copy.read(path, None, 0, size).await {
             Ok(data) => match if_equal(data, digest).await? {
@@ -238,6 +248,7 @@ impl KeptVersion {
             Err(error) if is_gone(&error) => self.lost(path),
             Err(error) => error,
         };
+        // The copy's failure is reported only if the area lacks the file too.
         match self.area.read(&name_of(digest), None, 0, size).await {
             Ok(data) => if_equal(data, digest)
                 .await?
@@ -303,12 +314,15 @@ impl Source for KeptVersion {
     async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
         let Entry::File(file) = self.entry(path).await? else { return Ok(Attributes::default()) };
         let in_copy = self.copy.attributes(path).await;
+        // The area's answer wins. The copy's answer is used only if the area lacks the file.
         match (self.area.attributes(&Wanted::at(path, file).name()).await, in_copy) {
             (Err(TransferError::NotFound { .. }), Err(TransferError::NotFound { .. })) => Ok(Attributes::default()),
             (Err(TransferError::NotFound { .. }), found) | (found, _) => found,
         }
     }
 
+    /// Reads a range of a file, cut off at the file's end. A read of a whole file is checked against its digest, if it
+    /// has one.
     async fn read(
         &self,
         path: &RelativePath,

@@ -33,9 +33,9 @@ pub struct BlockStore {
     recent: Arc<Mutex<Recent>>,
 }
 
-/// How old a block's time of use may get before use updates it.
+/// A block's recorded time of last use is updated only when it is older than this.
 const TOUCH_INTERVAL: Duration = Duration::from_hours(24);
-/// How many blocks garbage collection deletes while readers wait.
+/// How many blocks garbage collection deletes each time that it takes the lock that blocks readers.
 const DELETED_AT_ONCE: usize = 4096;
 /// The subdirectory for temporary listings.
 const SCRATCH: &str = "scratch";
@@ -72,7 +72,7 @@ impl BlockStore {
         made.map_err(|source| failed("make directory", &parent, source))
     }
 
-    /// The file in which the scans of the sources with this name keep their listing.
+    /// Returns the path of the file in which scans keep their listing of the sources `name`, and creates its directory.
     pub fn scan_listing(&self, name: &str) -> Result<PathBuf, TransferError> {
         let parent = self.directory().join(SCANS);
         fs::create_dir_all(&parent).map_err(|source| failed("make directory", &parent, source))?;
@@ -136,21 +136,27 @@ impl BlockStore {
         self.recent().hold(root, superseded);
     }
 
-    /// Whether a version is held, so that there is no need to look for each of its blocks.
+    /// Whether a version is protected from garbage collection by `hold`. If so, callers need not check each of its
+    /// blocks.
     pub fn holds(&self, root: Root) -> bool {
         self.recent().held.contains_key(&root)
     }
 
-    /// Renews the protection from garbage collection of those `roots` that are held, and checks their blocks. Returns
-    /// the roots that are not held, or all of them if a block is missing or damaged.
+    /// Renews the protection from garbage collection of those `roots` that already have it, and checks their blocks.
+    ///
+    /// Returns the roots that may be incomplete: the unprotected ones, or all of `roots` if a checked block is missing
+    /// or damaged.
     pub fn renew_holds(&self, roots: Vec<Root>) -> Vec<Root> {
         let (held, others): (Vec<Root>, Vec<Root>) = roots.iter().copied().partition(|root| self.holds(*root));
         held.iter().for_each(|root| self.hold(*root, None));
         if visit(&held, self.getter()).is_whole { others } else { roots }
     }
 
-    /// Stores and holds the version that `edits` make of `base`; `None` if it has to be built from all its entries.
+    /// Applies `edits` to the manifest `base`, stores the result and protects it from garbage collection.
+    ///
+    /// Returns `None` if `base` is incomplete or the patch fails. The manifest must then be built from all its entries.
     pub(crate) fn patch(&self, base: Root, edits: &[Edit]) -> Option<Built> {
+        // A block that only patches have written is marked as transient, so that it can be collected early.
         let put = |hash, bytes: Vec<u8>| {
             let is_transient = !self.has(&hash) || self.recent().transient.contains_key(&hash);
             self.put(&bytes)?;
@@ -161,8 +167,8 @@ impl BlockStore {
             }
             Ok::<_, TransferError>(())
         };
-        // A version that was not held may have lost blocks, and the patch would not notice, because it reads only some
-        // of them.
+        // Garbage collection may have deleted blocks of an unprotected version. The patch reads only some blocks and
+        // would not notice, so all of them are checked first.
         if !self.holds(base) && !self.is_whole(base) {
             return None;
         }
@@ -173,11 +179,13 @@ impl BlockStore {
         Some(built)
     }
 
+    /// Whether all blocks of a version are present and intact. It also marks them as in use.
     fn is_whole(&self, root: Root) -> bool {
         visit(&[root], |hash| self.get_and_keep(hash)).is_whole
     }
 
-    /// The blocks of `roots` and of the versions that are held.
+    /// Returns the hashes of all blocks of `roots` and of the versions that are protected from garbage collection at
+    /// `now`.
     fn reachable(&self, roots: &[Root], now: Instant, get: impl Fn(&BlockHash) -> Option<Bytes>) -> HashSet<BlockHash> {
         let held = self.recent().held_at(now);
         visit(&[roots, &held].concat(), get).blocks
@@ -188,7 +196,8 @@ impl BlockStore {
         self.recent().written
     }
 
-    /// Deletes the blocks of earlier patches that neither `roots` nor a held version has. Returns their number.
+    /// Deletes the blocks that earlier patches wrote and that are no longer needed, and returns their number. The
+    /// blocks of `roots` and of protected versions stay.
     pub fn collect_superseded(&self, roots: &[Root], now: Instant) -> usize {
         let needed = self.reachable(roots, now, self.getter());
         let _deleting = self.deleting.write().ignore_poison();
@@ -200,7 +209,8 @@ impl BlockStore {
         self.database.remove(&unused, clock::for_records()).unwrap_or_default()
     }
 
-    /// Deletes the blocks that no version of `roots` has and that were not used for `unused_for`. Returns their number.
+    /// Deletes the blocks that belong to no version in `roots` and have been unused for `unused_for`, and returns their
+    /// number. It also deletes expired scan listings.
     pub fn collect_garbage(&self, roots: &[Root], unused_for: Duration) -> Result<usize, TransferError> {
         let listings = fs::read_dir(self.directory().join(SCANS)).into_iter().flatten().flatten();
         for file in listings.map(|entry| entry.path()).filter(|file| is_older(file, SCAN_LIFETIME)) {
@@ -230,7 +240,7 @@ impl BlockStore {
         if blocks.iter().any(|block| block.as_ref().len() > MAX_BLOCK_BYTES) {
             return Err(failed(io::Error::new(io::ErrorKind::InvalidInput, "the block is larger than 256 KiB")));
         }
-        // Writing again also repairs a corrupt block.
+        // A corrupt block counts as missing, so it is written again and thereby repaired.
         let new: Vec<_> =
             blocks.iter().filter(|block| self.get_and_keep(&BlockHash::of(block.as_ref())).is_none()).collect();
         self.database.put(&new, "").map_err(failed)
@@ -270,6 +280,7 @@ fn visit(roots: &[Root], get: impl Fn(&BlockHash) -> Option<Bytes>) -> Visited {
     Visited { blocks: found, is_whole }
 }
 
+/// Whether a file was last modified more than `age` ago. False if its time cannot be read.
 fn is_older(file: &Path, age: Duration) -> bool {
     let modified = fs::metadata(file).and_then(|metadata| metadata.modified());
     modified.is_ok_and(|modified| clock::for_deletions().duration_since(modified).is_ok_and(|elapsed| elapsed > age))

@@ -28,12 +28,12 @@ const VERIFY_LIMIT: Duration = Duration::from_secs(10);
 /// The time limit for SQLite's check, and the number of VM steps between looks at the clock.
 const STRUCTURE_LIMIT: Duration = Duration::from_millis(500);
 const STEPS: i32 = 1000;
-/// More than the length of a checksum's record.
+/// How many bytes are read when looking for a recorded checksum. Every record is shorter than this.
 const MAX_RECORD_BYTES: u64 = 256;
 
 /// An exclusive connection. Dropping it records the checksum of the database.
 pub struct CheckedDatabase {
-    // The fields are dropped in this order.
+    // Fields are dropped in order, so the connection is closed before the recorder computes the checksum.
     connection: Connection,
     recorder: ChecksumRecorder,
 }
@@ -82,6 +82,8 @@ impl DerefMut for CheckedDatabase {
 
 impl Drop for CheckedDatabase {
     fn drop(&mut self) {
+        // If the old checksum is still there, nothing was written, so the recorder can reuse it. It must be read now,
+        // because closing the connection deletes it.
         self.recorder.unchanged = recorded_checksum(&self.recorder.file);
     }
 }
@@ -128,6 +130,7 @@ fn failure(code: i32, message: &str) -> rusqlite::Error {
     rusqlite::Error::SqliteFailure(ffi::Error::new(code), Some(message.to_owned()))
 }
 
+/// Returns the path of a database's write-ahead log.
 fn log_of(file: &Path) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push("-wal");

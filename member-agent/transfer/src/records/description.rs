@@ -26,11 +26,11 @@ use crate::{BlockStore, Location, TransferError};
 
 /// The name of the directory of descriptions inside Fluvial's own directory.
 pub(crate) const CATALOG: &str = "catalog";
-/// Enough for the manifests of some hundred million files.
+/// The most parts that one entry may have. This is enough for the manifests of some hundred million files.
 const MAX_PARTS: u32 = 4096;
-/// More entries than any hub puts into a series.
+/// The most entries that are read from one series. No hub writes that many.
 const MAX_ENTRIES: u32 = 256;
-/// How many earlier series a new one removes.
+/// The most series that one search finds, and thus the most earlier series that are removed at a time.
 const MAX_REMOVED: usize = 64;
 
 /// Returns a manifest block, from the hub if necessary.
@@ -58,8 +58,11 @@ impl Series {
         (is_key(owner) && series.to_string() == name).then_some(series)
     }
 
-    /// Ranks the series that may describe the copy with this claim. The series with the greatest rank is the most
-    /// likely one.
+    /// Returns a sort key for choosing the series that most likely describes the copy with this claim; the greatest
+    /// wins.
+    ///
+    /// The series of the claim's owner rank above all others, by epoch and then by number. The others rank by number
+    /// alone.
     pub(crate) fn rank(&self, claim: Option<&Claim>) -> (Option<u64>, u64) {
         let is_own = claim.is_some_and(|claim| Self::new(claim, 0).owner == self.owner);
         (is_own.then_some(self.epoch), self.number)
@@ -77,11 +80,12 @@ pub fn key(path: &str) -> String {
     short_hash(path, 32)
 }
 
+/// Whether a name consists of hexadecimal digits, as the hashed names of directories and owners do.
 pub(crate) fn is_key(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// A location in a Storage.
+/// Returns the location of `path` inside a Storage.
 pub(crate) fn below(storage: &Location, path: &str) -> Location {
     Location { uri: format!("{}/{path}", storage.uri.trim_end_matches('/')), ..storage.clone() }
 }
@@ -98,11 +102,12 @@ pub(crate) fn files_of(storage: &Location, path: &str, source: &str) -> Location
     below(storage, &format!("{}/sources/{}", directory(&key(path)), key(source)))
 }
 
+/// Returns the path, relative to the Storage, of the directory that holds one copy's descriptions.
 fn directory(key: &str) -> String {
     format!("{DIRECTORY}/{CATALOG}/{key}")
 }
 
-/// An entry that is to be written.
+/// A new entry to write to the series of a copy's descriptions.
 #[derive(Debug, Clone)]
 pub struct Update {
     /// The description, as one line of JSON.
@@ -115,20 +120,21 @@ pub struct Update {
     pub written_roots: Vec<Root>,
 }
 
-/// The objects of one entry.
+/// Reads and writes the stored objects of one entry of a description: its main object and any further parts.
 struct Entry<'a> {
     backend: &'a dyn StorageBackend,
     name: String,
 }
 
 impl Entry<'_> {
+    /// Returns the path of one part of the entry, or of its main object if `part` is `None`.
     fn path(&self, part: Option<u32>) -> Result<RelativePath, TransferError> {
         let path = part.map_or_else(|| self.name.clone(), |part| format!("{}.{part}", self.name));
         RelativePath::parse(&path).map_err(|error| TransferError::Build { why: error.to_string() })
     }
 
-    /// Writes one object. Only the agent may read it, because it names files that their directories may hide from other
-    /// users.
+    /// Durably writes one part of the entry, or its main object if `part` is `None`. Only the agent may read it,
+    /// because it names files that may be hidden from other users.
     async fn put(&self, part: Option<u32>, object: &Object) -> Result<(), TransferError> {
         let path = self.path(part)?;
         let data = object.encode();
@@ -142,7 +148,8 @@ impl Entry<'_> {
         self.backend.sync(&[path]).await
     }
 
-    /// Reads an object, and stores its blocks. The inner error says how it is damaged.
+    /// Reads one part of the entry, or its main object if `part` is `None`, and stores its blocks. The inner error says
+    /// how the object is damaged.
     async fn get(&self, part: Option<u32>, blocks: &BlockStore) -> Result<Result<Object, String>, TransferError> {
         let path = self.path(part)?;
         let blocks = blocks.clone();
@@ -155,7 +162,9 @@ impl Entry<'_> {
         .await
     }
 
-    /// Stores the blocks of all parts, and returns the description. `None` if the entry does not exist.
+    /// Reads an entry: stores the blocks of all its parts, and returns its description.
+    ///
+    /// Returns `None` if the entry does not exist, and `Some(Err(why))` if it is damaged or a part is missing.
     async fn read(&self, blocks: &BlockStore) -> Result<Option<Result<String, String>>, TransferError> {
         let head = match self.get(None, blocks).await {
             Err(TransferError::NotFound { .. }) => return Ok(None),
@@ -202,6 +211,7 @@ pub(crate) async fn write(
     let mut old = Vec::from_iter(update.written_roots.first().map(|root| root.block()));
     let mut new: Vec<BlockHash> = update.roots.iter().map(|root| root.block()).collect();
     while !new.is_empty() {
+        // Add the unknown blocks of this level to the object, and write it as a part whenever it is full.
         let mut next = Vec::new();
         for hash in new {
             if !known.insert(hash) {
@@ -218,15 +228,18 @@ pub(crate) async fn write(
                 parts += 1;
             }
         }
-        // If an earlier block is gone from this machine, the entry only becomes larger than necessary.
+        // Descend one level in the previous manifest. If one of its blocks is gone from this machine, the entry only
+        // becomes larger than necessary.
         let get = blocks.getter();
         let children =
             move || Ok(old.iter().filter_map(|hash| decode(&get(hash)?).ok()).flat_map(|node| node.below()).collect());
         old = blocking(children).await?;
+        // All of these old blocks are already stored. Descend further only into those that the new level lacks.
         let shared: HashSet<&BlockHash> = next.iter().collect();
         old.retain(|hash| known.insert(*hash) && !shared.contains(hash));
         new = next;
     }
+    // The main object has the text and the remaining blocks. It is written last, which completes the entry.
     let head = Object { text: update.text.clone(), parts, ..object };
     if let Some(why) = head.excess().or_else(|| (parts > MAX_PARTS).then(|| format!("it has over {MAX_PARTS} parts"))) {
         return Err(TransferError::Build { why: format!("the description is too large: {why}") });
@@ -234,7 +247,7 @@ pub(crate) async fn write(
     entry.put(None, &head).await
 }
 
-/// The numbers of the entries of a series.
+/// Lists the numbers of the entries that the Storage has for a series of descriptions.
 async fn entries(storage: &Location, key: &str, series: &Series) -> Result<BTreeSet<u32>, TransferError> {
     let mut numbers = BTreeSet::new();
     for_each_file(&below(storage, &format!("{}/{series}", directory(key))), |found| {
@@ -245,7 +258,7 @@ async fn entries(storage: &Location, key: &str, series: &Series) -> Result<BTree
     Ok(numbers)
 }
 
-/// Whether the Storage lacks any of the entries that an update continues.
+/// Whether the Storage lacks any entry of the update's series that should precede the update.
 pub(crate) async fn has_lost_entries(
     storage: &Location,
     claim: &Claim,
@@ -308,13 +321,13 @@ pub(crate) async fn remove(storage: &Location, path: &str) -> Result<(), Transfe
 /// The result of reading a series.
 #[derive(Debug, Default)]
 pub struct Stored {
-    /// The description in its last intact entry.
+    /// The description in the last intact entry of the series, or `None` if no entry could be read.
     pub text: Option<String>,
     /// Why the entry after the last intact one cannot be read, if there is such an entry.
     pub damage: Option<String>,
 }
 
-/// Reads a series, and puts its blocks into `blocks`.
+/// Reads the entries of a series in order, up to the first missing or damaged one, and puts their blocks into `blocks`.
 pub async fn read(
     storage: &Location,
     key: &str,

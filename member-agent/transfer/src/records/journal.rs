@@ -38,13 +38,13 @@ pub struct Journal {
     locks: Arc<Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>>,
 }
 
-/// How far a job is.
+/// The stage that a copy job has reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Stage {
     Copying,
     /// The job has failed, and its files are kept for the next job with the same target.
     Kept,
-    /// A mirror has been written to since its last recorded pass.
+    /// The job's target, a mirror, has been written to since the job last recorded a finished pass.
     Updating,
     /// The copy is verified and its commit has started. The value is the report as JSON.
     Committing(String),
@@ -73,12 +73,12 @@ impl HasPath for DoneFile {
 pub(crate) struct Upload {
     pub(crate) path: RelativePath,
     pub(crate) upload: String,
-    /// 0 while the id is a placeholder.
+    /// The size of each part in bytes. It is 0 while `upload` is only a placeholder for the id.
     pub(crate) part_size: u64,
     pub(crate) source_tag: Tag,
 }
 
-/// A part that is at the target.
+/// A part of a multipart upload that has been written to the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DonePart {
     pub(crate) path: RelativePath,
@@ -129,8 +129,8 @@ CREATE TABLE IF NOT EXISTS mirrors (
 /// The tables with rows for single files.
 const FILE_TABLES: [&str; 6] = ["files", "uploads", "parts", "intents", "replaced", "losses"];
 
-/// How long the rows of the last copy of a series are kept, at about 250 bytes per file. They expire because the agent
-/// is not notified when a series has ended.
+/// How long the file records of a series' last copy are kept, at about 250 bytes per file. They expire because the
+/// agent is not notified when a series has ended.
 const SERIES_SECONDS: i64 = 180 * 24 * 3600;
 
 impl Journal {
@@ -251,10 +251,14 @@ impl Journal {
         })
     }
 
-    /// Drops the rows of a complete job. If the job is in a series, its rows are kept instead; those of the series'
-    /// previous job and of expired series are dropped.
+    /// Deletes the progress records of a completed job, unless the job belongs to a series of copies.
+    ///
+    /// The records of such a job stay for the series' next copy. Those of the series' previous job, and of all expired
+    /// series, are deleted instead.
     pub(crate) fn finish(&self, job: &str, series: Option<&str>) -> Result<(), TransferError> {
-        let Some(series) = series else { return self.forget(job, true) };
+        let Some(series) = series else {
+            return self.forget(job, /* keep_job */ true);
+        };
         self.with("finish job", |connection| {
             let transaction = connection.transaction()?;
             let old = "FROM series WHERE (name = ?1 OR finished < unixepoch() - ?2) AND job <> ?3";
@@ -292,7 +296,7 @@ impl Journal {
         Ok(report["root"].as_str().and_then(|root| root.parse().ok()))
     }
 
-    /// Whether the job has a file or an upload at its target.
+    /// Whether the job has recorded a file, a link or a started multipart upload. Directories (kind 1) do not count.
     pub fn has_progress(&self, job: &str) -> Result<bool, TransferError> {
         self.with("read progress", |connection| {
             let sql = "SELECT EXISTS (SELECT 1 FROM files WHERE job = ?1 AND kind <> 1
@@ -307,18 +311,18 @@ impl Journal {
         self.with("read progress", |connection| connection.prepare_cached(sql)?.exists([job]))
     }
 
-    /// Records things that are durable at the target, in one commit.
+    /// Records finished files and parts in one commit, without counting them as the work of any operation.
     pub(crate) fn record(&self, job: &str, done: &[Done]) -> Result<(), TransferError> {
         self.record_for(job, "", done)
     }
 
-    /// Records finished files and parts in one commit, and adds the work on those files to the unreported work of
-    /// `operation`.
+    /// Records finished files and parts in one commit. The changes to those files are added to the counts that
+    /// `operation` has yet to report.
     pub(crate) fn record_for(&self, job: &str, operation: &str, done: &[Done]) -> Result<(), TransferError> {
         self.with("record progress", |connection| {
             let transaction = connection.transaction()?;
-            // A finished file needs its upload, parts and intent no longer. Most copies of small files have no uploads,
-            // so only the tables in which the job has rows get a statement to delete them.
+            // Prepare the statements that delete the upload, parts and intent of each finished file. Most copies of
+            // small files have no uploads, so tables without rows for this job are skipped.
             let mut deletes = Vec::new();
             for table in ["uploads", "parts", "intents"] {
                 if transaction.prepare_cached(&format!("SELECT 1 FROM {table} WHERE job = ?1"))?.exists([job])? {
@@ -326,9 +330,11 @@ impl Journal {
                         .push(transaction.prepare_cached(&format!("DELETE FROM {table} WHERE job = ?1 AND key = ?2"))?);
                 }
             }
-            // A loss is metadata that the target could not keep. While the job has none, there is none to clear either.
+            // A loss is metadata that the target could not keep. Until the job has its first loss, that table needs no
+            // updates.
             let mut has_losses = transaction.prepare_cached("SELECT 1 FROM losses WHERE job = ?1")?.exists([job])?;
             let mut work = Changes::default();
+            // Write a row for each file or part, and sum up the work.
             for done in done {
                 if let Done::Handled(file, outcome) = done {
                     has_losses |= outcome.loss.is_some();
@@ -396,7 +402,7 @@ impl Journal {
         })
     }
 
-    /// The files of a scope that are done, in path order.
+    /// Returns a cursor over the job's finished entries at the paths of `scope`, in path order.
     pub(crate) fn done_files<'a>(&'a self, job: &'a str, scope: &'a Scope) -> Cursor<'a, DoneFile> {
         scope.narrow(self.done_files_after(job, None), move |path| self.done_file(job, path))
     }
@@ -413,6 +419,7 @@ impl Journal {
         })
     }
 
+    /// Deletes all of the job's records about these paths.
     pub(crate) fn forget_files(&self, job: &str, paths: &[RelativePath]) -> Result<(), TransferError> {
         self.delete(&FILE_TABLES, job, paths)
     }
@@ -441,7 +448,7 @@ impl Journal {
         self.with("record progress", |connection| connection.execute(sql, params![job, path.sort_key()]).map(drop))
     }
 
-    /// The number of files and links that a job has recorded.
+    /// Counts the files and links that a job has recorded. Directories (kind 1) are left out.
     pub(crate) fn count_files(&self, job: &str) -> Result<u64, TransferError> {
         let sql = "SELECT COUNT(*) FROM files WHERE job = ?1 AND kind <> 1";
         self.with("read progress", |connection| {
@@ -503,6 +510,7 @@ impl Journal {
     }
 }
 
+/// Decodes a row of the table `files`, selected as path, kind, size, mtime, mode, target, digest and the two tags.
 fn done_file(row: &rusqlite::Row<'_>) -> rusqlite::Result<DoneFile> {
     let digest = row.get::<_, Vec<u8>>(6)?;
     let digest = <[u8; 32]>::try_from(digest.as_slice()).ok().map(Digest::from_bytes);
@@ -514,6 +522,7 @@ fn done_file(row: &rusqlite::Row<'_>) -> rusqlite::Result<DoneFile> {
     })
 }
 
+/// Decodes a row of the table `uploads`, selected as path, upload id, part size and source tag.
 fn upload(row: &rusqlite::Row<'_>) -> rusqlite::Result<Upload> {
     Ok(Upload {
         path: path_at(row, 0)?,

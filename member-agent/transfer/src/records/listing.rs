@@ -74,7 +74,7 @@ pub struct OpenMount {
 }
 
 impl OpenMount {
-    /// A path of the dataset as the backend knows it.
+    /// Converts a path in the dataset to the path within this mount's backend. Other paths are returned unchanged.
     pub fn below(&self, path: &RelativePath) -> RelativePath {
         let below = path.strip_prefix(&self.path).or_else(|| raw_keys::unmounted(&self.path, path));
         below.unwrap_or_else(|| path.clone())
@@ -87,12 +87,13 @@ impl std::fmt::Debug for OpenMount {
     }
 }
 
-/// Whether the listings of these mounts include raw keys.
+/// Whether any of these mounts is a bucket that lists its raw keys, which do not fit into a directory tree.
 pub(crate) fn lists_raw_keys(mounts: &[OpenMount]) -> bool {
     mounts.iter().any(|mount| Objects::behind(&*mount.backend).is_some_and(Objects::has_raw_keys))
 }
 
-/// The mode of the dataset's top directory, which no manifest describes, if a source is mounted there and records one.
+/// Returns the permission bits of the dataset's top directory, which manifests do not record. `None` if no source is
+/// mounted at the top, or that source has no modes.
 pub async fn top_mode(mounts: &[OpenMount]) -> Result<Option<u32>, TransferError> {
     let Some(top) = mounts.iter().find(|mount| mount.path.is_root()) else { return Ok(None) };
     top.backend.directory_mode(&top.path).await
@@ -105,14 +106,14 @@ pub struct Listed {
     pub path: RelativePath,
     /// The entry's metadata. A backend lists no digests.
     pub entry: Entry,
-    /// The version token.
+    /// The backend's token for this version of the entry, such as an ETag.
     pub tag: Tag,
-    /// The index of its mount.
+    /// The index, among the listed mounts, of the mount that has the entry.
     pub mount: usize,
 }
 
 impl Listed {
-    /// The value of [`Listed::mount`] for a file of a version that no mount has.
+    /// The value of [`Listed::mount`] for a file of a version's manifest that was not found in any mount.
     pub(crate) const NOWHERE: usize = usize::MAX;
 
     /// The size as an object store lists it, where a link is an object that holds its target.
@@ -123,8 +124,10 @@ impl Listed {
         }
     }
 
-    /// A token that changes with the contents and with the metadata. An ETag covers only the contents, so a listing of
-    /// [`Detail::Tags`] adds the time of the upload.
+    /// Returns the entry's revision: a tag that changes with both the contents and the metadata.
+    ///
+    /// An ETag covers only the contents, so for a listing of [`Detail::Tags`] the time of the upload is appended,
+    /// unless the tag has it already.
     pub(crate) fn revision(&self, detail: Detail) -> Tag {
         match (&self.entry, detail) {
             (Entry::File(file), Detail::Tags) if !self.tag.is_revision() => self.tag.revision(file.mtime_ns),
@@ -133,7 +136,7 @@ impl Listed {
     }
 }
 
-/// The tag within a [`Listed::revision`].
+/// Returns the original tag of a [`Listed::revision`], without the `@` and the time that may follow it.
 pub(crate) fn tag_in(revision: &Tag) -> &str {
     revision.0.rsplit_once('@').map_or(&revision.0, |(tag, _)| tag)
 }
@@ -238,13 +241,13 @@ impl Listing {
         Self::list(file, mounts, Some(detail), IGNORE_PAGES)
     }
 
-    /// Lists each mount with its `source_detail`, which needs no request for single objects.
+    /// Lists all mounts into a new listing, each at its `source_detail`. This makes no requests for single objects.
     pub fn of_sources<'a>(file: &'a Path, mounts: &'a [OpenMount]) -> BoxFuture<'a, Result<Self, TransferError>> {
         Self::list(file, mounts, None, IGNORE_PAGES)
     }
 
-    /// Like [`Listing::of_sources`], but also takes any metadata that the stores include in their listings. A row with
-    /// such metadata has its revision as its tag.
+    /// Lists all mounts into a new listing for a scan, with any metadata that the stores include in their listings. A
+    /// row with such metadata has its revision as its tag.
     pub(crate) async fn to_scan(file: &Path, mounts: &[OpenMount]) -> Result<Self, TransferError> {
         let listing = Self::to_scan_up_to(file, mounts, None).await?;
         Ok(listing.continue_value().expect("a listing without a limit does not break off"))
@@ -286,8 +289,10 @@ impl Listing {
         .boxed()
     }
 
-    /// Lists all mounts again. A listing that was kept is updated in place with the help of the file `scratch`; any
-    /// other is replaced by one in that file.
+    /// Lists all mounts again, and returns the up-to-date listing.
+    ///
+    /// A listing that tracks its changes is updated in place, with `scratch` as a temporary file. Any other listing, or
+    /// one that is too large to index, is replaced by a new one in `scratch`.
     pub(crate) fn list_again<'a>(
         mut self,
         scratch: &'a Path,
@@ -299,6 +304,7 @@ impl Listing {
             let Some(count) = count.filter(|count| *count <= hash_index::MAX_ENTRIES) else {
                 return Self::list(scratch, mounts, detail, IGNORE_PAGES).await;
             };
+            // Index the known entries, so that `fresh` stores only those that are new or changed.
             let known = self.clone();
             let read = move || known.with("read listing", |connection| HashIndex::read(connection, count as usize));
             let hash_index = Arc::new(blocking(read).await?);
@@ -311,6 +317,7 @@ impl Listing {
             let _ = fresh.receive_all(mounts, detail, IGNORE_PAGES).await?;
             // The listing of a single local directory is already a tree: it has every directory, and no name twice.
             let is_tree = matches!(mounts, [only] if only.path.depth() <= 1 && only.backend.capabilities().is_local);
+            // Remove the entries that were not listed again unchanged, and add those of `fresh`.
             blocking(move || {
                 self.with("write listing", |connection| {
                     connection.execute_batch("DELETE FROM reported; DELETE FROM tables")?;
@@ -337,6 +344,7 @@ impl Listing {
         on_page: OnPage<'_>,
     ) -> Result<ControlFlow<()>, TransferError> {
         for (number, mount) in mounts.iter().enumerate() {
+            // Add the directory at which the backend is mounted.
             if !mount.path.is_root() {
                 let mode = mount.backend.directory_mode(&RelativePath::root()).await?.unwrap_or(DIRECTORY_MODE);
                 let own =
@@ -351,10 +359,12 @@ impl Listing {
                 _ => mount.backend.list(detail.unwrap_or_else(|| mount.backend.source_detail()), sender),
             };
             let receive = pin!(self.receive(mount, number, receiver, on_page));
+            // Run the listing and the storing of its entries concurrently, whichever ends first.
             let received = match select(list, receive).await {
                 Either::Left((listed, receive)) => listed.map(|()| receive)?.await?,
-                // A listing that is broken off does not wait for the page that it has asked for.
+                // The receiver has seen all entries, so only the backend's result is still needed.
                 Either::Right((Ok(ControlFlow::Continue(())), list)) => ControlFlow::Continue(list.await?),
+                // The receiver has stopped or failed, so the pending request for a page is dropped.
                 Either::Right((received, _)) => received?,
             };
             if received.is_break() {
@@ -364,8 +374,10 @@ impl Listing {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Stores the entries that the backend of the mount with the index `number` sends, a page at a time, and passes
-    /// each page to `on_page`.
+    /// Stores the entries that arrive on `found` as those of the mount with the index `number`, a page at a time.
+    ///
+    /// Each page is passed to `on_page`, unless the mount has less than one page in all. Returns `Break` if `on_page`
+    /// stops the listing.
     async fn receive(
         &self,
         mount: &OpenMount,
@@ -388,7 +400,8 @@ impl Listing {
         Ok(if has_pages { on_page(self, rest) } else { ControlFlow::Continue(()) })
     }
 
-    /// Stores a batch of entries, and what the backend has skipped so far. Returns the rows that it has written.
+    /// Stores a batch of entries of the mount with the index `number`, and reports the files that its backend has
+    /// skipped. Returns the written rows, which exclude those that the hash index already knows.
     async fn store(self, mount: &OpenMount, number: usize, batch: Vec<Found>) -> Result<Vec<Listed>, TransferError> {
         let skipped = mount.backend.take_skipped();
         let mount = mount.path.clone();
@@ -418,7 +431,7 @@ impl Listing {
         .await
     }
 
-    /// The path in the dataset of an entry of the backend at `mount`; `None` if the entry is left out.
+    /// Returns the dataset path of an entry found in the backend at `mount`, or `None` if the entry is left out.
     fn place(&self, mount: &RelativePath, found: &Found) -> Result<Option<RelativePath>, TransferError> {
         if raw_keys::is_raw(&found.path) {
             return self.place_raw(mount, found);
@@ -430,6 +443,7 @@ impl Listing {
         })
     }
 
+    /// Inserts rows, and fails if another mount already has one of their paths. Two mounts may share a directory.
     fn insert(&self, rows: &[Listed]) -> Result<(), TransferError> {
         let conflict = self.with("write listing", |connection| insert(connection, rows, self.has_raw_keys))?;
         conflict.map_or(Ok(()), |path| Err(TransferError::MountConflict { path }))
@@ -445,6 +459,7 @@ impl Listing {
             if raw_keys::is_raw(&row.path) {
                 continue;
             }
+            // If this row lies below the previous one, which is a file, a directory replaces that file.
             let is_shadowed =
                 |last: &&Listed| !last.entry.is_directory() && row.path.strip_prefix(&last.path).is_some();
             if let Some(file) = last.as_ref().filter(is_shadowed) {
@@ -456,6 +471,7 @@ impl Listing {
                     put_directory(connection, &file.path, DIRECTORY_MODE, row.mount)
                 })?;
             }
+            // Add the row's ancestors that sort after the previous row, since those cannot have been listed.
             let is_new = |above: &RelativePath| !above.is_root() && last.as_ref().is_none_or(|last| last.path < *above);
             for above in std::iter::successors(row.path.parent(), RelativePath::parent).take_while(is_new) {
                 self.with("write listing", |connection| put_directory(connection, &above, DIRECTORY_MODE, row.mount))?;
@@ -482,7 +498,7 @@ impl Listing {
                 "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
                  WHERE key < ?1 AND kind = ?2 ORDER BY key DESC LIMIT ?3",
             )?;
-            // UTF-8 has no byte 0xff.
+            // Without `before`, start above all keys: 0xff is greater than any byte of UTF-8.
             let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
             statement.query_map(params![key, DIRECTORY, PAGE as i64], listed)?.collect()
         })
@@ -499,7 +515,7 @@ impl Listing {
         })
     }
 
-    /// One entry.
+    /// Returns the entry at a path, if the listing has one.
     pub fn get(&self, path: &RelativePath) -> Result<Option<Listed>, TransferError> {
         self.with("read listing", |connection| {
             connection
@@ -511,7 +527,7 @@ impl Listing {
         })
     }
 
-    /// How many files and links are listed, and their bytes.
+    /// Counts the listed files (including links), directories and bytes.
     pub fn sums(&self) -> Result<Totals, TransferError> {
         self.with("read listing", |connection| {
             let sql = if self.tracks_changes { "SELECT * FROM sums" } else { SUMS };
@@ -577,7 +593,7 @@ pub(crate) async fn for_each_file(
     }
 }
 
-/// The error of building a manifest from listed entries.
+/// Converts an error of the manifest builder to a `TransferError`.
 pub fn built(error: BuildError<TransferError>) -> TransferError {
     match error {
         BuildError::Sink(error) => error,
@@ -586,7 +602,8 @@ pub fn built(error: BuildError<TransferError>) -> TransferError {
     }
 }
 
-/// Inserts rows. Returns a path that another mount already has, unless that path is a directory in both.
+/// Inserts rows in one transaction. If another mount already has one of the paths, it rolls back and returns that path,
+/// unless the path is a directory in both mounts.
 fn insert(connection: &mut Connection, rows: &[Listed], has_raw_keys: bool) -> rusqlite::Result<Option<String>> {
     let transaction = connection.transaction()?;
     {
@@ -610,6 +627,7 @@ fn insert(connection: &mut Connection, rows: &[Listed], has_raw_keys: bool) -> r
                     _ if old.mount != row.mount => return Ok(Some(row.path.to_string())),
                     // The file was listed twice, because it was replaced during the listing.
                     (false, false) => {}
+                    // A file and a directory have the same name, and the directory wins.
                     (true, false) => record_shadowed(&transaction, row, has_raw_keys)?,
                     (false, true) => {
                         record_shadowed(&transaction, &old, has_raw_keys)?;
@@ -640,22 +658,25 @@ fn put_row(connection: &Connection, Listed { path, entry, tag, mount }: &Listed)
     Ok(())
 }
 
-/// Takes an object out of the tree, because a directory has the same name. It becomes a raw key if the listing has
-/// those, and is reported otherwise.
+/// Records an object that cannot be in the tree, because a directory has the same name.
+///
+/// With `has_raw_keys`, the object is listed under an escaped path, as a raw key. Otherwise it is reported as
+/// unsupported.
 fn record_shadowed(connection: &Connection, file: &Listed, has_raw_keys: bool) -> rusqlite::Result<()> {
     let Some(path) = raw_keys::path_of(file.path.as_str()).filter(|_| has_raw_keys) else {
         let why = if file.size() == 0 { EMPTY_SHADOWED } else { SHADOWED };
         return put_reported(connection, &ReportedFile::new(&file.path, FileReason::Unsupported, why));
     };
-    // What was reported about the object does not concern the directory.
+    // Move the object's row in the report to its new path, so that the row is not taken to describe the directory.
     let sql = "UPDATE OR REPLACE reported SET path = ?2 WHERE path = ?1";
     connection.prepare_cached(sql)?.execute([file.path.as_str(), path.as_str()])?;
     put_row(connection, &Listed { path, ..file.clone() })
 }
 
-/// Stores the report's row for a path, replacing any earlier one. A row about lost metadata is an exception: it is
-/// appended to earlier losses, since a file may have several, and never replaces a row that says that the file has
-/// failed or is left out.
+/// Stores the report's row for a path, replacing any earlier one.
+///
+/// A row about dropped metadata is an exception. Its message is appended to an earlier one of its kind, since a file
+/// may lose several attributes. It never replaces a row that reports the file as failed or left out.
 fn put_reported(connection: &Connection, file: &ReportedFile) -> rusqlite::Result<()> {
     const ADD_LOSS: &str = "
         INSERT INTO reported VALUES (?1, ?2, ?3)

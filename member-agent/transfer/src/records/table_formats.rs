@@ -19,7 +19,7 @@ pub(crate) enum Role {
     Snapshot(Reverse<u64>),
     /// Describes one change. Readers also need all changes since the last snapshot.
     Log(u128),
-    /// Repeats what the log says.
+    /// Repeats information from the log, as the checksum files and compacted logs of Delta Lake do.
     Summary,
     /// Names the current version, and is overwritten when that changes.
     Pointer,
@@ -130,8 +130,10 @@ fn iceberg_elsewhere(name: &str) -> Option<Role> {
     if is_usual { iceberg(name) } else { None }
 }
 
-/// Recognises Hudi's completed instants. From Hudi 1.0 on, their names have the time of completion after the time of
-/// the request.
+/// The role of a file in Hudi's timeline, judged by its name. Only completed actions (instants) are commits.
+///
+/// The version is the last time in the name. From Hudi 1.0 on, that is the time of completion, which follows the time
+/// of the request.
 fn hudi(name: &str) -> Option<Role> {
     const DIGITS: usize = 36;
     let (times, action) = name.split_once('.')?;
@@ -168,7 +170,8 @@ pub(crate) struct Commit {
 }
 
 impl Commit {
-    /// Recognises a commit by its path. This runs for every listed file.
+    /// Recognises a table's commit file by its path, trying each known format. Returns `None` for other files. It must
+    /// be cheap, because it runs for every listed file.
     pub(crate) fn at(path: &RelativePath) -> Option<Self> {
         let (directory, name) = split_last(path.as_str());
         let (above, parent) = split_last(directory);
@@ -199,7 +202,7 @@ pub fn table_of_commit(path: &RelativePath) -> Option<RelativePath> {
     Commit::at(path).filter(|commit| commit.role.version().is_some()).map(|commit| commit.table)
 }
 
-/// Parses the directory of a valid path, which is empty for the root.
+/// Parses a table's directory, which was cut from a valid path. The empty string yields the root.
 pub(crate) fn table_path(directory: &str) -> RelativePath {
     RelativePath::parse(directory).unwrap_or_else(|_| RelativePath::root())
 }

@@ -44,15 +44,17 @@ impl Carrier<'_> {
             if before.is_some_and(|before| before.tag == row.tag) {
                 return Ok(true);
             }
-            // No scan has seen the file with this tag. The digest still holds if a sync has read the file in this state
-            // or, without such a record, if the tag shows that the file's time is real.
+            // The tag is new since the last scan. If a sync has recorded the file, that record decides. Otherwise the
+            // digest is kept only if the tag confirms the file's modification time.
             let is_as_copied = copied.map(|copied| copied.confirms(row, known.digest())).transpose()?.flatten();
             Ok(is_as_copied.unwrap_or_else(|| matches!(&row.entry, Entry::File(file) if row.tag.confirms_time(file))))
         })
     }
 
-    /// Carries the digests over after a scan that has updated the listing of the known files in place. Such a scan has
-    /// itself read every file that has a new tag but the same size, time and mode.
+    /// Builds the manifest with the known digests after a scan that has listed only the changed paths.
+    ///
+    /// Equal metadata is enough here, because such a scan has itself read every file that has a new tag but the same
+    /// size, time and mode.
     pub(super) fn after_partial_scan(&self, found: Manifests, totals: Totals) -> Result<Digests, TransferError> {
         self.patch(found, totals)?.map_or_else(|| self.build(|_, _| Ok(true)), Ok)
     }
@@ -78,7 +80,8 @@ impl Carrier<'_> {
         Ok(Digests { root: built.root, missing })
     }
 
-    /// Rewrites only the blocks that have changed. Returns `None` if the manifest must be built anew.
+    /// Updates the manifest of known digests at the changed paths only. Returns `None` if it must be built from the
+    /// whole listing instead, for example because too many paths have changed.
     fn patch(&self, found: Manifests, totals: Totals) -> Result<Option<Digests>, TransferError> {
         let Some(changed) = self.listing.changed(MAX_CHANGES)? else { return Ok(None) };
         let mut paths: BTreeSet<RelativePath> = changed.into_iter().collect();
@@ -91,6 +94,7 @@ impl Carrier<'_> {
         if compared != Ok(ControlFlow::Continue(())) {
             return Ok(None);
         }
+        // Make an edit for each path, and keep the count of files without digests up to date.
         let mut missing = self.known.missing;
         let mut edits = Vec::new();
         for path in paths {
@@ -107,7 +111,8 @@ impl Carrier<'_> {
     }
 }
 
-/// Whether `before` is the listed file with a digest added. A row has no tag if the scan could not read the file.
+/// Whether `before` can supply the digest of a listed file: it has one, and is otherwise equal to the row's entry. A
+/// row without a tag is refused, because the scan could not read that file.
 fn can_complete(before: &Entry, row: &Listed) -> bool {
     before.digest().is_some() && before.without_digest() == row.entry && !row.tag.0.is_empty()
 }

@@ -13,7 +13,8 @@ use crate::{Journal, TransferError};
 pub struct Copied {
     pub journal: Journal,
     pub jobs: Vec<String>,
-    /// The job that has written the source, if that is a copy to which a cutover has switched.
+    /// The job that wrote the scanned source. It is set if the source used to be a copy, and a cutover has made it the
+    /// source.
     pub writer: Option<String>,
 }
 
@@ -24,8 +25,10 @@ impl std::fmt::Debug for Copied {
 }
 
 impl Copied {
-    /// Whether a described file had this digest when the jobs read it or, after a cutover, wrote it, and still has the
-    /// same tag. Returns `None` if no job has recorded a file of this size, time and mode.
+    /// Checks a listed file against the records of the jobs that have read or written it.
+    ///
+    /// Returns `Some(true)` if a record has the same metadata and tag, and this `digest`. Returns `None` if no job has
+    /// recorded a file of this size, time and mode, and otherwise `Some(false)`.
     pub(super) fn confirms(&self, row: &Listed, digest: Option<Digest>) -> Result<Option<bool>, TransferError> {
         let mut verdict = None;
         for job in &self.jobs {
@@ -40,8 +43,10 @@ impl Copied {
         Ok(verdict)
     }
 
-    /// The file as the job `writer` wrote it at a row's path, if its tag has changed since. The first scan after a
-    /// cutover has no earlier listing, and compares with this instead to notice new contents of the same size and time.
+    /// Returns the row as the job `writer` wrote it, if the file's tag has changed since.
+    ///
+    /// The first scan after a cutover has no earlier listing. It compares with this row instead, to notice new contents
+    /// of the same size and time.
     pub(super) fn before_change(&self, row: &Listed) -> Result<Option<Listed>, TransferError> {
         let Some(writer) = &self.writer else { return Ok(None) };
         let done = self.journal.done_file(writer, &row.path)?;
@@ -49,8 +54,8 @@ impl Copied {
         Ok(touched.map(|done| Listed { entry: done.entry.without_digest(), tag: done.target_tag, ..row.clone() }))
     }
 
-    /// If a job has recorded a listed object as a file, fills in the row's metadata and replaces its tag with its
-    /// revision.
+    /// Fills in a row's metadata from a job that has copied the same revision of the file, and makes that revision the
+    /// row's tag. Without such a job, the row is unchanged.
     pub(super) fn describe(&self, row: &mut Listed) -> Result<(), TransferError> {
         let revision = row.revision(Detail::Tags);
         for job in &self.jobs {

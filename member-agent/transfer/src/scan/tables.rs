@@ -16,7 +16,8 @@ use crate::copy::state::tables::{Tables, for_rows_below};
 use crate::records::listing::{Listed, Listing, PAGE};
 use crate::records::table_formats::{DELTA, Role};
 
-/// The outermost tables with a commit that `previous` lacks, sorted.
+/// Returns the sorted directories of the tables that have a new or changed commit since the listing `previous`. For
+/// nested tables it returns the outermost one.
 fn changed(
     tables: &Tables,
     described: &Listing,
@@ -36,7 +37,8 @@ fn changed(
 }
 
 impl Scanner<'_> {
-    /// Adds to `described` the files that the commits of its `tables` may name.
+    /// Lists the changed tables again, and adds the files that the first listing, `described`, has missed. Otherwise a
+    /// commit could name a file that the version lacks.
     pub(super) async fn complete_tables(
         &self,
         scratch: &Path,
@@ -55,6 +57,7 @@ impl Scanner<'_> {
         }
         let mut missing =
             Missing { tables, changed, described: described.clone(), rows: Listing::create(&scratch.join("missing"))? };
+        // The second listing may add commits. If it does, a third listing finds their data files.
         for (name, takes_commits) in [("second", true), ("third", false)] {
             let fresh = self.list_tables(&scratch.join(name), described, &missing.changed).await?;
             let has_commits;
@@ -128,7 +131,8 @@ impl Missing {
         self.rows.put(&page).map(|()| has_commits)
     }
 
-    /// Whether a later commit of a Delta log has been taken. Their names sort as their versions do.
+    /// Whether a commit that follows `row` in its Delta log has already been collected. The names of commits sort by
+    /// version.
     fn has_later_commit(&self, row: &Listed) -> Result<bool, TransferError> {
         Ok(self.rows.path_after(&row.path)?.is_some_and(|next| next.parent() == row.path.parent()))
     }

@@ -7,7 +7,7 @@ use fluvial_blocks::Batch;
 use super::BlockStore;
 use crate::TransferError;
 
-/// Takes a block, which may be stored later.
+/// A callback that adds a block to the current batch. The block is stored when the batch is full or the build ends.
 type Put<'a> = &'a dyn Fn(Vec<u8>) -> Result<(), TransferError>;
 
 impl BlockStore {

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use fluvial_base::manifest::{BlockHash, Root};
 
-/// How long a version is held while it has no successor, and how long after it has been superseded.
+/// How long a version is protected from garbage collection while it has no successor.
 const CURRENT: Duration = Duration::from_hours(7 * 24);
+/// How long a version stays protected after its successor has arrived.
 pub(super) const SUPERSEDED: Duration = Duration::from_mins(10);
 
 #[derive(Debug, Default)]
@@ -20,6 +21,8 @@ pub(super) struct Recent {
 }
 
 impl Recent {
+    /// Protects `root` from garbage collection for `CURRENT`, and lets the protection of `superseded` end after
+    /// `SUPERSEDED`.
     pub(super) fn hold(&mut self, root: Root, superseded: Option<Root>) {
         if let Some(until) = superseded.and_then(|old| self.held.get_mut(&old)) {
             *until = Instant::now() + SUPERSEDED;
@@ -27,7 +30,7 @@ impl Recent {
         self.held.insert(root, Instant::now() + CURRENT);
     }
 
-    /// The versions that are still held. The others are forgotten.
+    /// Returns the versions that are still protected from garbage collection at `now`, and forgets the expired ones.
     pub(super) fn held_at(&mut self, now: Instant) -> Vec<Root> {
         self.held.retain(|_, until| *until > now);
         self.held.keys().copied().collect()

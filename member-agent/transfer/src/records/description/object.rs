@@ -10,7 +10,7 @@ use bytes::Bytes;
 use fluvial_base::manifest::decode;
 
 const FORMAT: &str = "fluvial-description 1 ";
-/// An object is closed when its blocks reach this size.
+/// When the collected blocks reach this many bytes, they are written as one part and a new object is started.
 pub(super) const PART_BYTES: usize = 4 << 20;
 /// The longest description. It must fit into a reply to the hub.
 const MAX_TEXT_BYTES: usize = 1 << 20;

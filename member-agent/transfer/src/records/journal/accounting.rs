@@ -1,4 +1,5 @@
-//! Reads and clears the [`outcomes`] that the account of a copy needs from earlier runs and passes.
+//! Reads and clears the [`outcomes`] of earlier runs and passes: lost attributes and unreported work. A copy includes
+//! them in its account, the final summary of both its ends.
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::Changes;
@@ -9,7 +10,7 @@ use crate::TransferError;
 use crate::records::listing::{PAGE, path_at};
 
 impl Journal {
-    /// The attributes that the copy of a file lacks.
+    /// Returns the message that says which attributes the target could not keep for a file, if there were any.
     pub(crate) fn loss(&self, job: &str, path: &RelativePath) -> Result<Option<String>, TransferError> {
         let sql = "SELECT message FROM losses WHERE job = ?1 AND key = ?2";
         self.with("read lost attributes", |connection| {
@@ -36,17 +37,17 @@ impl Journal {
         self.with("forget lost attributes", |connection| outcomes::forget_loss(connection, job, path))
     }
 
-    /// The work of an operation's runs that were interrupted before they could report it.
+    /// Returns the counts of the changes that interrupted runs of this operation have made but not reported.
     pub(crate) fn unreported_work(&self, job: &str, operation: &str) -> Result<Changes, TransferError> {
         self.with("read progress", |connection| outcomes::work(connection, job, operation))
     }
 
-    /// Adds work that leaves no record of a file, such as removals.
+    /// Adds changes that leave no file record, such as removals, to the counts that the operation has yet to report.
     pub(crate) fn add_work(&self, job: &str, operation: &str, work: &Changes) -> Result<(), TransferError> {
         self.with("record progress", |connection| outcomes::add_work(connection, job, operation, work))
     }
 
-    /// Forgets the work that a pass has reported.
+    /// Clears a job's counts of unreported changes, once a pass has reported them.
     pub(crate) fn forget_work(&self, job: &str) -> Result<(), TransferError> {
         self.with("finish pass", |connection| connection.execute("DELETE FROM runs WHERE job = ?1", [job]).map(drop))
     }

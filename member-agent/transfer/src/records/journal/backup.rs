@@ -24,7 +24,7 @@ const HEAD: &str = "head";
 /// The average number of rows in a part.
 const AVERAGE_ROWS: u16 = 4096;
 const MAX_ROWS: i64 = 32_768;
-/// The limit of a head or a part, also after decompression.
+/// The most bytes that are read from a backup's head or from one part, both before and after decompression.
 const MAX_BYTES: usize = 256 << 20;
 
 /// The tables that have one row for a path, with their columns after the job.
@@ -39,7 +39,7 @@ const OF_UPLOADS: [(&str, &str); 2] =
     [("uploads", "key path upload part_size source_tag"), ("parts", "key number value receipt")];
 const BLOBS: [&str; 3] = ["key", "digest", "value"];
 
-/// A row of the table `jobs`, and the names of its parts.
+/// The index file of a backup: the job's row of the table `jobs`, and the names of the backup's parts.
 #[derive(Default, Serialize, Deserialize)]
 struct Head {
     job: String,
@@ -79,6 +79,7 @@ fn invalid(why: impl std::fmt::Display) -> TransferError {
 }
 
 impl Journal {
+    /// Builds the head (index file) of a job's backup, as yet without parts. Returns `None` if the job is unknown.
     fn head(&self, job: &str) -> Result<Option<Head>, TransferError> {
         self.with("read job", |connection| {
             let sql = "SELECT target, source_root, stage, report FROM jobs WHERE job = ?1";
@@ -90,7 +91,9 @@ impl Journal {
         })
     }
 
-    /// The part of a table that begins after the key `after`, and its last key. It is empty at the end.
+    /// Reads the next part of a backup: the job's rows of `table` after the key `after`, as lines of JSON.
+    ///
+    /// Returns the lines and the last row's key. Both are empty when no rows are left.
     fn part(&self, job: &str, table: (&str, &str), after: &[u8]) -> Result<(String, Vec<u8>), TransferError> {
         self.with("read progress", |connection| {
             let mut statement = connection.prepare_cached(&(select(table) + " AND key > ?2 ORDER BY key LIMIT ?3"))?;
@@ -139,19 +142,22 @@ impl Journal {
         })
     }
 
-    /// Saves a job in the directory `place`, and removes what only the previous backup needed.
+    /// Backs up a job's records in the directory `place`, and removes the parts that only the previous backup needed.
+    /// Does nothing for an unknown job.
     pub(crate) async fn save(&self, job: &str, place: &Location) -> Result<(), TransferError> {
         let Some(head) = self.head(job)? else { return Ok(()) };
         self.save_rows(job, head, self.part_of_uploads(job)?, &BY_PATH, place).await
     }
 
-    /// Saves only a job's finished files, for other fleets. The head names neither the job nor the target, since both
-    /// may contain a local path.
+    /// Writes the records of a job's finished files to the directory `place`, for other fleets to read. The names of
+    /// the job and the target are left out, since both may contain a local path.
     pub(crate) async fn publish(&self, job: &str, place: &Location) -> Result<(), TransferError> {
-        self.save_rows(job, Head::default(), String::new(), &BY_PATH[..1], place).await
+        let files_table = &BY_PATH[..1];
+        self.save_rows(job, Head::default(), String::new(), files_table, place).await
     }
 
-    /// Adds the files that any fleet has published in `place` to a job. Returns whether there was such a record.
+    /// Adds to a job the file records that any fleet has published in the directory `place`. Returns whether the
+    /// directory had such records.
     pub(crate) async fn read_published(&self, job: &str, place: &Location) -> Result<bool, TransferError> {
         let backend = place.open_in_place()?;
         let Some(head) = read_head(&*backend).await? else { return Ok(false) };
@@ -175,6 +181,7 @@ impl Journal {
             true
         })
         .await?;
+        // Names a part by its hash, writes it unless it is stored already, and lists it in the head.
         let mut add = async |lines: String| {
             let name = Digest::of(lines.as_bytes()).to_string();
             if !stored.contains(&name) {
@@ -201,11 +208,12 @@ impl Journal {
                 after = last;
             }
         }
+        // Writing the head makes the new backup current. Then remove the parts that it does not list.
         put(&*backend, HEAD, serde_json::to_string(&head).map_err(invalid)?).await?;
         let needed: HashSet<&str> = head.parts.iter().map(String::as_str).chain([HEAD]).collect();
         for name in stored.iter().filter(|name| !needed.contains(name.as_str())) {
             match backend.remove(&RelativePath::parse(name).map_err(invalid)?).await {
-                // The credentials may not delete. The new backup is complete anyway, so the obsolete parts can stay.
+                // The credentials do not allow deleting. The new backup is complete, so the old parts can stay.
                 Err(TransferError::Denied { .. }) => break,
                 removed => removed?,
             }
@@ -244,6 +252,7 @@ impl Journal {
     }
 }
 
+/// Reads the head (index file) of a backup. Returns `None` if there is no backup.
 async fn read_head(backend: &dyn StorageBackend) -> Result<Option<Head>, TransferError> {
     match get(backend, HEAD).await {
         Err(TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. }) => Ok(None),
@@ -251,8 +260,8 @@ async fn read_head(backend: &dyn StorageBackend) -> Result<Option<Head>, Transfe
     }
 }
 
-/// Writes one file of a backup. Only the agent may read it, because it names files that their directories may hide from
-/// other users.
+/// Compresses and durably writes one file of a backup. Only the agent may read it, because it names files that may be
+/// hidden from other users.
 async fn put(backend: &dyn StorageBackend, name: &str, text: String) -> Result<(), TransferError> {
     let data = Bytes::from(blocking(move || zstd::bulk::compress(text.as_bytes(), 1).map_err(invalid)).await?);
     let mtime_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The claims that this agent has written, by place.
+//! The claims that this agent has written, by location. A claim records which copy owns a folder or a bucket's prefix.
 
 use fluvial_base::claim::Claim;
 use rusqlite::params;
@@ -7,8 +7,9 @@ use super::Journal;
 use crate::TransferError;
 
 impl Journal {
-    /// The claims at, above and below a place. Each comes with the Storage directory that also holds the claim, or with
-    /// an empty string.
+    /// Returns the ownership claims on the location `place`, on its ancestors and on the locations below it.
+    ///
+    /// Each comes with the Storage directory that also stores the claim, or with an empty string if none does.
     pub(crate) fn claims_around(&self, place: &str) -> Result<Vec<(String, Claim)>, TransferError> {
         let place = place.trim_end_matches('/');
         let above: Vec<&str> = place.match_indices('/').map(|(end, _)| &place[..end]).chain([place]).collect();
@@ -23,7 +24,8 @@ impl Journal {
         Ok(rows.into_iter().filter_map(|(kept_in, json)| Some((kept_in, serde_json::from_str(&json).ok()?))).collect())
     }
 
-    /// Records the claim of a place. `kept_in` is the Storage's directory that also holds the claim, or is empty.
+    /// Records which copy owns the location `place`. `kept_in` is the Storage directory that also stores the claim, or
+    /// is empty if none does.
     pub(crate) fn record_claim(&self, place: &str, kept_in: &str, claim: &Claim) -> Result<(), TransferError> {
         let row = params![place.trim_end_matches('/'), kept_in, serde_json::json!(claim).to_string()];
         self.with("record claim", |connection| {

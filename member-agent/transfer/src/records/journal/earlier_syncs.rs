@@ -1,15 +1,15 @@
-//! What the journal remembers of syncs between locations: which jobs have written to a place, and the disks of targets.
+//! The journal's records of earlier syncs: which jobs have written to each location, and the disks of their targets.
 
 use rusqlite::params;
 
 use super::Journal;
 use crate::TransferError;
 
-/// A job that has synced a source to a place.
+/// A job that has synced a source to a target location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Mirror {
     pub(crate) job: String,
-    /// The copy, as its claim names it.
+    /// The name of the copy, as in the claim that records its ownership of the location.
     pub(crate) copy: String,
     /// The hash of the source; empty unless the copy is plain.
     pub(crate) source: String,
@@ -18,7 +18,7 @@ pub(crate) struct Mirror {
 }
 
 impl Journal {
-    /// The jobs at a place, in the order in which they were last recorded.
+    /// Returns the jobs that have synced to the location `place`, the most recently recorded one last.
     pub(crate) fn mirrors_at(&self, place: &str) -> Result<Vec<Mirror>, TransferError> {
         let sql = "SELECT job, copy, source, is_published FROM mirrors WHERE place = ?1 ORDER BY rowid";
         let mirror = |row: &rusqlite::Row<'_>| {
@@ -33,8 +33,8 @@ impl Journal {
         self.with("record mirror", |connection| connection.execute(sql, row).map(drop))
     }
 
-    /// Copies one job's records of files to another job. The tags of a different source prove nothing, so they are
-    /// dropped.
+    /// Copies the file records of the job `from` to the job `to`. Unless `is_same_source`, the source tags are cleared,
+    /// because they say nothing about another source.
     pub(crate) fn copy_files(&self, from: &str, to: &str, is_same_source: bool) -> Result<(), TransferError> {
         let files = "REPLACE INTO files SELECT ?2, key, path, kind, size, mtime, mode, target, digest,
                      iif(?3, source_tag, ''), target_tag FROM files WHERE job = ?1";

@@ -1,4 +1,4 @@
-//! How files got to the target: the attributes that each has lost, and the work of a pass that has not reported yet.
+//! Records the attributes that copied files have lost, and the counts of changes that a pass has not reported yet.
 //!
 //! Invariant: both are written in the transaction that records the file, so no kill separates a file from them.
 
@@ -15,16 +15,17 @@ CREATE TABLE IF NOT EXISTS runs (job TEXT PRIMARY KEY, operation TEXT NOT NULL, 
 /// What a pass has done about one file.
 #[derive(Debug)]
 pub(crate) struct Outcome {
-    /// The file, counted as added, changed, renamed or compared.
+    /// The counts that this one file adds to the pass: it was added, changed, renamed or compared.
     pub(crate) work: Changes,
-    /// The attributes that its copy lacks.
+    /// A message that names the attributes that the target could not keep for this file, if there are any.
     pub(crate) loss: Option<String>,
-    /// Whether the file's earlier loss stays recorded if `loss` is `None`. Set if its attributes were not examined.
+    /// Set if the file's attributes were not examined. A `loss` of `None` then leaves an earlier record of lost
+    /// attributes in place.
     pub(crate) keeps_loss: bool,
 }
 
-/// Records which attributes a file's copy lacks. If it lacks none, clears the earlier record, unless the outcome keeps
-/// it.
+/// Records which attributes the target could not keep for a file. If there are none, it clears the file's earlier
+/// record, unless `outcome.keeps_loss` is set.
 pub(super) fn store_loss(
     connection: &Connection,
     job: &str,
@@ -47,14 +48,17 @@ pub(super) fn forget_loss(connection: &Connection, job: &str, path: &RelativePat
     statement.execute(params![job, path.sort_key()]).map(drop)
 }
 
-/// The work that runs of this operation have done since a pass of the job last reported.
+/// Reads the counts of the changes that this operation has made since the job last reported. A missing or unparsable
+/// record counts as no changes.
 pub(super) fn work(connection: &Connection, job: &str, operation: &str) -> rusqlite::Result<Changes> {
     let mut statement = connection.prepare_cached("SELECT work FROM runs WHERE job = ?1 AND operation = ?2")?;
     let json: Option<String> = statement.query_row([job, operation], |row| row.get(0)).optional()?;
     Ok(json.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default())
 }
 
-/// Adds to an operation's work. What another operation has left unreported is forgotten.
+/// Adds `more` to the counts of changes that an operation has yet to report. Does nothing if `operation` is empty.
+///
+/// A job has only one such record, so the unreported counts of another operation are overwritten.
 pub(super) fn add_work(connection: &Connection, job: &str, operation: &str, more: &Changes) -> rusqlite::Result<()> {
     if operation.is_empty() || *more == Changes::default() {
         return Ok(());

@@ -13,7 +13,8 @@ use crate::TransferError;
 use crate::records::listing::{PAGE, path_at};
 
 impl Journal {
-    /// The lock that a run of the job holds. Successive operations share a mirror's job.
+    /// Returns the mutex that keeps two runs of one job apart, without locking it. Successive operations on one mirror
+    /// use the same job, so they share the mutex too.
     pub(crate) fn lock(&self, job: &str) -> Arc<Mutex<()>> {
         let mut locks = self.locks.locked();
         locks.retain(|_, lock| lock.strong_count() > 0);
@@ -41,7 +42,8 @@ impl Journal {
         self.with("read intents", |connection| connection.prepare_cached(sql)?.exists(params![job, path.sort_key()]))
     }
 
-    /// Drops the intents whose paths were not written after all.
+    /// Deletes the job's intents (records of paths that it was about to write), except those for which `is_written` is
+    /// true.
     pub(crate) fn retain_intents(
         &self,
         job: &str,
@@ -53,6 +55,7 @@ impl Journal {
             let mut key: Vec<u8> = Vec::new();
             while let Some(found) = transaction.query_row(next, params![job, key], |row| row.get(0)).optional()? {
                 key = found;
+                // A key is its path with NUL in place of each slash.
                 let path = RelativePath::parse(&String::from_utf8_lossy(&key).replace('\0', "/"));
                 if !path.is_ok_and(|path| is_written(&path)) {
                     transaction.execute("DELETE FROM intents WHERE job = ?1 AND key = ?2", params![job, key])?;
@@ -85,7 +88,8 @@ impl Journal {
         })
     }
 
-    /// Leaves the files of a failed job to the next one with the same target. Returns whether there are any.
+    /// Marks an unfinished job that has written files as `Kept`, so that the next job with the same target takes them
+    /// over. Returns whether it did.
     pub fn keep(&self, job: &str) -> Result<bool, TransferError> {
         let keeps = matches!(self.job(job)?, Some((_, _, Stage::Copying | Stage::Kept))) && self.has_progress(job)?;
         if keeps {
@@ -99,18 +103,20 @@ impl Journal {
         Ok(matches!(self.job(job)?, Some((_, _, Stage::Kept))))
     }
 
-    /// Whether a mirror may have been written to since the pass that ended with the manifest `root`.
+    /// Whether the job may have changed its target since the pass that ended with the manifest `root`. That is so if it
+    /// is updating the target, or has since recorded another root.
     pub fn has_written_since(&self, job: &str, root: Option<Root>) -> Result<bool, TransferError> {
         Ok(self.job(job)?.is_some_and(|(_, last, stage)| stage == Stage::Updating || last != root))
     }
 
-    /// The failed job whose files wait at `target`.
+    /// Returns the failed job whose files were kept at `target` for the next job, if there is one.
     pub(crate) fn kept_at(&self, target: &str) -> Result<Option<String>, TransferError> {
         let sql = "SELECT job FROM jobs WHERE stage = 'kept' AND target = ?1";
         self.with("read job", |connection| connection.query_row(sql, [target], |row| row.get(0)).optional())
     }
 
-    /// Forgets the files of a copy that has been removed, so that no plan counts on them.
+    /// Deletes the file records of all jobs with this target. Called when the copy there has been removed, so that no
+    /// later job assumes that its files exist.
     pub fn forget_copies_at(&self, target: &str) -> Result<(), TransferError> {
         let sql = "DELETE FROM files WHERE job IN (SELECT job FROM jobs WHERE target = ?1)";
         self.with("forget copy", |connection| connection.execute(sql, [target]).map(drop))

@@ -7,7 +7,7 @@ use fluvial_base::manifest::RelativePath;
 
 use crate::TransferError;
 
-/// Entries that are read or written together: a few hundred KiB.
+/// How many entries are read or written together. A page takes a few hundred KiB.
 pub(crate) const PAGE: usize = 1000;
 
 pub(crate) trait HasPath {
@@ -25,7 +25,7 @@ pub(crate) struct Cursor<'a, T> {
 }
 
 impl<'a, T: HasPath> Cursor<'a, T> {
-    /// Begins after `last`.
+    /// Creates a cursor that starts after the path `last`, or at the beginning, and fetches its pages with `read`.
     pub(crate) fn new(
         last: Option<RelativePath>,
         read: impl Fn(Option<&RelativePath>) -> Result<Vec<T>, TransferError> + Send + 'a,

@@ -7,7 +7,8 @@ pub(crate) const FILE: i64 = 0;
 pub(crate) const DIRECTORY: i64 = 1;
 const SYMLINK: i64 = 2;
 
-/// An entry as columns: kind, size, mtime, mode, target. SQLite's integers are signed: a size keeps its bits.
+/// Encodes an entry as the columns kind, size, mtime, mode and link target. The size is cast bit for bit, because
+/// SQLite's integers are signed.
 pub(crate) fn columns(entry: &Entry) -> (i64, i64, i64, u32, &str) {
     match entry {
         Entry::File(file) => (FILE, file.size.cast_signed(), file.mtime_ns, file.mode, ""),

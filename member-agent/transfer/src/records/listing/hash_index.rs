@@ -12,7 +12,8 @@ use super::cursor::PAGE;
 /// The most entries that are indexed, which take 64 MiB of memory. A larger listing is rebuilt from scratch.
 pub(super) const MAX_ENTRIES: u64 = 4 << 20;
 
-/// Path, the columns of the entry, tag and mount.
+/// The values that are hashed for an entry: its path, its (kind, size, mtime, mode, link target), its tag and its
+/// mount's index.
 type Columns<'a> = (&'a str, (i64, i64, i64, u32, &'a str), &'a str, i64);
 
 struct Known {
@@ -55,7 +56,7 @@ impl HashIndex {
         Ok(Self { hasher, entries, pages })
     }
 
-    /// Whether the listing has exactly this entry, which then counts as seen.
+    /// Marks the indexed entry with exactly these values as seen. Returns whether there is such an entry.
     pub(super) fn mark_seen(&self, columns: Columns<'_>) -> bool {
         let found = self.entries.binary_search_by_key(&self.hasher.hash_one(columns), |known| known.hash);
         let Ok(index) = found else { return false };

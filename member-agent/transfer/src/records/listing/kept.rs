@@ -19,7 +19,8 @@ const SCHEMA: &str = "
     DROP TABLE IF EXISTS kept_as;
     CREATE TABLE kept_as (name TEXT NOT NULL, root TEXT NOT NULL, listed_root TEXT NOT NULL);";
 
-/// The triggers of a kept listing. Recursive triggers are on, so that a replacement counts as a deletion too.
+/// The triggers that record a kept listing's changed paths and maintain its totals. Recursive triggers are on, so that
+/// a `REPLACE` also fires the trigger for deletions.
 const TRIGGERS: &str = "
     PRAGMA recursive_triggers = ON;
     CREATE TEMP TRIGGER added AFTER INSERT ON main.entries BEGIN
@@ -41,8 +42,10 @@ pub(crate) struct Manifests {
 }
 
 impl Listing {
-    /// Keeps the listing in `file` under these `names`. Except at the paths that are marked as changed, it must agree
-    /// with `manifests`.
+    /// Syncs the listing and moves it to `file` for the next scan or pass, which can look `manifests` up by any of
+    /// `names`.
+    ///
+    /// Except at the paths that are marked as changed, the listing must agree with `manifests`.
     pub(crate) fn keep(&self, file: &Path, names: &[String], manifests: Manifests) -> Result<(), TransferError> {
         self.with("keep listing", |connection| {
             let transaction = connection.transaction()?;
@@ -57,7 +60,8 @@ impl Listing {
         synced.and_then(|()| fs::rename(&self.file, file)).map_err(|source| self.not_moved(source))
     }
 
-    /// The listing that is kept in `file`, for reading.
+    /// Opens the listing that an earlier scan or pass has kept in `file`, for reading. `None` if it is missing or
+    /// cannot be opened.
     pub(crate) fn open_kept(file: &Path) -> Option<Self> {
         file.exists().then(|| Self::open(file).ok())?
     }
@@ -70,7 +74,7 @@ impl Listing {
         Some(Manifests { root: root.parse().ok()?, listed: listed.parse().ok()? })
     }
 
-    /// Moves a kept listing to `file`, for writing.
+    /// Durably moves a kept listing to `file` so that it can be written, and returns a handle that tracks its changes.
     pub(crate) fn take(&self, file: &Path) -> Result<Self, TransferError> {
         let sync = |()| fs::File::open(self.file.parent().unwrap_or(file))?.sync_all();
         fs::rename(&self.file, file).and_then(sync).map_err(|source| self.not_moved(source))?;
@@ -86,7 +90,8 @@ impl Listing {
         TransferError::Blocks { op: "move listing", file: self.file.display().to_string(), source }
     }
 
-    /// The paths that were written, removed or marked; `None` if they are not tracked, or more than `limit`.
+    /// Returns the paths that were written, removed or marked as changed. Returns `None` if the listing does not track
+    /// changes, or if there are more than `limit`.
     pub(crate) fn changed(&self, limit: usize) -> Result<Option<Vec<RelativePath>>, TransferError> {
         if !self.tracks_changes {
             return Ok(None);

@@ -12,16 +12,17 @@ use crate::TransferError;
 use crate::backend::local::{EXACT, blocking};
 use crate::backend::{LISTING_QUEUE, raw_keys};
 
-/// Up to this many prefixes are listed one by one, even if a full listing has fewer pages.
+/// Up to this many prefixes are always listed one by one, even if a full listing would take fewer requests.
 const FEW_PREFIXES: usize = 8;
 /// How many of a folder's first files, and of its last files, are checked to see that the folder has not been replaced.
 const SAMPLED_FILES: usize = 8;
-/// The condition for a key of `entries` within [`bounds`]. UTF-8 has no byte 0xff.
+/// The SQL condition that selects the keys of `entries` between the two parameters that [`bounds`] returns.
 const WITHIN: &str = "key >= ?1 AND key < ?2";
 
 /// Returns the first sort key that a prefix covers, and the key after its last. With the suffix `EXACT`, a prefix
 /// covers only that path and what is below it.
 fn bounds(prefix: &str) -> [Vec<u8>; 2] {
+    // Keys have NUL for each slash. So a final 1 covers a path and its children, and a final 0xff any continuation.
     let (start, end) = prefix.strip_suffix(EXACT).map_or((prefix, 0xff), |path| (path, 1));
     let first = start.replace('/', "\0").into_bytes();
     [first.clone(), [first, vec![end]].concat()]
@@ -49,8 +50,10 @@ fn directories_above(path: &str) -> impl Iterator<Item = RelativePath> {
 }
 
 impl Listing {
-    /// Whether each folder among `mounts` still has one of a few listed files, with the same inode and change time. A
-    /// folder that was replaced, unmounted or emptied has none of them, and that can happen without any notification.
+    /// Checks that no local folder among `mounts` was replaced, unmounted or emptied, which can happen without a
+    /// notification.
+    ///
+    /// A folder passes if any of its first or last few listed files still has the same tag (inode and change time).
     pub(crate) async fn has_same_folders(&self, mounts: &[OpenMount]) -> Result<bool, TransferError> {
         'mounts: for (number, mount) in mounts.iter().enumerate() {
             if !mount.backend.capabilities().is_local {
@@ -87,6 +90,7 @@ impl Listing {
         mounts: &[OpenMount],
         prefixes: &[String],
     ) -> Result<Option<Self>, TransferError> {
+        // Each prefix costs a request, while a full listing costs one for each page of entries.
         let requests = prefixes.iter().filter(|prefix| !prefix.ends_with(EXACT)).count();
         if requests > FEW_PREFIXES && !self.has_more_than((requests * PAGE) as u64)? {
             return Ok(None);
@@ -94,6 +98,7 @@ impl Listing {
         let listing = Self { has_raw_keys: lists_raw_keys(mounts), ..Self::create(file)? };
         for (number, mount) in mounts.iter().enumerate() {
             let top = if mount.path.is_root() { String::new() } else { format!("{}/", mount.path) };
+            // A prefix that covers the whole mount calls for a full listing.
             if prefixes.iter().any(|prefix| top.starts_with(start_of(prefix))) {
                 return Ok(None);
             }
@@ -108,9 +113,10 @@ impl Listing {
         blocking(move || listing.make_tree().map(|()| Some(listing))).await
     }
 
-    /// Takes from `fresh` the entries and the report for the paths that begin with one of `prefixes`. Returns `false`
-    /// if only a full listing can tell the result: a file and a directory have one name, a folder above a prefix is
-    /// gone, or a mount has nothing left.
+    /// Replaces the entries and the report's rows under `prefixes` with those of `fresh`.
+    ///
+    /// Returns `false` if a full listing is needed instead: a file and a directory have one name, a folder above a
+    /// prefix is gone, or a mount has nothing left. In the last case the listing has already been changed.
     pub(crate) fn replace_prefixes(
         &self,
         prefixes: &[String],
@@ -118,6 +124,7 @@ impl Listing {
         mounts: &[OpenMount],
     ) -> Result<bool, TransferError> {
         let is_folder = |row: &Listed| mounts.get(row.mount).is_some_and(|mount| mount.backend.capabilities().is_local);
+        // Raw keys are stored under escaped paths, so each prefix needs an escaped form too.
         let mut raw_prefixes = Vec::new();
         if lists_raw_keys(mounts) {
             for prefix in prefixes {
@@ -130,6 +137,8 @@ impl Listing {
                 raw_prefixes.push(raw_keys::prefix_of(prefix));
             }
         }
+        // Give up if an ancestor of a prefix is a file, is in the report, or is a local folder that `fresh` no longer
+        // has.
         for above in prefixes.iter().flat_map(|prefix| directories_above(start_of(prefix))) {
             let is_listed = fresh.get(&above)?.is_some();
             let is_wrong =
@@ -139,7 +148,8 @@ impl Listing {
             }
         }
         self.with_other(fresh, |connection| {
-            // Rows that stay as they are must not count as changed.
+            // Delete the entries under each prefix, except those that are equal in `fresh`, which must not count as
+            // changed.
             let columns = |row| {
                 ["key", "kind", "size", "mtime", "mode", "target", "tag", "mount", "digest"]
                     .map(|column| format!("{row}.{column}"))
@@ -164,11 +174,13 @@ impl Listing {
             ))
         })?;
         self.add_report_of(fresh)?;
+        // Drop the implied directories that have become empty, and check that each mount still has entries.
         prefixes.iter().try_for_each(|prefix| self.prune_above(start_of(prefix)))?;
         mounts.iter().try_fold(true, |all, mount| Ok(all && self.has_children(&mount.path)?))
     }
 
-    /// Adds the rows of another listing's report, and its tables.
+    /// Copies the rows of another listing's report into this one, and also the tables (such as Delta Lake tables) that
+    /// it has found.
     pub(crate) fn add_report_of(&self, other: &Self) -> Result<(), TransferError> {
         let sql = "REPLACE INTO main.reported SELECT * FROM other.reported;
                    REPLACE INTO main.tables SELECT * FROM other.tables";
@@ -181,7 +193,7 @@ impl Listing {
         self.with("write listing", |connection| connection.execute(sql, [path.sort_key()]).map(drop))
     }
 
-    /// Adds the directories that an object implies.
+    /// Adds the missing directories above `path`, with the default mode and an empty tag.
     pub(crate) fn imply_above(&self, path: &RelativePath) -> Result<(), TransferError> {
         for above in directories_above(path.as_str()) {
             if self.get(&above)?.is_none() {
@@ -191,7 +203,8 @@ impl Listing {
         Ok(())
     }
 
-    /// Removes the implied directories above a path or prefix that no longer have any contents.
+    /// Removes the empty directories above a path or prefix, if they were only implied by their contents. Such
+    /// directories have an empty tag.
     pub(crate) fn prune_above(&self, path: &str) -> Result<(), TransferError> {
         for above in directories_above(path) {
             if self.get(&above)?.is_some_and(|row| row.tag.0.is_empty()) && !self.has_children(&above)? {

@@ -1,5 +1,5 @@
-//! The [`raw_keys`] in a listing. They are rows of files without directories above them, and lie together in path
-//! order.
+//! Handles the [`raw_keys`] in a listing: object keys that do not fit into a directory tree. They are stored as files
+//! under escaped paths, which have no rows for their directories and are adjacent in path order.
 
 use std::sync::Arc;
 
@@ -26,21 +26,25 @@ pub(crate) fn bounds() -> [Vec<u8>; 2] {
     [0, 1].map(|byte| [RAW_KEYS.as_bytes(), &[byte]].concat())
 }
 
-/// Makes all the backends list their raw keys, unless one of them is no bucket that this machine reaches directly.
+/// Makes all these backends list their raw keys (keys that do not fit into a tree). Does nothing unless each of them is
+/// a bucket that this machine reaches directly.
 pub(crate) fn allow<'a>(backends: impl IntoIterator<Item = &'a Arc<dyn Reader>>) {
     let buckets: Option<Vec<_>> = backends.into_iter().map(|backend| Objects::behind(&**backend)).collect();
     buckets.into_iter().flatten().for_each(Objects::allow_raw_keys);
 }
 
-/// The name under which a raw key that is left out is reported: the key, as in a listing without raw keys. A key that
-/// looks like an escaped path stays escaped, because a stored report decodes those.
+/// Returns the name under which a left-out raw key is reported, which is normally the unescaped key.
+///
+/// A key that itself looks like an escaped path stays escaped, because storing the report would decode it again.
 fn name_in_report(path: &RelativePath) -> String {
     raw_keys::key_of(path).filter(|key| !raw_keys::is_raw(key)).unwrap_or_else(|| path.to_string())
 }
 
 impl Listing {
-    /// Returns the path in the dataset of an entry that its source lists below `RAW_KEYS`. If this listing has no raw
-    /// keys, the entry is a real file with that reserved name, and is reported and left out.
+    /// Returns the path in the dataset of an entry that its source lists below the reserved directory `RAW_KEYS`.
+    ///
+    /// If this listing takes no raw keys, the entry really has that reserved name. It is then left out with the result
+    /// `None`, and reported unless it is a directory.
     pub(super) fn place_raw(&self, mount: &RelativePath, found: &Found) -> Result<Option<RelativePath>, TransferError> {
         let path = raw_keys::mounted(mount, &found.path).filter(|_| self.has_raw_keys);
         if path.is_none() && !found.entry.is_directory() {
@@ -73,17 +77,18 @@ impl Listing {
         })
     }
 
-    /// The row of a raw key.
+    /// Looks up an object key that is listed as a raw key, that is, under its escaped path.
     pub(crate) fn get_raw(&self, key: &str) -> Result<Option<Listed>, TransferError> {
         raw_keys::path_of(key).map_or(Ok(None), |path| self.get(&path))
     }
 
-    /// Whether the marker of a directory is listed as a raw key.
+    /// Whether the listing has a directory's marker, the object `DIRECTORY/`, as a raw key.
     pub(crate) fn has_marker(&self, directory: &RelativePath) -> Result<bool, TransferError> {
         Ok(self.get_raw(&format!("{directory}/"))?.is_some())
     }
 
-    /// Whether an object has the name of this directory or of one above it.
+    /// Whether `directory` or one of its ancestors has the same name as an object. Such an object is listed as a raw
+    /// key. False for `None`.
     pub(crate) fn is_below_shadowed(&self, directory: Option<RelativePath>) -> Result<bool, TransferError> {
         for above in std::iter::successors(directory, RelativePath::parent) {
             if self.get_raw(above.as_str())?.is_some() {
@@ -93,8 +98,10 @@ impl Listing {
         Ok(false)
     }
 
-    /// Enters the result of looking up a raw key, and what it implies for the tree. Returns `false` if only a full
-    /// listing can tell that.
+    /// Updates the listing with the result of looking up the raw key at `path`; `None` means that the key is gone.
+    ///
+    /// If the key is a directory's marker, the directory is updated too. Returns `false` if a full listing is needed,
+    /// because a file and a directory may have the same name.
     pub(crate) fn enter_raw(&self, path: &RelativePath, found: Option<Found>) -> Result<bool, TransferError> {
         let directory = raw_keys::marked_directory(path);
         if raw_keys::shadowed_path(path).is_some() || self.is_below_shadowed(directory.clone())? {
@@ -106,6 +113,7 @@ impl Listing {
             Some(Found { path, entry, tag }) => self.put(&[Listed { path, entry, tag, mount: 0 }])?,
             None => self.remove(path)?,
         }
+        // The tree changes only if a directory's marker has appeared or disappeared.
         let Some(directory) = directory.filter(|_| exists != was_listed) else { return Ok(true) };
         for above in std::iter::successors(Some(directory.clone()), RelativePath::parent) {
             if self.get(&above)?.is_some_and(|row| !row.entry.is_directory()) {

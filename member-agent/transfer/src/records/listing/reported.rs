@@ -10,7 +10,8 @@ use super::{Listed, Listing, PAGE, built, put_reported};
 use crate::backend::raw_keys;
 use crate::{BlockStore, TransferError};
 
-/// Creates the table of named changes on first use. Few passes need it, and the listings of earlier releases lack it.
+/// Creates the table that lists the files that a pass has changed. It is created on first use, because few passes need
+/// it and the listings of earlier releases lack it.
 const CREATE_NAMED: &str = "CREATE TABLE IF NOT EXISTS named_changes
     (path TEXT NOT NULL, reason TEXT NOT NULL, message TEXT NOT NULL, PRIMARY KEY (path, reason)) WITHOUT ROWID";
 
@@ -57,7 +58,7 @@ impl Listing {
         Ok(self.row_of(name)?.map(|file| file.reason))
     }
 
-    /// The entry that a row of a report names. The row's path need not be valid in a listing.
+    /// Looks up the entry for a name from a report. Returns `None` if there is none, or the name is not a valid path.
     pub(crate) fn entry_named(&self, name: &str) -> Result<Option<Listed>, TransferError> {
         RelativePath::parse(name).map_or(Ok(None), |path| self.get(&path))
     }
@@ -140,7 +141,8 @@ impl Listing {
         self.store_rows("SELECT * FROM reported ORDER BY path", blocks)
     }
 
-    /// Remembers what was done to a file. This is kept apart from the report, whose rows decide how a pass goes on.
+    /// Records what a pass has done to a file, for the final report. It uses a separate table, because the report's own
+    /// rows affect how the pass continues.
     pub(crate) fn name_change(
         &self,
         path: &RelativePath,
@@ -157,8 +159,8 @@ impl Listing {
         })
     }
 
-    /// Like [`Self::store_report`], with a row for each change that the report does not name already. The listing then
-    /// forgets the changes.
+    /// Stores the report in the block store, together with the changes that `name_change` has recorded, and returns its
+    /// summary. The recorded changes are then cleared.
     pub(crate) fn store_report_with_changes(&self, blocks: &BlockStore) -> Result<Summary, TransferError> {
         const ROWS: &str = "
             SELECT * FROM reported UNION ALL SELECT * FROM named_changes AS named

@@ -7,7 +7,8 @@ use fluvial_base::manifest::RelativePath;
 use super::{Cursor, HasPath, Listing, PAGE, Rows};
 use crate::TransferError;
 
-/// With more changed paths, reading all rows in order is about as fast as looking each one up, and needs no memory.
+/// The most changed paths that are looked up one by one. Beyond that, reading all rows in order is about as fast, and
+/// needs no memory.
 pub(crate) const MAX_CHANGES: usize = 50_000;
 
 pub(crate) enum Scope {
@@ -17,7 +18,8 @@ pub(crate) enum Scope {
 }
 
 impl Scope {
-    /// The paths that have changed in either listing.
+    /// Returns the scope of the paths that have changed in either listing. It is `All` if either listing does not track
+    /// its changes or has too many.
     pub(crate) fn of(source: &Listing, target: &Listing) -> Result<Self, TransferError> {
         let Some((one, other)) = source.changed(MAX_CHANGES)?.zip(target.changed(MAX_CHANGES)?) else {
             return Ok(Self::All);
@@ -25,7 +27,7 @@ impl Scope {
         Ok(Self::with_parents(one.into_iter().chain(other)))
     }
 
-    /// These paths, or all if there are more than a scope can hold.
+    /// Returns the scope of these paths and their ancestors, or `All` if there are more than `MAX_CHANGES` paths.
     pub(crate) fn around(paths: &[RelativePath]) -> Self {
         if paths.len() > MAX_CHANGES { Self::All } else { Self::with_parents(paths.iter().cloned()) }
     }
@@ -62,7 +64,8 @@ impl Scope {
 }
 
 impl Listing {
-    /// The valid paths in the listing's report. It returns at most one more than a scope can hold.
+    /// Returns the valid paths in the listing's report. It stops at `MAX_CHANGES + 1`, which is enough to show that
+    /// there are too many for a scope.
     pub(crate) fn reported_paths(&self) -> Result<Vec<RelativePath>, TransferError> {
         self.with("read report", |connection| {
             let mut statement = connection.prepare("SELECT path FROM reported")?;

@@ -22,9 +22,9 @@ pub struct TableLog {
 /// The files of a listing that may name others by absolute paths.
 #[derive(Default)]
 pub struct Metadata {
-    /// One for each directory of commits.
+    /// The logs of Iceberg and Delta Lake tables, one for each directory that holds commits.
     pub logs: Vec<TableLog>,
-    /// The other files, by the directory that they describe.
+    /// The metadata files that belong to no log, grouped by the directory that they describe.
     pub others: BTreeMap<RelativePath, Vec<Listed>>,
     /// How many more files there are than `others` lists.
     pub unlisted: u64,
@@ -35,6 +35,7 @@ impl Listing {
     /// `is_foreign` is true. Besides commits, it returns the last `most` such files of each directory.
     pub fn metadata(&self, most: usize, is_foreign: impl Fn(&str) -> bool) -> Result<Metadata, TransferError> {
         let mut rows = Rows::of(self);
+        // First walk: group the commits of Delta Lake and Iceberg tables by their directory.
         let mut logs = BTreeMap::<_, TableLog>::new();
         while let Some(row) = rows.next()? {
             if let Some(Commit { table, format, role: Role::Snapshot(_) | Role::Log(_) }) = Commit::at(&row.path)
@@ -46,6 +47,7 @@ impl Listing {
             }
         }
         let mut rows = Rows::of(self);
+        // Second walk: collect the non-empty metadata files that belong to none of those logs.
         let mut found = Metadata::default();
         while let Some(row) = rows.next()? {
             let is_of_log = || {
@@ -85,7 +87,8 @@ impl Listing {
         self.with("create listing", |connection| connection.execute_batch(sql)).map(|()| self)
     }
 
-    /// Records the table that a row belongs to if the row is a commit, and records whether the row is a metadata file.
+    /// Notes what a row reveals about table formats such as Delta Lake: that the listing has metadata files, and, for a
+    /// commit file, its table's directory and format.
     pub(super) fn note_table(&self, row: &Listed) -> Result<(), TransferError> {
         if row.entry.is_directory() || raw_keys::is_raw(&row.path) {
             return Ok(());
@@ -101,8 +104,10 @@ impl Listing {
         })
     }
 
-    /// The directory and format of each table. A listing that was updated in place may also return tables that no
-    /// longer exist.
+    /// Returns the directory and format name of each table, except those that lack a subdirectory that their format
+    /// requires.
+    ///
+    /// A listing that was updated in place may also return tables that no longer exist.
     pub(crate) fn tables(&self) -> Result<Vec<(RelativePath, String)>, TransferError> {
         let noted: Vec<(String, String, Option<String>)> = self.with("read listing", |connection| {
             connection.prepare("SELECT * FROM tables")?.query_map([], |row| row.try_into())?.collect()

@@ -19,23 +19,27 @@ pub(crate) async fn lacks_digests(root: Root, blocks: &BlockStore) -> Result<boo
 }
 
 impl Listing {
-    /// Lists sources in order to read all their files, or the files of the version `root`. Files without digests are
-    /// recognised by their times, so for such a version the full metadata is fetched, which an object store's listing
-    /// lacks.
+    /// Lists sources whose files are about to be read: all of them, or those of the version `root`.
+    ///
+    /// If that version has files without digests, they must be recognised by their times. The full metadata of each
+    /// object is then fetched, because an object store's listing lacks it.
     pub async fn to_read(
         file: &Path,
         mounts: &[OpenMount],
         root: Option<Root>,
         blocks: &BlockStore,
     ) -> Result<Self, TransferError> {
-        let is_partial = match root {
+        let needs_times = match root {
             Some(root) => lacks_digests(root, blocks).await?,
             None => false,
         };
-        Self::list(file, mounts, is_partial.then_some(Detail::Full), IGNORE_PAGES).await
+        Self::list(file, mounts, needs_times.then_some(Detail::Full), IGNORE_PAGES).await
     }
 
-    /// Creates a listing in `file` that has the entries of a version, each file with the tag that it has in `self`.
+    /// Creates a listing in `file` with the entries of the version `root`, taking their tags and mounts from `self`.
+    ///
+    /// A file matches by its size, and also by its time if it has no digest. A file without a match gets the mount
+    /// `NOWHERE`.
     ///
     /// # Errors
     /// When a listing cannot be used or a block is missing.

@@ -16,12 +16,12 @@ const HINTS: [&str; 3] = ["_last_checkpoint", "latest_version_hint.json", "versi
 
 fn is_metadata_name(name: &str) -> bool {
     let has = |word: &[u8]| name.as_bytes().windows(word.len()).any(|window| window.eq_ignore_ascii_case(word));
-    // Checkpoints of PyTorch have a `.metadata` that is no table.
+    // `.metadata` is excluded, because PyTorch's checkpoints have such a file and are not tables.
     DIRECTORIES.contains(&name) || (name != ".metadata" && (has(b"metadata") || has(b"manifest")))
 }
 
-/// For a metadata file, the directory that it describes: the parent of the first component of its path that looks like
-/// metadata.
+/// Returns the directory that a metadata file describes, or `None` if the path does not look like metadata. For
+/// `a/b/_delta_log/0.json` it is `a/b`.
 pub fn described_directory(path: &RelativePath) -> Option<RelativePath> {
     let mut start = 0_usize;
     for name in path.as_str().split('/') {
@@ -33,7 +33,8 @@ pub fn described_directory(path: &RelativePath) -> Option<RelativePath> {
     None
 }
 
-/// Why a metadata file is known to have an absolute path, without reading it.
+/// If a file lies in a directory whose files always contain absolute paths, returns a message that says so. The file is
+/// not read.
 pub fn absolute_by_name(path: &RelativePath) -> Option<&'static str> {
     let path = format!("/{path}");
     ABSOLUTE.into_iter().find(|(directory, _)| path.contains(&format!("/{directory}/"))).map(|(_, why)| why)

@@ -18,7 +18,10 @@ const ORDERED_SNAPSHOTS: usize = 32;
 pub(crate) type Planned = (RelativePath, Commit);
 pub(crate) type Waves = Vec<Vec<RelativePath>>;
 
-/// Calls `of_table` with each table's commits, sorted by role, and merges the resulting waves.
+/// Calls `of_table` with each table's commits, sorted by role, to split them into waves (groups that are handled in
+/// turn).
+///
+/// Tables at the same depth share their first wave, their second, and so on. Deeper tables come first.
 fn by_table(mut commits: Vec<Planned>, mut of_table: impl FnMut(&[Planned]) -> Waves) -> Waves {
     commits.sort_by(|(_, one), (_, other)| (&one.table, one.role).cmp(&(&other.table, other.role)));
     let mut waves = BTreeMap::<_, Vec<_>>::new();
@@ -52,7 +55,8 @@ fn in_turn<'a>(commits: impl IntoIterator<Item = &'a Planned>) -> Waves {
     waves
 }
 
-/// The waves in which commits are written. `exists` says whether the target has a path.
+/// Splits commits into waves: groups that must be written one after the other. `exists` says whether the target has a
+/// path.
 pub(crate) fn to_write(commits: Vec<Planned>, exists: impl Fn(&RelativePath) -> bool) -> Waves {
     by_table(commits, |table| {
         if table.iter().all(|(_, commit)| commit.format.name == DELTA) { delta(table, &exists) } else { in_turn(table) }
@@ -74,9 +78,11 @@ fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
     let newest = checkpoints.clone().next().and_then(version);
     let continues_log = first_new.is_none_or(|(path, _)| predecessor(path).is_some_and(|before| exists(&before)));
     let mut waves = if continues_log {
+        // Write the commits that the target has, then the new ones one at a time, and then the checkpoints.
         let (present, new): (Vec<_>, Vec<_>) = logs.partition(|(path, _)| exists(path));
         [vec![paths(present)], in_turn(new), vec![paths(checkpoints)]].concat()
     } else {
+        // Write the newest checkpoint and its commit, then all older files, and then the later commits one at a time.
         let is_newest = |planned: &&Planned| version(planned) == newest;
         let is_older = |planned: &&Planned| version(planned) < newest;
         let mut base = [logs.clone().filter(is_newest), checkpoints.clone().filter(is_newest)].map(paths);
@@ -87,11 +93,13 @@ fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
         let older = [logs.clone().filter(is_older), checkpoints.filter(is_older)].map(paths);
         [base.into(), older.into(), in_turn(logs.filter(|planned| version(planned) > newest))].concat()
     };
+    // Files without a version, such as `_last_checkpoint`, come last.
     waves.extend(in_turn(with_role(|role| role.version().is_none())));
     waves
 }
 
-/// The commit before this one in a Delta log.
+/// Returns the path of the previous commit in a Delta log, with the same zero padding. `None` for version 0 and for
+/// other files.
 fn predecessor(path: &RelativePath) -> Option<RelativePath> {
     let digits = path.as_str().rsplit('/').next()?.strip_suffix(".json")?;
     let version = digits.parse::<u64>().ok()?.checked_sub(1)?;
