@@ -23,8 +23,8 @@ use std::collections::BTreeMap;
 pub const MAX_RECORDS: u64 = 1_000_000;
 /// How long records are kept, in seconds: 90 days.
 pub const MAX_AGE_SECONDS: i64 = 90 * 24 * 3600;
-/// The pruning interval, in records. A pass removes at most twice this many, so the log shrinks faster than it grows
-/// and the delay to a write is bounded.
+/// Old records are pruned after every this many appends. One pruning removes at most twice as many, so the log shrinks
+/// faster than it grows, and a write is not delayed for long.
 pub const PRUNE_INTERVAL: u64 = 1000;
 
 /// A buffer of entries to append. Similar entries are aggregated, which bounds the cost of a flood of denials.
@@ -38,17 +38,21 @@ pub struct EntryBuffer {
     unauthenticated: BTreeMap<String, Entry>,
 }
 
-/// Half the buffer's capacity for authenticated callers. Together with [`UNAUTHENTICATED_ENTRIES`], and at most 3 KB
-/// per entry, this limits the buffer to 1.2 MB.
+/// How many distinct requests of authenticated callers are buffered. As many entries again may aggregate further
+/// requests by user.
+///
+/// With [`UNAUTHENTICATED_ENTRIES`] and at most 3 KB per entry, this limits the buffer to 1.2 MB.
 pub const AUTHENTICATED_ENTRIES: usize = 128;
 /// Half the buffer capacity for unauthenticated callers.
 pub const UNAUTHENTICATED_ENTRIES: usize = 64;
 
 impl EntryBuffer {
-    /// Buffers an entry, aggregating it if possible.
+    /// Buffers an entry, or adds its count to a similar one. As the buffer fills, entries are aggregated more coarsely:
+    /// by request, then by caller, and finally in one overflow entry.
     pub fn put(&mut self, entry: Entry) {
         let entry = entry.bounded();
         let Entry { user, verb, api_group, resource, namespace, name, code, .. } = &entry;
+        // Choose the buffer, and a fine and a coarse key. An unauthenticated caller is identified by its host.
         let (buffered, max, request_key, caller_key) = if user.is_empty() {
             let host = entry.address.rsplit_once(':').map_or(entry.address.as_str(), |(host, _)| host);
             let request_key = format!("{host} {code} {verb}");

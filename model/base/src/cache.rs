@@ -12,13 +12,16 @@ use crate::problem::Problem;
 /// moves to another node, and small enough that a large model file is spread over a cluster.
 pub const RANGE_BYTES: u64 = 64 << 20;
 
-/// The end of the range that contains `offset`. A request to the range's owner must not go past this end. Otherwise two
-/// nodes that each fetch part of the other's range would wait for each other.
+/// Returns the end offset of the `RANGE_BYTES` range that contains `offset`.
+///
+/// A request to the node that owns the range must not go past this end. Otherwise two nodes that each fetch part of the
+/// other's range would wait for each other.
 pub const fn range_end(offset: u64) -> u64 {
     (offset / RANGE_BYTES + 1).saturating_mul(RANGE_BYTES)
 }
 
-/// The id prefix of cache assignments for a dataset name, whatever the dataset's uid.
+/// Returns the prefix that the ids of all cache assignments for this dataset name share. The dataset's uid completes
+/// the id.
 pub fn caches_of(namespace: &str, dataset: &str) -> String {
     format!("cache/{namespace}/{dataset}/")
 }
@@ -93,7 +96,7 @@ impl CachePhase {
     }
 }
 
-/// Whether an agent can read a place.
+/// Whether an agent can read a source or a copy, according to its last connectivity check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reach {
     Probing,
@@ -110,7 +113,7 @@ pub struct CacheReport {
     pub engine: String,
     pub phase: CachePhase,
     pub root: String,
-    /// The digest of the assigned paths that the phase and totals describe; empty from agents that predate it.
+    /// A hash of the set of assigned paths that the phase and the totals describe. Older agents leave it empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub paths_digest: String,
     pub cached_bytes: u64,
@@ -122,8 +125,8 @@ pub struct CacheReport {
     /// `nodes`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<CacheReport>,
-    /// The results of the cluster's connectivity checks. The key is the id of a place that the agent was asked to
-    /// probe, or the `operation` of a relay that it reads through.
+    /// The results of the cluster's connectivity checks. A key is either the id of a location that the agent was asked
+    /// to check, or the `operation` of a relay that it reads through.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reach: BTreeMap<String, Reach>,
     /// A token that changes on every write through a volume.
@@ -139,11 +142,11 @@ pub struct CacheReport {
     /// any more.
     #[serde(default, skip_serializing_if = "ClaimedVersions::is_empty")]
     pub claimed: ClaimedVersions,
-    /// A read of a pod that has failed in the last minute, or is waiting.
+    /// A pod's read that has failed in the last minute or is still waiting, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_read: Option<Box<FailedRead>>,
-    /// A digest of the value of `fluvial.io/rescan-requested` on the cluster's Dataset, if that Dataset exists because
-    /// the hub has placed the dataset there.
+    /// A hash of the annotation `fluvial.io/rescan-requested` on the cluster's Dataset object. It is set only if the
+    /// hub's placement of the dataset has created that object.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub rescan_requested: String,
     /// The result of the last verification that was requested, once it has ended on all nodes.
@@ -190,12 +193,15 @@ impl CacheVerification {
     }
 }
 
-/// For each PersistentVolumeClaim of a dataset, why pods cannot mount it, or `None` if they can. The key is the
-/// reference of a pinned version, or empty for the claim that follows the dataset. A claim that is absent has not been
-/// checked yet. Each reference is also there under its [`numbered_claim`].
+/// For each PersistentVolumeClaim of a dataset: why pods cannot mount it, or `None` if they can. An absent claim has
+/// not been checked yet.
+///
+/// The key is the reference of a pinned version, or is empty for the claim that follows the dataset. Each reference
+/// appears a second time, under the key that [`numbered_claim`] builds.
 pub type ClaimStates = BTreeMap<String, Option<Problem>>;
 
-/// The key in [`ClaimStates`] that also says which version a reference stood for when its claim was checked.
+/// Builds the key `REFERENCE@NUMBER` of [`ClaimStates`]. `number` is the version that the reference stood for when its
+/// PersistentVolumeClaim was checked.
 pub fn numbered_claim(reference: &str, number: u64) -> String {
     format!("{reference}@{number}")
 }
@@ -233,7 +239,7 @@ pub struct VolumeWriters {
     pub nodes: BTreeSet<String>,
     /// The id of a cutover's request to pause writes, once this machine and all of `nodes` have confirmed it.
     pub held: Option<String>,
-    /// The first node that has not confirmed the write hold.
+    /// The first node that has not yet confirmed that it has paused its writes.
     pub waiting_for: Option<String>,
 }
 
@@ -243,7 +249,8 @@ impl CacheReport {
         std::iter::once(self).chain(&self.versions).find(|report| report.root == root)
     }
 
-    /// Whether the report is known to be about a different set of paths than the set with this digest.
+    /// Whether the report is about a different set of paths than the set with this digest. False if either digest is
+    /// unknown (empty).
     pub fn describes_other_paths(&self, digest: &str) -> bool {
         !self.paths_digest.is_empty() && !digest.is_empty() && self.paths_digest != digest
     }

@@ -28,13 +28,13 @@ pub struct Contents {
     /// The number of tables for which the description had no room.
     pub omitted_tables: u64,
     pub readme: Option<Readme>,
-    /// The first of the files that should hold a table or the README, but could not be read.
+    /// The first few files that seem to hold a table or the README, but could not be read.
     pub skipped: Vec<Skipped>,
     /// The number of files that could not be read, including those that `skipped` omits.
     pub skipped_files: u64,
 }
 
-/// Files with the same columns in one tree.
+/// A table in a version: one file, or several files with the same columns.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Table {
@@ -53,7 +53,8 @@ pub struct Table {
     pub columns: Vec<Column>,
     /// A remark for users about the row count or the columns.
     pub note: String,
-    /// A path that one call loads: the table's directory if that holds nothing else, and otherwise its first file.
+    /// A path that a reader such as pandas can load in one call: the table's directory if that holds nothing else, and
+    /// otherwise the table's first file.
     pub load_path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dialect: Option<Dialect>,

@@ -8,9 +8,10 @@ use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
-/// The memory for one key or value besides its text, including the spare capacity of the collection that it is in.
+/// The estimated bytes of memory for one key or value, apart from its text. They include spare capacity in its
+/// collection.
 const NODE: usize = 128;
-/// The further memory for a list or mapping that is not empty, which allocates room for several entries at once.
+/// The estimated extra bytes for a non-empty list or mapping, which allocates room for several entries in advance.
 const COLLECTION: usize = 256;
 
 /// The size of a document with all its aliases expanded.
@@ -110,6 +111,7 @@ impl<'de> Visitor<'de> for Counter<'_> {
         self.count(text.len())
     }
 
+    /// Measures a list's items and the list itself. `COLLECTION` bytes are added once, if the list is not empty.
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<(), A::Error> {
         let mut first_allocation = COLLECTION;
         while items.next_element_seed(self.child(false))?.is_some() {
@@ -118,6 +120,8 @@ impl<'de> Visitor<'de> for Counter<'_> {
         self.count(0)
     }
 
+    /// Measures a mapping's keys and values and the mapping itself. `COLLECTION` bytes are added once, if it is not
+    /// empty.
     fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<(), A::Error> {
         let mut first_allocation = COLLECTION;
         while fields.next_key_seed(self.child(true))?.is_some() {

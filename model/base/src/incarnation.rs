@@ -15,8 +15,10 @@ pub struct Incarnation {
 }
 
 impl Incarnation {
-    /// Whether something that was created under this namespace's name belongs to this incarnation. If its `maker` was
-    /// not recorded, its creation time decides.
+    /// Whether an object with this namespace's name belongs to this incarnation, and not to an earlier or later one.
+    ///
+    /// `maker` is the incarnation that created the object. If it was not recorded, the object's creation time `made`
+    /// decides.
     pub fn owns(&self, maker: Option<&Self>, made: Timestamp) -> bool {
         maker.map_or(made >= self.created, |maker| maker.uid == self.uid)
     }

@@ -7,8 +7,8 @@ pub const MAX_BODY: usize = 3 * 512 * 1024;
 /// levels around the object.
 pub const MAX_OBJECT_DEPTH: usize = 120;
 
-/// Maximum bracket nesting in YAML. The parser scans all open brackets for each following byte before it checks the
-/// depth: 100,000 of them take a minute.
+/// The most brackets that may be open at once in YAML. The parser checks the depth only late, and rescans all open
+/// brackets for each byte: 100,000 of them take a minute.
 pub const MAX_OPEN: usize = 256;
 
 /// The position at which more than `max` brackets are open. Brackets in quotes and comments count too.

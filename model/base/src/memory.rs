@@ -23,12 +23,13 @@ pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `budget / SET_ASIDE` bytes are set aside for light users, who hold very little memory.
 const SET_ASIDE: usize = 8;
-/// A light user holds at most `budget / LIGHT_USER` bytes.
+/// A user may always reserve up to `budget / LIGHT_USER` bytes in total, as long as the budget has room.
 const LIGHT_USER: usize = 128;
-/// A user whose share is full may still hold `budget / LIGHT_PURPOSE` bytes for each purpose.
+/// Even a user whose share of the budget is full may reserve up to `budget / LIGHT_PURPOSE` bytes for each purpose,
+/// such as query results.
 const LIGHT_PURPOSE: usize = 1024;
 
-/// A hub's budget. Clones share it.
+/// The memory that a hub may spend on users' requests, and how much of it is reserved. Clones share the same budget.
 #[derive(Debug, Clone)]
 pub struct MemoryBudget {
     total: usize,
@@ -75,16 +76,17 @@ impl MemoryBudget {
         self.usage().refusals
     }
 
-    /// The most that a user can hold, which requires that nobody else holds anything.
+    /// The most bytes that one user can reserve, which is when no other user has any.
     pub fn largest_share(&self) -> usize {
         self.share(0)
     }
 
+    /// Creates the handle through which one request of this user reserves memory.
     pub fn account(&self, user: &str) -> Account {
         Account { budget: self.clone(), user: user.into(), held: Arc::default() }
     }
 
-    /// The most that a user may hold while the other users hold `others`.
+    /// The most bytes that a user may have reserved while the other users together have reserved `others` bytes.
     fn share(&self, others: usize) -> usize {
         let left = self.total - others;
         // A user gets two thirds of what is left beyond the part set aside, and at least the share of a light user.

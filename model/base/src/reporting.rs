@@ -1,4 +1,4 @@
-//! The types in which problems and usage are reported.
+//! The types in which problems and health are reported.
 
 pub mod causes;
 pub mod health;

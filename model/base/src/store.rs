@@ -166,7 +166,8 @@ pub struct Event {
     pub previous: Option<KeyValue>,
 }
 
-/// The exclusive upper end of the keys that begin with `prefix`, or none if there is no such end.
+/// Returns the smallest key that is greater than all keys with this prefix, as the exclusive end of a range. `None` for
+/// the empty prefix, whose range has no end.
 pub fn prefix_end(prefix: &str) -> Option<Vec<u8>> {
     let mut end = prefix.as_bytes().to_vec();
     while let Some(last) = end.pop() {

@@ -122,7 +122,8 @@ pub struct Table {
 }
 
 impl Table {
-    /// The query that shows the rows stored in `source`.
+    /// Builds the `SELECT` that presents the stored table `source` to users. A column with a `lookup` falls back to
+    /// that subquery where its stored value is null.
     pub fn view_of(&self, source: &str) -> String {
         let shown = |Column { name, lookup, .. }: &Column| match *lookup {
             "" => format!("\"{name}\""),
@@ -138,7 +139,7 @@ pub enum Cell {
     Null,
     Text(String),
     Integer(i64),
-    /// The bits of an `f64`, so that equal rows can be recognised.
+    /// An `f64` as its bits, so that cells can implement `Eq` and `Ord`.
     Real(u64),
 }
 
@@ -168,8 +169,9 @@ impl RowChanges {
         for row in &old {
             *unmatched.entry(row).or_default() += 1;
         }
-        // The first pass cancels each new row against an equal old one. The second collects the old rows that remain.
+        // Uses up one unmatched old row that equals `row`, and returns whether there was one.
         let mut take = |row: &Row| unmatched.get_mut(row).filter(|left| **left > 0).map(|left| *left -= 1).is_some();
+        // A new row with an equal old one is unchanged. The old rows that remain unmatched are removed.
         new.retain(|row| !take(row));
         Self { removed: old.iter().filter(|row| take(row)).cloned().collect(), added: new }
     }

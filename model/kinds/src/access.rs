@@ -90,6 +90,7 @@ pub struct Refusal {
 pub struct Reach(BTreeMap<String, BTreeSet<String>>);
 
 impl Reach {
+    /// Whether the set has this object, by its own entry or by one for all namespaces or all names (an empty string).
     pub fn contains(&self, namespace: &str, name: &str) -> bool {
         ["", namespace]
             .iter()
@@ -176,12 +177,14 @@ impl Policy {
         self.role(namespace, role)
     }
 
-    /// The objects of a resource to which bindings let `who` apply `verb`.
+    /// Returns the objects of a resource on which `who` may perform `verb`, as pairs of namespace and name. Only
+    /// bindings count, not membership in the group `MASTERS`.
     pub fn reach(&self, who: UserInfo<'_>, verb: &str, group: &str, resource: &str, subresource: &str) -> Reach {
         let mut entries = Vec::new();
         for (namespace, bindings) in &self.bindings {
             let own = bindings.iter().filter(|binding| binding.subjects.iter().any(|subject| who.is(subject)));
             for rule in own.filter_map(|binding| self.role(namespace, &binding.role)).flatten() {
+                // Try each name that the rule lists, and the empty name, which stands for all objects.
                 for name in rule.resource_names.iter().map(String::as_str).chain([""]) {
                     let on = ActionTarget::Resource { group, resource, subresource, namespace, name };
                     // A rule that lists the empty name applies to requests for the whole collection, but not to any
@@ -234,7 +237,8 @@ impl Policy {
         self.applicable_bindings(who, namespace).flat_map(|(_, _, rules)| rules)
     }
 
-    /// The bindings that apply to `who` in a namespace: ClusterRoleBindings first, then RoleBindings.
+    /// The bindings that apply to `who` in a namespace, each with its own namespace and its role's rules.
+    /// ClusterRoleBindings come first, and have an empty namespace.
     fn applicable_bindings<'a>(
         &'a self,
         who: UserInfo<'a>,
@@ -252,11 +256,11 @@ impl Policy {
     /// Resolves the role of a binding in `namespace`. A RoleBinding may refer to a ClusterRole; a ClusterRoleBinding
     /// cannot refer to a Role.
     fn role(&self, namespace: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
-        let home = match role.kind.as_str() {
+        let role_namespace = match role.kind.as_str() {
             "ClusterRole" => "",
             "Role" if !namespace.is_empty() => namespace,
             _ => return None,
         };
-        self.roles.get(home)?.get(&role.name).map(Vec::as_slice)
+        self.roles.get(role_namespace)?.get(&role.name).map(Vec::as_slice)
     }
 }

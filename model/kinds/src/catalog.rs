@@ -65,7 +65,7 @@ pub const TABLES: &[Table] = &[
 /// changes.
 pub const PROJECTION: Projection = Projection { tables: TABLES, version: 3, changes };
 
-/// The rows of the value stored at `key`. Unknown keys and invalid values have none.
+/// Computes the SQL rows for the value stored at `key`. Unknown keys and invalid values have none.
 pub fn rows(key: &str, value: &[u8]) -> Vec<Row> {
     fn of<R: Resource>(value: &[u8], rows: fn(&R) -> Vec<Row>) -> Vec<Row> {
         R::from_bytes(value).map(|object| rows(&object)).unwrap_or_default()

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use fluvial_base::manifest::BlockHash;
 
-/// Length of the digest that identifies an event; enough to avoid collisions among a few hundred.
+/// How many hex digits of a hash identify an event. This is enough to avoid collisions among a few hundred events.
 const DIGEST: usize = 16;
 /// Maximum length of an event's type.
 const MAX_TYPE: usize = 256;

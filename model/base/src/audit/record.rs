@@ -23,8 +23,8 @@ pub const MAX_GROUPS: usize = 32;
 pub struct Entry {
     /// When the request was handled, by the clock of the hub that handled it.
     pub time: Timestamp,
-    /// The caller, in the format of `certs::Identity::path`; `system:…` for hub components, empty for a caller without
-    /// a certificate.
+    /// The caller's identity, in the format of `certs::Identity::path`. It is `system:…` for the hub's components, and
+    /// empty for a caller without a certificate.
     pub user: String,
     pub groups: Vec<String>,
     /// Where the call came from, `IP:PORT`.
@@ -128,7 +128,7 @@ impl Record {
         record
     }
 
-    /// The checkpoint entry for the pruned records up to `last`.
+    /// Builds the entry which records that all records up to and including `last` were pruned.
     pub fn checkpoint(last: &Head, time: Timestamp) -> Entry {
         Entry {
             time,
@@ -152,7 +152,8 @@ impl Record {
         *blake3::hash(&self.canonical()).as_bytes()
     }
 
-    /// The bytes that are hashed.
+    /// Encodes the record, except for its own hash, as the bytes that are hashed. Strings are length-prefixed, so
+    /// different records never have the same encoding.
     pub fn canonical(&self) -> Vec<u8> {
         let Self { sequence, revision, entry, previous, hash: _ } = self;
         let Entry {

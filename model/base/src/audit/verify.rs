@@ -54,6 +54,7 @@ impl Verifier {
     /// The first violation found.
     pub fn next(&mut self, record: &Record) -> Result<(), Fault> {
         let sequence = record.sequence;
+        // Check that the record continues the chain. The first record need not be number 1, if the log was pruned.
         match self.last {
             Some(last) if sequence != last.sequence + 1 => {
                 return Err(Fault::Gap { last: last.sequence, found: sequence });
@@ -77,6 +78,7 @@ impl Verifier {
             self.before = None;
         }
         let head = record.head();
+        // A previously saved head with this number must have the same hash.
         if self.noted.iter().any(|noted| noted.sequence == sequence && noted.hash != head.hash) {
             return Err(Fault::OtherHead { head: sequence });
         }

@@ -19,7 +19,8 @@ pub struct ColumnChange {
     pub old_type: Option<String>,
 }
 
-/// Compares each table with the one that it has come from. All columns of a new table count as added.
+/// Lists the columns that were added, removed or retyped between two descriptions. All columns of a new table count as
+/// added, and those of a vanished table as removed.
 pub fn between(old: &Contents, new: &Contents) -> Vec<ColumnChange> {
     let mut changes = Vec::new();
     let mut continued = BTreeSet::new();
@@ -28,19 +29,20 @@ pub fn between(old: &Contents, new: &Contents) -> Vec<ColumnChange> {
         continued.extend(before.map(|before| &before.path));
         compare(&table.path, before.map_or(&[], |before| &before.columns), &table.columns, &mut changes);
     }
-    // A table whose file was unreadable in either version is not reported, because its columns would only seem to have
-    // been removed or added.
-    let is_skipped = |contents: &Contents, path: &str| contents.skipped.iter().any(|file| file.path == path);
     for table in old.tables.iter().filter(|table| !continued.contains(&table.path)) {
         compare(&table.path, &table.columns, &[], &mut changes);
     }
+    // A table whose file was unreadable in either version is not reported, because its columns would only seem to have
+    // been removed or added.
+    let is_skipped = |contents: &Contents, path: &str| contents.skipped.iter().any(|file| file.path == path);
     changes.retain(|change| !is_skipped(old, &change.table) && !is_skipped(new, &change.table));
     changes
 }
 
-/// The old table that has become `table`: normally the one with the same path. A table's path changes when files are
-/// added or removed, however. So the second choice is the table in the same tree that has disappeared and shares the
-/// most columns.
+/// Finds the table of `old` that has become `table`, normally the one with the same path and format.
+///
+/// A table's path can change when files are added or removed. So the fallback is a vanished table of that format, above
+/// or below `table`, that shares the most columns with it (at least one).
 fn predecessor<'a>(table: &Table, old: &'a Contents, new: &Contents) -> Option<&'a Table> {
     let of_format = |other: &&Table| other.format == table.format;
     if let Some(same) = old.tables.iter().filter(of_format).find(|before| before.path == table.path) {

@@ -2,7 +2,8 @@
 
 use super::{Contents, Dialect, Table};
 
-/// Loads the dataset's largest table with pandas or, if pandas can read none of its tables, opens the dataset.
+/// Returns a line of Python that loads the dataset's largest table that pandas can read. If there is none, the line
+/// only opens the dataset with the SDK.
 pub fn python_line(namespace: &str, name: &str, contents: Option<&Contents>) -> String {
     let tables = contents.iter().flat_map(|contents| &contents.tables);
     let calls = tables.filter_map(|table| Some((table, pandas_call(namespace, name, table)?)));

@@ -13,24 +13,24 @@ use crate::file_report::{FileReason, Summary};
 use crate::text::{count, number};
 use crate::transfer::Changes;
 
-/// What has become of an entry.
+/// The outcome of a copy or a comparison for one entry, such as a file or a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
-    /// Both ends have it, and it was not written this time.
+    /// Both the source and the target have the entry, and this pass did not write it.
     Equal,
-    /// Both ends have it, because it was written this time.
+    /// Both the source and the target have the entry, because this pass wrote it.
     Copied,
-    /// The source has it, and the copy cannot hold it.
+    /// The source has the entry, but the copy cannot hold it.
     LeftOut,
-    /// The source has it, and it could not be copied or compared.
+    /// The source has the entry, but it could not be copied or compared.
     Failed,
-    /// It has left the source, and was removed from the target.
+    /// The entry is no longer at the source, and was removed from the target.
     Removed,
-    /// Only the target's listing has it, because a filter excludes it.
+    /// Only the target's listing has the entry, because a filter excludes it.
     Excluded,
-    /// Only the target has it, and Fluvial did not write it.
+    /// Only the target has the entry, and Fluvial did not write it.
     Foreign,
-    /// It has left the source, and stays at the target.
+    /// The entry is no longer at the source, but stays at the target.
     Retained,
 }
 
@@ -49,7 +49,7 @@ impl Class {
         }
     }
 
-    /// Whether the target lacks what the source has at such a path.
+    /// Whether entries of this class are at the source but not known to be at the target.
     pub const fn is_lacking(self) -> bool {
         matches!(self, Self::LeftOut | Self::Failed)
     }
@@ -124,7 +124,7 @@ const fn is_zero(count: &u64) -> bool {
 impl Account {
     /// Counts entries of a class.
     pub const fn add(&mut self, class: Class, count: u64) {
-        *match class {
+        let counter = match class {
             Class::Equal => &mut self.equal,
             Class::Copied => &mut self.copied,
             Class::LeftOut => &mut self.left_out,
@@ -133,10 +133,12 @@ impl Account {
             Class::Excluded => &mut self.excluded,
             Class::Foreign => &mut self.foreign,
             Class::Retained => &mut self.retained,
-        } += count;
+        };
+        *counter += count;
     }
 
-    /// Records what a pass has done to make the entries equal. Some of the equal entries become copied ones.
+    /// Updates the counts with a pass's `changes`. Of the entries that both ends have, those that the pass wrote or
+    /// renamed count as `copied`, and the rest as `equal`.
     pub fn record(&mut self, changes: &Changes) {
         let at_both_ends = self.equal + self.copied;
         self.copied = (changes.added + changes.changed + changes.renamed).min(at_both_ends);
@@ -144,7 +146,8 @@ impl Account {
         self.removed = changes.all_removed();
     }
 
-    /// Adds entries of the source that the pass could not see, because it read a copy that lacks them.
+    /// Counts `count` more source entries as left out. The pass could not see them, because it read from a copy that
+    /// lacks them instead of from the source.
     pub const fn leave_out(&mut self, count: u64) {
         self.source += count;
         self.left_out += count;
@@ -177,7 +180,7 @@ impl Account {
         self.equal + self.copied + self.outdated + self.excluded + self.foreign + self.retained
     }
 
-    /// Whether the classes add up to both listings.
+    /// Whether the counts of the classes sum to the numbers of entries listed at the source and at the target.
     pub const fn adds_up(&self) -> bool {
         self.source == self.sum_at_source() && self.target == self.sum_at_target()
     }
@@ -198,7 +201,8 @@ impl Account {
         self.differences() == 0 && self.adds_up()
     }
 
-    /// A verdict such as "is up to date", followed by a reservation if the ends differ or the account does not add up.
+    /// Appends an "except for …" clause to a verdict such as "is up to date", if source and target differ or the counts
+    /// do not add up.
     pub fn qualify(&self, verdict: &str) -> String {
         let unexplained = self.source.abs_diff(self.sum_at_source()) + self.target.abs_diff(self.sum_at_target());
         let entries = |number| count(number, "entry", "entries");
@@ -229,7 +233,8 @@ impl Changes {
         named.collect::<Vec<_>>().join(", ")
     }
 
-    /// Adds the counts that concern finished work.
+    /// Adds the counts of the files that `work` has written, renamed, removed or compared, and its bytes. Other counts,
+    /// such as `unchanged`, stay as they are.
     pub const fn add_work(&mut self, work: &Self) {
         self.added += work.added;
         self.changed += work.changed;
@@ -240,8 +245,10 @@ impl Changes {
         self.server_side += work.server_side;
     }
 
-    /// Adds the work of a pass's interrupted runs to the result of its last run, which has found their files unchanged.
-    /// A file that has changed again since then is counted only once.
+    /// Adds the work of a pass's interrupted runs to the result of its last run.
+    ///
+    /// The last run has counted their files as unchanged, so they are moved out of `unchanged`. That count is the
+    /// limit, so a file that has changed again is counted only once.
     pub fn add_earlier_runs(&mut self, earlier: &Self) {
         let mut take = |count: u64| {
             let taken = count.min(self.unchanged);
@@ -253,6 +260,7 @@ impl Changes {
         let renamed = take(earlier.renamed);
         let compared = take(earlier.compared);
         self.add_work(&Self { added, changed, renamed, compared, ..*earlier });
+        // Restore the number of files that the target had before the first run.
         self.previous_files = (self.previous_files + earlier.removed).saturating_sub(added);
     }
 }

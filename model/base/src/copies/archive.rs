@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The value of the option `storage_class` with which an S3 store reports the class of each object that is read, and
-/// gives that class to each object that is written.
+/// The value of the option `storage_class` that preserves each object's class: an S3 store then reports the class on
+/// reading, and sets it on writing.
 pub const CLASS_OF_SOURCE: &str = "as-at-source";
 
 /// How fast a store restores archived objects. Faster costs more.
@@ -25,7 +25,7 @@ pub struct BucketSettings {
     pub versioning: Option<bool>,
     pub old_versions: Option<u64>,
     pub old_version_bytes: u64,
-    /// Not all old versions were counted.
+    /// Whether the bucket has more old versions than `old_versions` has counted.
     pub more_versions: bool,
     pub object_lock: Option<bool>,
     pub lifecycle_rules: Option<u64>,

@@ -26,7 +26,7 @@ pub fn advise_verification(message: &str) -> String {
     }
 }
 
-/// Identifies a fleet, and which restore of its hubs is meant.
+/// Identifies a fleet, and distinguishes its hubs before and after a restore from a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Fleet {
@@ -58,16 +58,17 @@ pub struct Claim {
     pub copy: String,
     /// The copy's path in the Storage; empty if the copy is the whole Storage.
     pub path: String,
-    /// The dataset reads the copy as its source.
+    /// Whether the dataset reads this copy as its source.
     pub is_source: bool,
     pub tags: Vec<TaggedVersion>,
     pub counter: u64,
-    /// Identifies the assignment that was given `counter`.
+    /// Identifies the assignment to which the hub gave the value of `counter`, so that a repeated assignment recognises
+    /// its own claim.
     pub writer: String,
     /// The counter of the last pass that changed files.
     pub changed_at: u64,
-    /// A hash of the source's place. Only a plain copy has one: a mirror of a registered dataset without tags, a rule
-    /// or a cutover.
+    /// A hash of the source's location. It is set only for a *plain* copy: a mirror of a registered dataset that has no
+    /// tags, rule or cutover.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub source: String,
     /// The hashes of the other sources that are synced into the same directory, the most recent first.
@@ -90,7 +91,7 @@ impl Claim {
     }
 }
 
-/// What a sync between locations may do with the plain copies of others.
+/// The facts that let a sync between folders or URIs write where another source or fleet has already synced to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocationRights {
@@ -101,8 +102,9 @@ pub struct LocationRights {
 }
 
 impl LocationRights {
-    /// Whether the source was filled from the claimed copy after that copy last changed. The source then has all the
-    /// copy's files, so the sync may continue the copy although another source made it.
+    /// Whether this sync's source was fetched from the claimed copy after that copy last changed.
+    ///
+    /// The source then has all the copy's files, so the sync may write to the copy although another source made it.
     fn continues(self, found: &Claim) -> bool {
         self.fetched_time.is_some() && self.fetched_time >= found.changed_time
     }
@@ -156,14 +158,18 @@ impl Token {
         found.sources().any(|source| *source == self.claim.source)
     }
 
-    /// Whether this work's copy takes over the files of all sources that the stored claim lists, instead of sharing the
-    /// directory with them.
+    /// Whether this work takes over the files of all sources in the stored claim `found`, instead of sharing the
+    /// directory.
+    ///
+    /// It does if the user asked to take over, or if it is new to the directory and its source was fetched from there
+    /// after the last change.
     pub fn replaces(&self, found: &Claim) -> bool {
         let is_newcomer = !self.is_own(found) && !self.has_source_in(found);
         self.take_over || (is_newcomer && self.location.is_some_and(|rights| rights.continues(found)))
     }
 
-    /// The value of [`Claim::shared_with`] when this work writes its claim over a stored one.
+    /// Returns the hashes of the other sources that still share the directory after this work overwrites the claim
+    /// `found`. The result becomes [`Claim::shared_with`].
     pub fn other_sources(&self, found: &Claim) -> Vec<String> {
         let is_own = |source: &String| *source == self.claim.source || (self.is_own(found) && *source == found.source);
         if self.replaces(found) {
@@ -173,13 +179,18 @@ impl Token {
         }
     }
 
-    /// Whether this work's copy and the copy of the stored claim are both plain and at different paths. One may then
-    /// lie inside the other, since each removes only its own files.
+    /// Whether this work's copy may lie inside the copy of the stored claim, or contain it.
+    ///
+    /// Both must be plain (nothing but later syncs depends on them) and at different paths. Each then removes only its
+    /// own files.
     pub fn may_nest_with(&self, found: &Claim) -> bool {
         self.claim.is_plain() && found.is_plain() && found.path != self.claim.path
     }
 
-    /// Whether the work may go on although another fleet has written this claim.
+    /// Whether this work may write although another fleet has written the claim `found`.
+    ///
+    /// That copy must be plain (nothing but later syncs depends on it). The work must then be nested with it, have
+    /// fetched its latest files, remove nothing, or have synced there before.
     fn may_join(&self, found: &Claim) -> bool {
         let is_entitled = |rights: LocationRights| {
             rights.continues(found) || (rights.shares && self.claim.is_plain()) || self.has_source_in(found)
@@ -207,13 +218,15 @@ impl Token {
         }
     }
 
-    /// Whether, despite a conflict, the copy still has the files and versions that the hub knows.
+    /// Whether, despite a conflict, the copy is still as the hub knows it: it is this token's own copy, no unknown pass
+    /// has changed it, it is no source, and it keeps all tagged versions.
     pub fn has_known_files(&self, found: &Claim) -> bool {
         let keeps = |known: &TaggedVersion| found.tags.iter().any(|tagged| tagged.root == known.root);
         self.is_own(found) && found.changed_at <= self.known && !found.is_source && self.claim.tags.iter().all(keeps)
     }
 
-    /// A message that says who owns the location, and what the user can do.
+    /// Builds the error message for a conflict at the location `place`: who owns it according to the stored claim
+    /// `found`, and what the user can do.
     pub fn describe(&self, conflict: Conflict, found: &Claim, place: &str) -> String {
         let is_location = self.location.is_some() || self.claim.is_plain();
         let elsewhere = if is_location { "choose another target" } else { "use another --path" };
@@ -232,6 +245,7 @@ impl Token {
         };
         let was_fetched = self.location.is_some_and(|rights| rights.fetched_time.is_some());
         let role = if found.is_source { "the source" } else { "a copy" };
+        // Say who owns the location.
         let whose = match conflict {
             Conflict::Ahead if found.is_source && !own.is_source => {
                 format!("has become the source of {dataset}, by a cutover that this hub does not know of")
@@ -251,7 +265,7 @@ impl Token {
             }
             Conflict::Foreign => format!("is claimed as {role} of {dataset}, which this restored hub does not know"),
         };
-        // The tags of another namespace are not revealed.
+        // Name up to five tags that overwriting would lose. The tags of another namespace are not revealed.
         let lost = found.tags.iter().filter(|tagged| found.namespace == own.namespace && !own.tags.contains(tagged));
         let tags: Vec<String> = lost.take(5).map(|tagged| tagged.tag.escape_debug().to_string()).collect();
         let loss = if tags.is_empty() { String::new() } else { format!(" and give up the tags {}", tags.join(", ")) };

@@ -33,15 +33,16 @@ pub struct CopyOptions {
 }
 
 impl CopyOptions {
-    /// The options that apply to a new copy. The others apply only to a mirror.
+    /// Keeps only the options that apply to a new copy, and resets those that apply only to a mirror.
     #[must_use]
     pub fn for_new_copy(self) -> Self {
         let Self { restore_archived, server_side: _, keep_locks: _, keep_owners: _ } = self;
         Self { restore_archived, ..Self::default() }
     }
 
-    /// Whether the copy keeps something that is no part of a version. Such a copy must read the sources themselves, and
-    /// may have work to do although no file has changed.
+    /// Whether the copy preserves object locks or owners, which a version's manifest does not record.
+    ///
+    /// Such a copy must read from the sources themselves, and may have work to do although no file has changed.
     pub const fn keeps_more_than_version(self) -> bool {
         let Self { keep_locks, keep_owners, server_side: _, restore_archived: _ } = self;
         keep_locks || keep_owners

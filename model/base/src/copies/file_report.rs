@@ -57,8 +57,8 @@ impl Summary {
         (!self.reasons.is_empty()).then_some(self)
     }
 
-    /// The summary of the `Unsupported` rows alone, which are about the source and not about any copy. Its blocks are
-    /// those of the whole report. `None` if there are no such rows.
+    /// Narrows the summary to the `Unsupported` rows, which describe the source and not a copy. Returns `None` if there
+    /// are none. `rows_root` still names the whole report.
     pub fn unsupported(&self) -> Option<Self> {
         let count = self.count(FileReason::Unsupported);
         let reasons = [(format!("{:?}", FileReason::Unsupported), count)].into();
@@ -67,10 +67,12 @@ impl Summary {
         (count > 0).then(|| Self { failed: 0, left_out: count, reasons, examples, causes, ..self.clone() })
     }
 
-    /// The number of rows about differences that are not among the first `shown` causes.
+    /// Counts the rows that name a difference and are not covered by the first `shown` causes.
     pub fn others(&self, shown: usize) -> u64 {
         let rows_beyond = |(name, rows): (&String, &u64)| {
-            FileReason::named(name).filter(|reason| reason.is_difference())?;
+            if !FileReason::named(name).is_some_and(FileReason::is_difference) {
+                return None;
+            }
             let causes = self.causes.iter().take(shown).filter(|cause| cause.reason == *name);
             Some(rows.saturating_sub(causes.map(|cause| cause.count).sum()))
         };
@@ -131,7 +133,7 @@ impl Summary {
     }
 }
 
-/// Stores a report in blocks, which go to `sink`. `None` if it has no rows.
+/// Stores a report's rows in blocks, which go to `sink`, and returns its summary. Returns `None` if there are no rows.
 ///
 /// # Errors
 /// The first error of `files` or `sink`.

@@ -16,8 +16,11 @@ pub fn unstated(default: u32, existing: Option<u32>, umask: u32) -> u32 {
     existing.unwrap_or(default & !umask)
 }
 
-/// The mode for the existing top directory of a copy, narrowed so that other users can see no more than at the source.
-/// `None` if narrowing would shut out users who may write there; the directory must then stay as it is.
+/// Returns the mode for a copy's existing top directory, without the read and search rights that group and others lack
+/// at the source.
+///
+/// Returns `None` if rights would be removed although group or others may write there. The directory must then stay as
+/// it is.
 pub fn narrowed_top(existing: u32, source: u32) -> Option<u32> {
     let narrowed = existing & (source | SPECIAL_AND_OWNER | WRITABLE_BY_OTHERS);
     (narrowed == existing || existing & WRITABLE_BY_OTHERS == 0).then_some(narrowed)

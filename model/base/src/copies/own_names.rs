@@ -2,7 +2,8 @@
 
 /// The name prefix of Fluvial's temporary files, its probe files, and the directory [`crate::claim::DIRECTORY`].
 pub const PREFIX: &str = ".fluvial-";
-/// A virtual directory. A copy between buckets lists the keys that are not valid paths, such as `a//b`, below it.
+/// The virtual directory under which a copy between buckets lists the object keys that are not valid paths, such as
+/// `a//b`.
 pub const RAW_KEYS: &str = ".fluvial-keys";
 /// The directory of a Storage that has the exports of the catalog.
 pub const CATALOG_DIRECTORY: &str = "_catalog";

@@ -25,8 +25,8 @@ pub struct CheckedCopy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedCall {
     pub name: String,
-    /// Whether copies can fail if this call does not work. Without an optional call, copies only cost more or keep
-    /// less.
+    /// Whether copies can fail if this call does not work. If an optional call does not work, copies only cost more or
+    /// preserve less.
     pub required: bool,
     pub outcome: Outcome,
     /// If the call was denied: the permission that it needs, under the cloud's own name.
@@ -49,7 +49,8 @@ pub enum Outcome {
 }
 
 impl CheckReport {
-    /// Why the store is not usable; `None` if it is usable.
+    /// Explains why the store is not usable: the missing permissions, one other failure of a required call, and any
+    /// files left behind. `None` if there is no problem.
     pub fn problem(&self) -> Option<String> {
         let unmet = || self.calls.iter().filter(|call| call.required && call.outcome != Outcome::Ok);
         let mut missing: Vec<&str> = unmet().filter_map(|call| call.permission.as_deref()).collect();

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 pub const DEFAULT_STREAMS: u32 = 16;
 /// The default size of a part of a file.
 pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
-/// From this many files on, a listing takes long enough that nothing should wait for it or repeat it needlessly.
+/// The number of files from which a listing counts as large: it takes so long that it should not be awaited or repeated
+/// needlessly.
 pub const LARGE_LISTING: u64 = 50_000;
 /// The first scan of a dataset stops after this many files if a sync is about to list them. This is the size of one
 /// page of an S3 listing.
@@ -78,15 +79,16 @@ pub struct Changes {
     pub replaced_foreign: u64,
     /// The compared files that Fluvial did not write. In a plan, they may still turn out to differ from the source.
     pub taken_over: u64,
-    /// The removed files that belonged to a table whose commits no longer need them. They are counted only if there are
-    /// too many removals.
+    /// The removed files that belonged to a table, such as a Delta Lake table, whose commits no longer need them. They
+    /// are counted only if the pass would otherwise exceed its limit on deletions.
     #[serde(skip_serializing_if = "is_zero")]
     pub vacuumed: u64,
-    /// The files that were removed from a table at the source but stay at the target, because there are too many of
-    /// them and they may still be needed.
+    /// The files whose removal is postponed: a table at the source has lost too many of them, and they may still be
+    /// needed.
     #[serde(skip_serializing_if = "is_zero")]
     pub doubtful: u64,
-    /// Files inside tables and marked directories that the source lacks and Fluvial did not write.
+    /// The files that only the target has, that Fluvial did not write, and that lie in a table or in a directory with a
+    /// marker such as `_SUCCESS`.
     #[serde(skip_serializing_if = "is_zero")]
     pub foreign_in_tables: u64,
     /// The files that Fluvial did not write, and that the pass removes.
@@ -102,12 +104,14 @@ const fn is_zero(count: &u64) -> bool {
 }
 
 impl Changes {
-    /// Whether more files are removed than `max_delete` allows. The default limit is half of [`Self::files_before`].
+    /// Whether more files are removed than `max_delete` allows, by default half of [`Self::files_before`]. Vacuumed
+    /// files, which a table no longer needs, count on neither side.
     pub fn removes_too_many(&self, max_delete: Option<u64>) -> bool {
         self.lost() > max_delete.unwrap_or(self.files_before().saturating_sub(self.vacuumed) / 2)
     }
 
-    /// The number of removals that count against the limit on deletions.
+    /// The number of removals that count against the limit on deletions: all but the vacuumed files, which a table no
+    /// longer needs.
     pub const fn lost(&self) -> u64 {
         self.all_removed().saturating_sub(self.vacuumed)
     }
@@ -117,8 +121,10 @@ impl Changes {
         self.removed.saturating_add(self.removed_foreign)
     }
 
-    /// The number of files that the removals are measured against: those of the copy or, if other people's files are
-    /// removed too, all that the target had.
+    /// The number of files before the pass, from which the default limit on deletions is computed.
+    ///
+    /// Normally only the dataset's files count. If the pass also removes other people's files, all files at the target
+    /// count.
     pub const fn files_before(&self) -> u64 {
         if self.removed_foreign == 0 {
             return self.previous_files;
@@ -143,14 +149,14 @@ impl Changes {
 pub struct MirrorRules {
     /// How many files may be removed. The default is half of the mirror's files.
     pub max_delete: Option<u64>,
-    /// The number of files that a follower's recent passes have removed, minus those they added. They count against
-    /// `max_delete` too.
+    /// The net number of files that the recent passes of a continuous sync have removed (removed minus added). They
+    /// count against `max_delete` too.
     pub recently_removed: u64,
     /// A source without files may empty the mirror.
     pub allow_empty: bool,
     /// Files that Fluvial did not write are neither replaced nor taken over.
     pub keep_foreign: bool,
-    /// Despite `keep_foreign`, a file that Fluvial did not write is taken over if it is found equal to the source's
+    /// An exception to `keep_foreign`: another writer's file is taken over if it proves equal to the source's file
     /// before anything is written.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub takes_equal: bool,
@@ -170,13 +176,14 @@ pub struct MirrorRules {
     /// If too many files were removed from tables, postpone those removals instead of stopping the pass.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub defers_doubtful: bool,
-    /// Nothing is removed. The files that have left the source remain the mirror's own.
+    /// Nothing is removed. Files that are gone from the source stay at the target, and still count as Fluvial's.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_delete: bool,
     /// A file that changes during every attempt to read it does not fail the pass, unless it is in a table.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skips_busy: bool,
-    /// A file whose contents in the chosen version cannot be read is reported, and does not stop the other files.
+    /// If a file's contents in the chosen version can no longer be read, the pass reports the file and continues with
+    /// the others.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reports_lost: bool,
 }
@@ -197,8 +204,8 @@ impl MirrorRules {
         Self { max_delete: Some(u64::MAX), allow_empty: true, ..Self::default() }
     }
 
-    /// Whether files that others have written stop the pass or are removed first, so that nothing may be written
-    /// before the whole pass is planned.
+    /// Whether the whole pass must be planned before anything is written, because other people's files can stop it, or
+    /// because removals come first.
     pub const fn needs_plan(&self) -> bool {
         // There is no `..` here, so a new rule does not compile until this is decided for it.
         let Self {
@@ -219,7 +226,7 @@ impl MirrorRules {
         keep_foreign || takes_equal || delete_before
     }
 
-    /// Why a pass with this plan must not run.
+    /// Returns the rule that a pass with this plan would break, or `None` if the pass may run.
     pub fn refusal(&self, plan: &Changes) -> Option<Refusal> {
         // The source has no files, so the pass would empty the mirror.
         if plan.all_removed() > 0 && plan.all_removed() >= plan.files_before() && plan.at_source() == 0 {

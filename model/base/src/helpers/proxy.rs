@@ -46,7 +46,8 @@ impl Proxies {
         self.https.as_deref().filter(|_| !self.is_exempt(host, port))
     }
 
-    /// The URL of the proxy for a request to a store or another web service.
+    /// The URL of the proxy for a request to a store or another web service. The scheme's own variable wins over
+    /// `ALL_PROXY`. `None` means a direct connection.
     pub fn for_request(&self, scheme: &str, host: &str, port: u16) -> Option<String> {
         let own = if scheme == "https" { &self.https } else { &self.http };
         own.as_ref().or(self.all.as_ref()).filter(|_| !self.is_exempt(host, port)).cloned()
@@ -67,7 +68,8 @@ enum Exception {
 }
 
 impl Exception {
-    /// `None` for an empty or malformed entry. Other programs share the variable, so such an entry is no error.
+    /// Parses one entry of `NO_PROXY`. Returns `None` for an empty or malformed entry, which is ignored because other
+    /// programs share the variable.
     fn parse(entry: &str) -> Option<Self> {
         if entry == "*" {
             return Some(Self::Everything);

@@ -35,7 +35,7 @@ pub fn plain_lines(text: &str) -> String {
     out
 }
 
-/// Like [`plain`], cut to a length that suits an error message.
+/// Escapes the control characters in `text`, and cuts it after 120 characters so that it suits an error message.
 pub fn printable(text: &str) -> String {
     const MAX_LENGTH: usize = 120;
     text.char_indices().nth(MAX_LENGTH).map_or_else(|| plain(text), |(end, _)| plain(&text[..end]) + "…")
@@ -58,6 +58,7 @@ pub fn count(value: u64, one: &str, many: &str) -> String {
 pub fn csv_cell(text: &str) -> String {
     let mut cell = plain_lines(text);
     let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
+    // A signed number such as -1 is harmless, and stays a number.
     if is_formula && !text.parse().is_ok_and(f64::is_finite) {
         cell.insert(0, '\'');
     }

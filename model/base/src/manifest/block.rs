@@ -18,7 +18,7 @@ use super::entry::{DIRECTORY_MODE, Entry, File, Totals};
 use super::hash::{BlockHash, Digest};
 use super::path::{PathError, check_name};
 
-/// The version that is written.
+/// The version of the block format, which is the first byte of every block.
 pub const VERSION: u8 = 1;
 /// The maximum size of a block.
 pub const MAX_BLOCK_BYTES: usize = 256 * 1024;
@@ -47,9 +47,9 @@ pub enum Node {
     Page(Vec<PageEntry>),
     /// Blocks that together are a directory.
     Index {
-        /// 1 directly above pages.
+        /// The index's height in the tree. An index whose children are pages has level 1.
         level: u8,
-        /// Sorted by first name.
+        /// The blocks below this index, sorted by the first name in each.
         children: Vec<IndexEntry>,
     },
 }
@@ -213,7 +213,7 @@ impl Node {
         }
     }
 
-    /// The canonical bytes.
+    /// Encodes the block in its canonical form.
     pub fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
         match self {
@@ -245,6 +245,7 @@ pub(super) fn seal_index(level: u8, count: usize, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// Appends the encoding of one directory entry to `out`: its name, its kind, and the fields of that kind.
 pub(super) fn put_entry(out: &mut Vec<u8>, name: &str, item: &Item) {
     put_text(out, name);
     match item {
@@ -394,7 +395,7 @@ impl<'a> Reader<'a> {
         Ok(BlockRef { hash, totals: Totals { files, dirs, bytes } })
     }
 
-    /// A name that must sort after `previous`.
+    /// Reads an entry's name, and checks that it is valid and sorts after `previous`.
     fn name(&mut self, previous: Option<&str>) -> Result<String, DecodeError> {
         let name = self.text("name", super::path::MAX_COMPONENT_BYTES)?;
         check_name(name).map_err(DecodeError::Name)?;

@@ -89,7 +89,8 @@ struct Level {
     count: usize,
     first: String,
     totals: Totals,
-    /// The block's only child so far. If no more children follow, the child is used directly, without this index level.
+    /// The block's child, while it has exactly one. If no more children follow, that child is used directly, without
+    /// this index level.
     only: Option<BlockRef>,
 }
 
@@ -105,7 +106,8 @@ pub fn empty_tree() -> (Root, bytes::Bytes) {
     (BlockHash::of(&block).into(), block.into())
 }
 
-/// Whether the block of `level` ends with the child named `name`.
+/// Whether a block of `level` (0 is a page) ends after the child `name`. It does if `BOUNDARY_BITS` bits of the name's
+/// hash are zero, so boundaries depend only on names.
 pub(super) fn is_boundary(name: &str, level: usize) -> bool {
     let hash = blake3::hash(name.as_bytes());
     // Each level uses different bytes of the hash. Otherwise every boundary of one level would also be a boundary of
@@ -120,7 +122,7 @@ pub(super) fn is_boundary(name: &str, level: usize) -> bool {
     bits & ((1 << BOUNDARY_BITS) - 1) == 0
 }
 
-/// Whether an entry can be encoded.
+/// Checks that an entry's mode or link target can be encoded.
 pub(super) fn check_entry<E: std::error::Error + 'static>(
     path: &RelativePath,
     entry: &Entry,
@@ -141,7 +143,7 @@ where
     E: std::error::Error + 'static,
     S: FnMut(BlockHash, Vec<u8>) -> Result<(), E>,
 {
-    /// `sink` receives every block once it is complete, children before parents.
+    /// Creates a builder. `sink` receives every block once it is complete, children before parents.
     pub fn new(sink: S) -> Self {
         Self { sink, open: vec![Open::new("")] }
     }
@@ -160,7 +162,8 @@ where
             .zip(path.components().take(parents))
             .take_while(|(open, component)| open.name == *component)
             .count();
-        // The directory is already open, because an entry inside it came first, or because it was added before.
+        // If this very directory is already open, only its mode is set. That is out of order if one of its
+        // subdirectories is open too.
         if let Entry::Directory { mode } = entry
             && shared == parents
             && self.open.get(shared + 1).is_some_and(|o| o.name == name)
@@ -168,21 +171,22 @@ where
             self.open[shared + 1].mode = mode;
             return if self.open.len() == shared + 2 { Ok(()) } else { Err(BuildError::Order { path: path.clone() }) };
         }
+        // Close the directories that do not contain the entry, and open its missing parents.
         self.close_to(shared + 1)?;
         for component in path.components().skip(shared).take(parents - shared) {
-            self.enter(path, component, true)?;
+            self.enter(path, component, /* directory */ true)?;
             self.open.push(Open::new(component));
         }
         let item = match entry {
             Entry::Directory { mode } => {
-                self.enter(path, name, true)?;
+                self.enter(path, name, /* directory */ true)?;
                 self.open.push(Open { mode, ..Open::new(name) });
                 return Ok(());
             }
             Entry::File(file) => Item::File(file),
             Entry::Symlink { target } => Item::Symlink { target },
         };
-        self.enter(path, name, false)?;
+        self.enter(path, name, /* directory */ false)?;
         let depth = self.open.len() - 1;
         self.add(depth, name, &item)
     }
@@ -194,7 +198,8 @@ where
         Ok(Built { root: block.hash.into(), totals: block.totals })
     }
 
-    /// Records that `name` comes next in the innermost open directory.
+    /// Records that `name` comes next in the innermost open directory, and fails if it is out of order or would turn a
+    /// file into a parent. `path` is the entry being added.
     fn enter(&mut self, path: &RelativePath, name: &str, directory: bool) -> Result<(), BuildError<E>> {
         let innermost = self.open.len() - 1;
         let open = &mut self.open[innermost];
@@ -224,7 +229,8 @@ where
         Ok(())
     }
 
-    /// Whether a block of `level` (0 is a page) would begin with the next entry of the root.
+    /// Whether the root directory's next entry would start a new block at `level` (0 is a page): the current page and
+    /// all index blocks up to that level are empty.
     pub(super) fn is_at_boundary(&self, level: u8) -> bool {
         let Open { page, indexes, .. } = &self.open[0];
         page.count == 0 && indexes.iter().take(level.into()).all(|index| index.count == 0)
@@ -252,7 +258,8 @@ where
         self.add_child(depth, 0, IndexEntry { first: page.first, block })
     }
 
-    /// Adds a child to index `index` (0 is directly above pages), closing it when it is full.
+    /// Adds a child block to the index at height `index` (0 is directly above pages) of the open directory at `depth`.
+    /// The index block is closed when it is full or at a boundary.
     pub(super) fn add_child(&mut self, depth: usize, index: usize, child: IndexEntry) -> Result<(), BuildError<E>> {
         let indexes = &mut self.open[depth].indexes;
         while indexes.len() <= index {
@@ -295,9 +302,9 @@ where
         // Close the indexes from the bottom up, until the top one has a single child: the root of the directory.
         let mut index = 0;
         loop {
-            let last = index + 1 == self.open[depth].indexes.len();
+            let is_top = index + 1 == self.open[depth].indexes.len();
             let level = &self.open[depth].indexes[index];
-            if let (true, Some(only)) = (last, level.only) {
+            if is_top && let Some(only) = level.only {
                 return Ok(only);
             }
             if level.count > 0 {

@@ -133,6 +133,7 @@ impl Differences {
     /// Returns the next difference in path order, reading blocks with `get`. `None` when there are no more.
     pub fn next<G: Fn(&BlockHash) -> Option<Bytes>>(&mut self, get: &G) -> Result<Option<Difference>, ReadError> {
         while let Some((directory, left, right)) = self.open.last_mut() {
+            // Open or skip blocks until one or both cursors have the next entry in name order.
             let (take_left, take_right) = match (left.peek(), right.peek()) {
                 (None, None) => {
                     self.open.pop();
@@ -166,6 +167,7 @@ impl Differences {
                     Step::Take { from_left, from_right } => (from_left, from_right),
                 },
             };
+            // Compare that entry. A side that lacks it yields `None`.
             let before = if take_left { left.next(get)? } else { None };
             let after = if take_right { right.next(get)? } else { None };
             let Some(entry) = before.as_ref().or(after.as_ref()) else { continue };
@@ -216,8 +218,8 @@ impl Differences {
         }
     }
 
-    /// Compares the entries that the two trees have at `path`. If their subtrees differ, schedules the subtrees for
-    /// comparison.
+    /// Returns how the entry at `path` has changed between the two trees, if it has. If its subtrees differ, they are
+    /// also pushed on the stack, to be compared next.
     fn entries(&mut self, path: &RelativePath, before: Option<PageEntry>, after: Option<PageEntry>) -> Option<Change> {
         let entry = |side: &Option<PageEntry>| side.as_ref().map(|entry| entry.item.entry());
         let change = match (entry(&before), entry(&after)) {

@@ -20,6 +20,7 @@ pub fn resolve<G: Fn(&BlockHash) -> Option<Bytes>>(
     path: &RelativePath,
     get: &G,
 ) -> Result<Option<RelativePath>, ReadError> {
+    // `rest` is a stack of the components still to follow, and `at` is the path resolved so far.
     let mut rest: Vec<String> = path.components().rev().map(str::to_owned).collect();
     let mut at = RelativePath::root();
     let mut links = 0;
@@ -43,7 +44,8 @@ pub fn resolve<G: Fn(&BlockHash) -> Option<Bytes>>(
     Ok(Some(at))
 }
 
-/// The files and directories that can be reached at or below `paths`, as paths without links.
+/// Returns link-free paths whose subtrees hold everything that can be reached at or below `paths`, including through
+/// symbolic links inside the tree.
 pub fn reachable<G: Fn(&BlockHash) -> Option<Bytes>>(
     root: Root,
     paths: &[RelativePath],

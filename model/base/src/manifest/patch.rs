@@ -46,8 +46,8 @@ pub fn patch<E: std::error::Error + 'static>(
     Ok(Built { root: block.hash.into(), totals: block.totals })
 }
 
-/// The edits that take a path and everything below it out of a tree; none if the tree lacks the path. They end after
-/// `limit` entries below the path.
+/// Returns the edits that remove a path and up to `limit` of the entries below it. There are none if the tree lacks the
+/// path.
 pub fn removal(
     root: Root,
     path: &RelativePath,
@@ -68,7 +68,8 @@ pub fn removal(
     Ok(edits)
 }
 
-/// Patches a directory whose path has `depth` components. All edits are below it.
+/// Applies `edits` to the directory that `old` reads, and returns the top block of the result. The directory's path has
+/// `depth` components, and all edits are below it.
 fn directory<E: std::error::Error + 'static>(
     mut old: Cursor,
     edits: &[Edit],
@@ -77,6 +78,7 @@ fn directory<E: std::error::Error + 'static>(
     sink: &impl Fn(BlockHash, Vec<u8>) -> Result<(), E>,
 ) -> Result<BlockRef, PatchError<E>> {
     let mut new = TreeBuilder::new(sink);
+    // Each group has the edits at or below one entry of this directory.
     for group in edits.chunk_by(|one, other| name_at(one, depth) == name_at(other, depth)) {
         let name = name_at(&group[0], depth);
         let before = copy_until(Some(name), &mut old, &mut new, get)?;
@@ -97,6 +99,7 @@ fn directory<E: std::error::Error + 'static>(
             _ if below.is_empty() && !entry.as_ref().is_some_and(Entry::is_directory) => None,
             _ => Some(directory(Cursor::empty(), below, depth + 1, get, sink)?),
         };
+        // Build the new entry. A removed directory that still has contents stays, with the default mode.
         let non_empty = contents.filter(|block| block.totals != Totals::default());
         let item = match entry {
             Some(Entry::Directory { mode }) => contents.map(|block| Item::Directory { block, mode }),

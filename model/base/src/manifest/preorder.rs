@@ -45,7 +45,7 @@ where
     Ok(node)
 }
 
-/// The root as a directory.
+/// Returns the root of a tree as a directory item, with the tree's totals and the default mode.
 pub fn root_item<N>(root: Root, nodes: &N) -> Result<Item, ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
@@ -102,13 +102,14 @@ where
     }
 }
 
-/// Looks up `name` in the directory with pre-order index `preorder`. Returns the entry and its index.
+/// Looks up `name` in `directory`, whose own pre-order index is `preorder`. Returns the entry's index and the entry.
 pub fn child<N>(directory: &BlockRef, preorder: u64, name: &str, nodes: &N) -> Result<Option<(u64, Item)>, ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
 {
     let mut hash = directory.hash;
     let mut level = None;
+    // `at` is the index of the current block's first entry. It grows by the size of everything that is skipped.
     let mut at = preorder + 1;
     loop {
         match open(nodes, &hash, level)?.as_ref() {
@@ -131,8 +132,10 @@ where
     }
 }
 
-/// Visits the entries of the directory with pre-order index `preorder`, each with its own index, starting at the first
-/// whose subtree reaches `from`.
+/// Calls `visit` with each entry of `directory` and that entry's pre-order index. `preorder` is the directory's own
+/// index.
+///
+/// Entries whose subtrees end before the index `from` are skipped.
 pub fn entries<N, V>(directory: &BlockRef, preorder: u64, from: u64, nodes: &N, visit: &mut V) -> Result<(), ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,

@@ -108,7 +108,8 @@ impl Cursor {
         self.pending.last()
     }
 
-    /// The first name after the next block or entry.
+    /// Returns the first name of the second unread block or entry. All names in the next one sort before it. `None` if
+    /// there is no second one.
     pub(super) fn first_after_next(&self) -> Option<&str> {
         self.pending.iter().nth_back(1)?.first()
     }
@@ -118,18 +119,19 @@ impl Cursor {
         self.pending.pop();
     }
 
-    /// Replaces the next block by its contents. Does nothing if an entry comes next.
+    /// Replaces the next block by its entries or child blocks, after checking its level, its first name and its order.
+    /// Does nothing if an entry comes next.
     pub(super) fn open<G: Fn(&BlockHash) -> Option<Bytes>>(&mut self, get: &G) -> Result<(), ReadError> {
         let Some(Pending::Block { .. }) = self.pending.last() else { return Ok(()) };
         let Some(Pending::Block { first, level, hash, .. }) = self.pending.pop() else { return Ok(()) };
         let misplaced = |why| ReadError::Misplaced { block: hash, why };
-        let fits = |found: Option<&str>| first.is_none() || first.as_deref() == found;
+        let has_expected_start = |found: Option<&str>| first.is_none() || first.as_deref() == found;
         match load(get, &hash)? {
             Node::Page(entries) => {
                 if level.is_some_and(|level| level != 0) {
                     return Err(misplaced("expected an index, found a page"));
                 }
-                if !fits(entries.first().map(|entry| entry.name.as_str())) {
+                if !has_expected_start(entries.first().map(|entry| entry.name.as_str())) {
                     return Err(misplaced("unexpected first name"));
                 }
                 // The last name must be before the next sibling's first.
@@ -141,7 +143,7 @@ impl Cursor {
                 if level.is_some_and(|level| level != found) {
                     return Err(misplaced("expected an index of another level"));
                 }
-                if !fits(children.first().map(|child| child.first.as_str())) {
+                if !has_expected_start(children.first().map(|child| child.first.as_str())) {
                     return Err(misplaced("unexpected first name"));
                 }
                 let last = children.last().map(|child| child.first.as_bytes());

@@ -22,8 +22,10 @@ pub struct Renames {
 }
 
 impl Renames {
-    /// Pairs equal files in path order.
+    /// Finds the files that have moved between the trees `from` and `to`. Removed and added files with the same digest
+    /// are paired in path order.
     pub fn between(from: Root, to: Root, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> Self {
+        // For each digest: the removed paths, and the added paths.
         let mut candidates = HashMap::<Digest, [Vec<RelativePath>; 2]>::new();
         let mut count = 0;
         // Ignore a read error here: the caller runs the same diff, and reports the error then.

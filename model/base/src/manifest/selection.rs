@@ -10,6 +10,7 @@ use super::path::RelativePath;
 pub struct Selection(BTreeSet<String>);
 
 impl Selection {
+    /// Selects these paths and everything below them. The root, like an empty list, selects the whole tree.
     pub fn new(paths: &[RelativePath]) -> Self {
         if paths.iter().any(RelativePath::is_root) {
             return Self::default();

@@ -23,7 +23,7 @@ where
     E: std::error::Error + 'static,
     S: FnMut(BlockHash, Vec<u8>) -> Result<(), E>,
 {
-    /// `sink` receives the blocks.
+    /// Creates a writer that passes each finished block to `sink`.
     pub fn new(sink: S) -> Self {
         Self { tree: TreeBuilder::new(sink), rest: String::new(), pieces: 0 }
     }

@@ -13,8 +13,9 @@ const CLOCK_ERROR: SignedDuration = SignedDuration::from_mins(5);
 const FULL_BYTES: u64 = 32 << 20;
 /// A disk with this much free space never counts as nearly full, however large it is.
 const AMPLE_BYTES: u64 = 4 << 30;
-/// The limits for inodes that correspond to `FULL_BYTES` and `AMPLE_BYTES`.
+/// With fewer free inodes than this, a shortage of inodes is an error and not only a warning.
 const FULL_INODES: u64 = 100;
+/// A disk with this many free inodes never counts as short of them, however large it is.
 const AMPLE_INODES: u64 = 1_000_000;
 
 /// What a hub, an agent or a node has measured about its own machine.
@@ -24,10 +25,10 @@ pub struct Machine {
     pub name: String,
     pub version: String,
     pub kernel: String,
-    /// Absent if the process serves no mounts.
+    /// Whether the process has FUSE and root privileges. `None` if it serves no mounts.
     pub mounts: Option<Mounts>,
     pub disks: Vec<Disk>,
-    /// Reported only by hubs, and not by those of earlier releases.
+    /// How much new data a hub's disk can take. Agents, nodes and the hubs of earlier releases do not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub room: Option<Room>,
     /// For a hub: the datasets that have a version whose manifest it lacks and cannot fetch. At most 100 are named.
@@ -75,9 +76,9 @@ pub struct Disk {
 pub struct Room {
     /// The free space less the hub's reserve for snapshots, deletions and running work. It can be negative.
     pub bytes: i64,
-    /// With less room than this, administrators are warned.
+    /// When `bytes` falls below this, administrators are warned.
     pub warning_bytes: i64,
-    /// With less room than this, only small writes are admitted.
+    /// When `bytes` falls below this, only small writes are admitted.
     pub margin_bytes: i64,
     pub free_bytes: u64,
     /// How many bytes of old revisions this hub can keep.
@@ -96,7 +97,8 @@ impl Room {
         self.bytes < self.margin_bytes.saturating_add(6 << 20)
     }
 
-    /// The finding about the hub `subject`, if its room is low.
+    /// Returns a warning or an error about the disk of the hub `subject`, if it is low on space. The text says which
+    /// writes are refused, or when they will be.
     pub fn finding(&self, subject: &str) -> Option<Finding> {
         let effect = if self.bytes <= 0 {
             "teams' writes and new manifests are refused".to_owned()
@@ -149,7 +151,8 @@ impl Findings<'_> {
 }
 
 impl Machine {
-    /// Makes the clock offsets relative to the receiver's clock, which shows `now`.
+    /// Recomputes the clock offsets of this machine and its nodes relative to the receiver, whose clock shows `now`
+    /// when the report arrives.
     #[must_use]
     pub fn received_at(mut self, now: Timestamp) -> Self {
         self.clock_offset_ms = self.time.as_millisecond().saturating_sub(now.as_millisecond());
@@ -228,8 +231,8 @@ impl Machine {
         }
     }
 
-    /// Adds a finding for each disk that does not answer, or is low on space or inodes. Low means less than a tenth,
-    /// within fixed bounds.
+    /// Adds a finding for each disk that does not answer, or is low on space or inodes. Low means that less than a
+    /// tenth is free, but never more than `AMPLE_BYTES` or `AMPLE_INODES`.
     fn check_disks(&self, findings: &mut Findings<'_>) {
         for Disk { path, available_bytes: left, size_bytes: size, available_inodes, inodes } in &self.disks {
             if *available_inodes < (inodes / 10).min(AMPLE_INODES) {
@@ -260,6 +263,7 @@ impl Machine {
         }
     }
 
+    /// Adds a warning for each address that the process cannot reach, and for each node that is silent or disconnected.
     fn check_connections(&self, findings: &mut Findings<'_>) {
         for address in &self.unreachable {
             let advice = "check that it is running, and the DNS names and firewalls between them";

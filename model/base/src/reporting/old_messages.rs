@@ -20,7 +20,8 @@ pub fn mount_reason(message: &str) -> Reason {
     }
 }
 
-/// The URI and the note of each copy in the message of the condition `UntrackedCopies`.
+/// Splits an older release's message of the condition `UntrackedCopies` into one note per copy. Returns each copy's
+/// URI, with the whole note.
 pub fn untracked_copies(message: &str) -> impl Iterator<Item = (&str, &str)> {
     message.split("; ").map(|note| {
         let uri = note.split_once(" (Storage ").or_else(|| note.split_once(' ')).map_or(note, |(uri, _)| uri);
@@ -28,12 +29,12 @@ pub fn untracked_copies(message: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// Whether the refusal to remove a copy asks for the verification of another one.
+/// Whether an older release's message, which refuses to remove a copy, tells the user to verify another copy first.
 pub fn asks_for_verification(refusal: &str) -> bool {
     refusal.contains("`fluvial verify")
 }
 
-/// The kind and the name of the object that a validation error says is missing.
+/// Extracts the kind and the name from an older release's validation error of the form `no KIND named NAME; …`.
 pub fn missing_object(message: &str) -> Option<(&str, &str)> {
     message.strip_prefix("no ")?.split_once(';')?.0.split_once(" named ")
 }

@@ -12,10 +12,10 @@ const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 pub const UNEXPECTEDLY_EMPTY: &str = "the sources had files and are now empty: if they are on a volume, mount it; if \
                                       they were emptied on purpose, run `fluvial dataset rescan`";
 
-/// The advice in the message of a listing that has failed at an entry which no version can hold.
+/// The advice that is added when a listing fails at an entry that a dataset cannot hold, such as a socket.
 pub const SKIPPING_ADVICE: &str = "the option skip_unsupported=true leaves such entries out";
 
-/// Why a piece of work cannot be done, as far as the agent can tell.
+/// An agent's report of why a piece of work cannot be done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     pub reason: Reason,

@@ -71,7 +71,7 @@ reasons! {
     SourceChanged,
     /// The source did not stop changing before a cutover's deadline.
     SourceChanging,
-    /// Sources that had files have none.
+    /// The sources had files before, and are now empty.
     SourceEmpty,
     /// A source that was declared lost still answers.
     SourceNotLost,
@@ -85,7 +85,7 @@ reasons! {
     NotWatched,
 
     // Faults of a copy or its Storage.
-    /// A pass gives up the copy that it reads, because another copy can be read instead.
+    /// A pass has stopped reading from one copy, because that copy is unreadable and another can be read instead.
     CopyUnreadable,
     /// An agent cannot connect to a source in another cluster, so the pass takes another route.
     SourceNotReached,
@@ -98,15 +98,15 @@ reasons! {
     ForeignFiles,
     /// Some files could not be copied.
     Incomplete,
-    /// A copy was not removed, because its place belongs to another dataset or fleet.
+    /// A copy was not removed, because its location belongs to another dataset or fleet.
     InUse,
-    /// The Storage answers, and has none of the copy's files.
+    /// The Storage is reachable, but has none of the copy's files.
     Missing,
     NoCopy,
     NotChecked,
     /// An agent has given up removing the output of a cancelled copy, or of a check.
     NotCleanedUp,
-    /// The copy's claim belongs to another dataset or fleet, or is newer than what the hub knows.
+    /// The copy's ownership record (its claim) names another dataset or fleet, or is newer than what the hub knows.
     NotOwner,
     NotWritable,
     /// The target has files in common with a source, a repository or another copy.
@@ -127,14 +127,14 @@ reasons! {
     StorageNotFound,
     /// A load names a path that the dataset does not have.
     TargetNotFound,
-    /// The version is known, but no place has its files any more.
+    /// The version is in the history, but its files are no longer stored anywhere.
     VersionGone,
 
     // Faults of agents, caches and mounts.
     AgentTooOld,
     /// No agent that could do the work answers.
     AgentUnreachable,
-    /// The call has changed nothing, and will work later.
+    /// The request could not be served now and has changed nothing, so it can be retried.
     Busy,
     CacheFailed,
     CannotMount,
@@ -163,14 +163,14 @@ reasons! {
     // Requests that are refused.
     /// A cutover would break a mount of the dataset.
     BreaksMount,
-    /// Reads through a claim fail or wait.
+    /// Reads through a PersistentVolumeClaim fail or wait.
     ReadsFailing,
-    /// A claim cannot switch to another version while pods use it.
+    /// A PersistentVolumeClaim cannot switch to another version while pods use it.
     ClaimInUse,
     /// No Placement asks for the version that a PersistentVolumeClaim shows. The claim stays only for the pods that use
     /// it.
     NotPlaced,
-    /// The claim of a tag shows another version than the tag names now.
+    /// The PersistentVolumeClaim for a tag still shows a version from which the tag has been moved.
     TagMoved,
     /// A dataset's PersistentVolumeClaim is not bound yet.
     ClaimPending,
@@ -178,7 +178,7 @@ reasons! {
     ClaimRefused,
     DatasetExists,
     HeldByRule,
-    /// The agent's cloud identity is not lent to the namespace.
+    /// The namespace is not allowed to use the agent's own cloud identity.
     IdentityNotLent,
     Invalid,
     /// A cutover would lose files that the copy has left out.
@@ -188,7 +188,7 @@ reasons! {
     NameTaken,
     NotAdmitted,
     NotCutOver,
-    /// The namespace lacks an AccessGrant for a place.
+    /// The namespace lacks an AccessGrant for a cluster, folder or Storage that it would use.
     NotGranted,
     /// A cutover has tables that cannot be relocated.
     NotRelocated,
@@ -237,7 +237,7 @@ reasons! {
     Cancelling,
     Copying,
     CuttingOver,
-    /// A follower's last pass was complete, and it waits for changes.
+    /// A continuous sync has completed its last pass, and waits for changes.
     Following,
     ListingResults,
     Loading,

@@ -24,7 +24,8 @@ pub(crate) use self::table::{AWS_SERVER, AZURE_DOMAIN, GOOGLE_SERVER};
 /// OpenDAL's name for `sse_customer_key`. No backend reads this option, but its value must still be kept secret.
 const FOREIGN_SECRET: &str = "server_side_encryption_customer_key";
 
-/// The backend of a scheme or of an alias; `None` for another engine's scheme.
+/// Looks a backend up by its scheme or an alias. Returns `None` for a scheme that Fluvial does not implement, such as
+/// one that only an external cache engine knows.
 pub fn find(scheme: &str) -> Option<&'static Backend> {
     ALL.iter().find(|backend| backend.scheme == scheme || backend.aliases.contains(&scheme))
 }
@@ -39,17 +40,17 @@ pub fn of_uri(uri: &str) -> Option<&'static Backend> {
     find(uri.split_once("://")?.0)
 }
 
-/// The schemes of some backends, as a list for a message.
+/// Lists the schemes of the backends that `which` selects, separated by commas, for a message.
 pub fn schemes(which: impl Fn(&Backend) -> bool) -> String {
     ALL.iter().filter(|backend| which(backend)).map(|backend| backend.scheme).collect::<Vec<_>>().join(", ")
 }
 
-/// The URI forms of some backends, as a list for a help text.
+/// Lists the URI forms, such as `s3://BUCKET/PREFIX`, of the backends that `which` selects, for a help text.
 pub fn forms(which: impl Fn(&Backend) -> bool) -> String {
     ALL.iter().filter(|backend| which(backend)).map(|backend| backend.form).collect::<Vec<_>>().join(", ")
 }
 
-/// The highest secrecy that any backend gives to an option of this name. Case is ignored.
+/// Returns where an option of this name must come from a Secret, by the strictest rule of any backend. Case is ignored.
 pub fn secrecy(key: &str) -> Secrecy {
     if key.eq_ignore_ascii_case(FOREIGN_SECRET) {
         return Secrecy::Everywhere;
@@ -64,8 +65,8 @@ pub fn query_start(backend: Option<&Backend>, rest: &str) -> Option<usize> {
     let has_keys = backend.is_some_and(|backend| backend.store.is_some());
     // If a colon precedes the first slash, that slash may be part of a password rather than the start of the object's
     // key. Every `#` then counts as the start of a fragment.
-    let path = rest.find('/').filter(|at| has_keys && !rest[..*at].contains(':')).unwrap_or(rest.len());
-    rest.char_indices().find(|(at, letter)| *letter == '?' || (*letter == '#' && *at < path)).map(|(at, _)| at)
+    let key_start = rest.find('/').filter(|at| has_keys && !rest[..*at].contains(':')).unwrap_or(rest.len());
+    rest.char_indices().find(|(at, letter)| *letter == '?' || (*letter == '#' && *at < key_start)).map(|(at, _)| at)
 }
 
 #[cfg(test)]

@@ -20,7 +20,8 @@ pub fn digest(variables: &str) -> String {
     blake3::hash(variables.as_bytes()).to_string()
 }
 
-/// Whether the tools of the cloud with this API read the variable.
+/// Whether an environment variable belongs to the tools of the cloud with this API, judged by its prefix, such as
+/// `AWS_`.
 pub fn belongs_to(api: Api, name: &str) -> bool {
     let prefixes = match api {
         Api::S3 { .. } => AWS,

@@ -43,8 +43,10 @@ pub enum Overlap {
 }
 
 impl Place {
-    /// The place that a URI names. `server` is the [`server`] that the URI's options select or, for a folder, its
-    /// machine. `None` if Fluvial never writes to stores of this scheme.
+    /// Normalises a URI to a `Place`. Returns `None` if Fluvial never writes to stores of this scheme.
+    ///
+    /// `server` is the [`server`] that the URI's options select or, for a folder, its machine. A host in the URI itself
+    /// takes precedence.
     pub fn new(uri: &str, server: &str) -> Option<Self> {
         let backend = backends::of_uri(uri).filter(|backend| backend.is_writable())?;
         let rest = uri.split_once("://")?.1;

@@ -34,13 +34,20 @@ impl SourceFilter {
     }
 }
 
-/// The pattern that matches exactly this path.
+/// Builds the gitignore pattern that matches exactly this path: it is anchored at the top, and its wildcards and spaces
+/// are escaped.
 pub fn literal_pattern(path: &str) -> String {
-    let escaped = path.chars().flat_map(|c| r"\*?[]{} ".contains(c).then_some('\\').into_iter().chain([c]));
-    format!("/{}", escaped.collect::<String>())
+    let mut pattern = String::from("/");
+    for c in path.chars() {
+        if r"\*?[]{} ".contains(c) {
+            pattern.push('\\');
+        }
+        pattern.push(c);
+    }
+    pattern
 }
 
-/// The path that a [`literal_pattern`] matches.
+/// Reverses [`literal_pattern`]: removes the outer slashes and the escaping backslashes.
 pub fn literal_path(pattern: &str) -> String {
     let mut rest = pattern.trim_matches('/').chars();
     std::iter::from_fn(|| rest.next().and_then(|c| if c == '\\' { rest.next() } else { Some(c) })).collect()
@@ -106,14 +113,15 @@ impl Matcher {
         self.exclude.as_ref().is_some_and(excludes) || !(is_directory || self.includes(path, false))
     }
 
-    /// Whether `include` selects the entry.
+    /// Whether the `include` patterns select the entry. The entry's own match decides, or else that of its nearest
+    /// matching parent. Without patterns, everything is selected.
     pub fn includes(&self, path: &str, is_directory: bool) -> bool {
         self.include.as_ref().is_none_or(|patterns| verdicts(patterns, path, is_directory).next() == Some(true))
     }
 }
 
-/// For the entry and then each parent directory, if a pattern matches it: `true`, or `false` if that pattern is
-/// negated.
+/// Matches the entry and then each parent directory, innermost first. Yields `true` for each that a normal pattern
+/// matches, `false` for a negated (`!`) one, and nothing for no match.
 fn verdicts(patterns: &Gitignore, path: &str, is_directory: bool) -> impl Iterator<Item = bool> {
     let parents = path.rmatch_indices('/').map(move |(end, _)| (&path[..end], true));
     std::iter::once((path, is_directory)).chain(parents).filter_map(move |(path, is_directory)| {

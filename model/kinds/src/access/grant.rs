@@ -63,7 +63,8 @@ fn split(rule: &PolicyRule) -> Vec<PolicyRule> {
     parts
 }
 
-/// Whether the rule `owned` covers the single permission `part`.
+/// Whether the rule `owned` allows the single permission `part`: its verb, and either its group, resource and name, or
+/// its path.
 fn covers(owned: &PolicyRule, part: &PolicyRule) -> bool {
     let covers_names = owned.resource_names.is_empty()
         || (!part.resource_names.is_empty() && part.resource_names.iter().all(|n| owned.resource_names.contains(n)));

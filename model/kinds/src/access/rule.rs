@@ -45,11 +45,11 @@ pub enum ActionTarget<'a> {
         group: &'a str,
         /// The plural name.
         resource: &'a str,
-        /// Empty for the object itself.
+        /// The subresource, such as `status`; empty for the object itself.
         subresource: &'a str,
-        /// Empty at cluster scope, and for all namespaces.
+        /// The object's namespace; empty at cluster scope, and for a request across all namespaces.
         namespace: &'a str,
-        /// Empty for a collection.
+        /// The object's name; empty for a request on the whole collection.
         name: &'a str,
     },
     /// A non-resource path.

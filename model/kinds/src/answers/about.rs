@@ -47,7 +47,7 @@ pub struct Reader {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Availability {
     Described,
-    /// An agent is about to read them.
+    /// An agent is about to read the tables and the README.
     Pending,
     Off,
     /// The caller may not read the files.

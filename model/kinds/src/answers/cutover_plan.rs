@@ -20,7 +20,7 @@ pub struct LostSource {
     pub dataset: String,
     /// The last version that the source is known to have had.
     pub last_known: u64,
-    /// Absent if no copy can be read.
+    /// The copy that would become the new source; `None` if no copy can be read.
     pub successor: Option<Successor>,
 }
 

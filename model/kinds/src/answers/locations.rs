@@ -18,8 +18,10 @@ use crate::uri::Uri;
 /// The label of the datasets, Storages and syncs that the hub has created for locations.
 pub const REGISTERED: &str = "fluvial.io/registered";
 
-/// Marks a sync in the reverse direction of an earlier one: this fleet has filled the source from the targets, at the
-/// time that the value gives. The sync may then continue another fleet's copy, if that copy has not changed since.
+/// Marks a sync that reverses an earlier one. Its value is the time at which this fleet filled the sync's source from
+/// its targets.
+///
+/// The sync may then write to another fleet's copy, if that copy has not changed since.
 pub const CONTINUES: &str = "fluvial.io/continues";
 
 /// The annotation that holds, in octal, the umask of the command that started a sync. It has an effect only on the
@@ -33,32 +35,37 @@ pub const UNTRIED: &str = "fluvial.io/untried";
 /// The label that names the owner of a Secret with options: `dataset.NAME` or `storage.NAME`.
 pub const OPTIONS_OF: &str = "fluvial.io/options-of";
 
-/// Whether the hub has created an object for a location, so that later requests for that location may change it.
+/// Whether the hub has registered (created) this object itself for a folder or URI that a command named. Later requests
+/// for that location may then change it.
 pub fn is_registered(meta: &ObjectMeta) -> bool {
     meta.labels.contains_key(REGISTERED)
 }
 
-/// Whether agents read a dataset's tables and README. By default they do not if the dataset was registered for a
-/// location, because its user has asked only for a copy.
+/// Whether agents read a dataset's tables and README. An annotation decides, if it is set.
+///
+/// By default they do, unless the hub has created the dataset for a folder or URI, whose user has asked only for a
+/// copy.
 pub fn reads_contents(meta: &ObjectMeta) -> bool {
     let chosen = meta.annotations.get(crate::kinds::dataset::annotations::READ_CONTENTS);
     chosen.map_or_else(|| !is_registered(meta), |text| text == "true")
 }
 
-/// A dataset whose source or copy contains the place that was looked up.
+/// A dataset whose source or copy contains the folder or URI that was looked up.
 #[derive(Debug)]
 pub struct Holder<'a> {
     pub dataset: &'a str,
-    /// The place's path in the dataset.
+    /// The path of that folder or URI inside the dataset.
     pub path: String,
     pub is_copy: bool,
 }
 
-/// The datasets whose source or copy contains `place`, the innermost first. Folders of the clusters in `elsewhere` are
-/// ignored, because those clusters are on other machines than the caller's.
+/// Finds the datasets whose source or copy contains the folder or URI `place`, the innermost first.
+///
+/// Folders of the clusters in `elsewhere` are ignored, because those clusters are on other machines than the caller's.
 pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, elsewhere: &[&str]) -> Vec<Holder<'a>> {
     let mut found = Vec::new();
     for (dataset, status) in datasets.iter().filter_map(|dataset| Some((dataset, dataset.status.as_ref()?))) {
+        // Describe each source and copy as (URI, cluster, directory in the dataset, whether it is a copy).
         let sources = dataset.readable_sources().into_iter();
         let sources = sources.map(|(mount, uri)| (uri, status.source_cluster.as_deref(), mount.path, false));
         let copies = status
@@ -72,7 +79,7 @@ pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, elsewhere: &[&str]) -> 
             let below = &place.path()[top.path().len()..];
             let holder = |path: &str| Holder { dataset: &dataset.metadata.name, path: path.to_owned(), is_copy };
             if below.is_empty() && status.files == 1 {
-                // The source may be this one file.
+                // The source may be this single file, whose path in the dataset is then its name.
                 found.push(holder(place.path().rsplit('/').next().unwrap_or_default()));
             }
             let path = format!("{}/{}", directory.trim_matches('/'), below.trim_matches('/'));
@@ -93,7 +100,7 @@ impl std::fmt::Debug for SecretValues {
     }
 }
 
-/// One command on locations.
+/// A request to sync, protect, list or compare folders and URIs that need not be registered as objects.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct LocationRequest {
@@ -108,7 +115,8 @@ pub struct LocationRequest {
     pub machine: String,
     /// The variables from which the clouds' tools would take servers and identities.
     pub environment: SecretValues,
-    /// Each end gets the options that its backend knows. A key may begin with `source.` or `target.`.
+    /// Backend options. Each source and target gets those that its backend knows. A key that begins with `source.` or
+    /// `target.` applies to that side only.
     pub options: BTreeMap<String, String>,
     pub secret_options: SecretValues,
     pub include: Vec<String>,
@@ -121,9 +129,9 @@ pub struct LocationRequest {
     pub rule: Option<Value>,
     /// Only plan: nothing is stored, and nothing is written to any location.
     pub dry_run: bool,
-    /// Lists the only source.
+    /// If set, the hub lists the entries of the request's single source.
     pub list: Option<ListRequest>,
-    /// Reads the only source and the only target, and compares their contents.
+    /// If set, the request's single source and single target are read, and their contents compared.
     pub compare: bool,
 }
 
@@ -142,7 +150,7 @@ pub struct LocationAnswer {
     pub warnings: Vec<String>,
     /// The DataMigrate. After a dry run it has its final status, but is not stored.
     pub sync: Option<Value>,
-    /// An equal follower or schedule was running already, and `sync` is that one.
+    /// Whether an equal continuous or scheduled sync was already running. If so, `sync` is that one.
     pub existed: bool,
     /// After a dry run with several targets: the DataMigrates that `status.targets` names.
     pub parts: Vec<Value>,
@@ -167,7 +175,8 @@ pub struct ListRequest {
     pub after: Option<String>,
 }
 
-/// Entries in path order, with the fields that a dataset's `tree` has and their `path`.
+/// One page of a location's entries, in path order. Each has its `path`, and the fields of an entry in a dataset's
+/// `tree` route.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ListPage {

@@ -13,8 +13,9 @@ use crate::kinds::Dataset;
 use crate::meta::{DESCRIPTION, OWNER};
 use crate::uri::redacted;
 
-/// A hit names at most `MAX_MATCHES` matches, and shows `CONTEXT` characters of a long text on each side of a word.
+/// The most matches that a search hit shows.
 const MAX_MATCHES: usize = 3;
+/// How many characters an excerpt shows before the matched word. The whole excerpt has at most three times as many.
 const CONTEXT: usize = 30;
 
 /// A text in lower case and without accents.
@@ -45,7 +46,7 @@ pub fn fold(text: &str) -> String {
 #[serde(rename_all = "lowercase")]
 pub enum Field {
     Name,
-    /// `NAMESPACE/NAME`, which only a word with a slash matches.
+    /// The text `NAMESPACE/NAME`. Only a query word that contains a slash can match it.
     #[serde(rename(serialize = "name"))]
     FullName,
     Tag,
@@ -92,7 +93,7 @@ impl Field {
     }
 }
 
-/// The texts by which a dataset is found.
+/// Collects a dataset's searchable texts, each with the field that it comes from, sorted and without duplicates.
 pub fn texts(dataset: &Dataset, contents: Option<&Contents>) -> Vec<(Field, String)> {
     let meta = &dataset.metadata;
     let mut texts =
@@ -107,6 +108,7 @@ pub fn texts(dataset: &Dataset, contents: Option<&Contents>) -> Vec<(Field, Stri
         match key.as_str() {
             DESCRIPTION => texts.push((Field::Description, value.clone())),
             OWNER => texts.push((Field::Owner, value.clone())),
+            // These annotations only trigger actions, such as a rescan, and say nothing about the dataset.
             _ if key.starts_with("fluvial.io/") && key.ends_with("-requested") => {}
             _ => texts.push((Field::Annotation, pair(key, value))),
         }
@@ -131,13 +133,14 @@ pub fn texts(dataset: &Dataset, contents: Option<&Contents>) -> Vec<(Field, Stri
     texts
 }
 
-/// The names of the fields in a type such as `list<item: struct<email: string, age: int8>>`.
+/// The names of the struct fields in a type such as `list<item: struct<email: string, age: int8>>`. The placeholders
+/// `item` and `element` of lists are left out.
 fn member_names(data_type: &str) -> impl Iterator<Item = &str> {
     let members = data_type.split(['<', ',']).filter_map(|member| Some(member.split_once(": ")?.0.trim()));
     members.filter(|name| !matches!(*name, "item" | "element"))
 }
 
-/// One word of a query: its folded parts between the wildcards.
+/// One word of a query, in lower case and without accents, split at its `*` wildcards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Word(Vec<String>);
 
@@ -155,7 +158,8 @@ impl Word {
         field != Field::FullName || self.has_slash()
     }
 
-    /// Where the word first matches in a folded text.
+    /// Returns the byte offset at which the word's first part occurs in `text`, if all its parts occur in order. `text`
+    /// must be in lower case and without accents.
     fn find(&self, text: &str) -> Option<usize> {
         let mut start = None;
         let mut position = 0;
@@ -195,7 +199,7 @@ pub struct Match {
     pub text: String,
 }
 
-/// A word without the quotes around it and the comma after it, unless it consists of them.
+/// Strips quotes, commas and semicolons from both ends of a word. A word that has nothing else is returned as it is.
 fn without_punctuation(word: &str) -> &str {
     let bare = word.trim_matches(['"', '\'', '`', '“', '”', ',', ';']);
     if bare.is_empty() { word } else { bare }
@@ -220,7 +224,7 @@ impl Query {
         &self.0
     }
 
-    /// How well a file's name or path matches, if it does.
+    /// Scores a file's name or path as the sum of the scores of the query's words. `None` unless every word matches.
     pub fn quality(&self, text: &str) -> Option<u32> {
         let text = fold(text);
         self.0.iter().map(|word| word.quality(&text)).sum()
@@ -246,6 +250,7 @@ impl Query {
             // Leave out further matches in a source's URI, because the URI usually just repeats the dataset's name.
             others.extend(found.into_iter().filter(|(_, at, _)| texts[*at].0 != Field::Source).take(MAX_MATCHES));
         }
+        // Show each word's best match first and then the others, but no text twice.
         let mut shown = std::collections::BTreeSet::new();
         let places = best.into_iter().chain(others).filter(|(_, at, _)| shown.insert(*at)).take(MAX_MATCHES);
         let matches = places.map(|(_, at, word)| Match { field: texts[at].0, text: excerpt(&texts[at].1, word) });
@@ -253,11 +258,12 @@ impl Query {
     }
 }
 
-/// The part of a text around a word, on one line.
+/// Returns up to `3 * CONTEXT` characters of the line in which a word matches, with `…` where the line is cut.
 fn excerpt(text: &str, word: &Word) -> String {
     let line = text.lines().find(|line| word.find(&fold(line)).is_some()).unwrap_or(text).trim();
     let folded = fold(line);
-    // Folding changes the number of characters only rarely, and only a little.
+    // The position in the folded line is used for the original line, since folding rarely changes the number of
+    // characters.
     let at = folded[..word.find(&folded).unwrap_or(0)].chars().count();
     let length = line.chars().count();
     let start = at.saturating_sub(CONTEXT).min(length.saturating_sub(3 * CONTEXT));
@@ -275,12 +281,12 @@ fn excerpt(text: &str, word: &Word) -> String {
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Request {
     pub text: String,
-    /// All namespaces if empty.
+    /// The namespace to search; empty for all namespaces.
     pub namespace: String,
     /// The maximum number of datasets to return. The same limit applies separately to files.
     pub limit: Option<u16>,
     pub only: Option<Only>,
-    /// Also find the files of earlier versions.
+    /// Whether to find the files of earlier versions too.
     pub all_versions: bool,
 }
 

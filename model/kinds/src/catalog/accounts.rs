@@ -1,4 +1,5 @@
-//! ② The tables of the accounts of copies: their counts, and the entries in which a copy differs from its source.
+//! ② The tables that compare each copy with its source: the counts of its last pass (its *account*), and the entries
+//! that differ.
 
 use std::sync::Arc;
 
@@ -79,6 +80,7 @@ computed_table! {
     }
 }
 
+/// A dataset's rows in `copy_accounts`: one for each copy whose last pass has reported its counts.
 pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> {
     let row = |copy: &DatasetCopy| Some(account_row(&dataset.metadata, copy, copy.account.as_deref()?));
     status.homes.iter().filter_map(row).collect()

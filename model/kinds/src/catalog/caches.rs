@@ -95,6 +95,8 @@ pub(super) fn of_mount(mount: &DatasetMount) -> Vec<Row> {
     vec![mount_row(mount, mount.status.as_ref().unwrap_or(&DatasetMountStatus::default()))]
 }
 
+/// A CacheLocation's row in `cache_locations`, and a row in `cache_nodes` for each node and medium. None without a
+/// status.
 pub(super) fn of_location(location: &CacheLocation) -> Vec<Row> {
     let Some(status) = &location.status else { return Vec::new() };
     let mut rows = vec![location_row(location, status)];

@@ -1,4 +1,4 @@
-//! ② The tables of the places that hold a whole version.
+//! ② The tables of the sources, copies and snapshots that hold a whole version.
 
 use fluvial_base::table::{Row, Rows};
 use jiff::Timestamp;
@@ -148,8 +148,9 @@ pub(super) fn of_rule(rule: &CopyRule) -> Vec<Row> {
     vec![rule_row(rule, &status, status.conditions.iter().find(|condition| condition.kind == READY))]
 }
 
-/// A partial row for a copy with this root: the dataset, and the number and size of the version with that root.
-fn holding<'a>(meta: &'a ObjectMeta, status: &DatasetStatus, root: &'a str) -> StoredCopy<'a> {
+/// Starts a row of `copies` for the manifest `root`. It fills in the dataset and, if the history has that version, its
+/// number and size.
+fn row_for_root<'a>(meta: &'a ObjectMeta, status: &DatasetStatus, root: &'a str) -> StoredCopy<'a> {
     let version = status.version_of(root);
     StoredCopy {
         namespace: &meta.namespace,
@@ -180,7 +181,7 @@ fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
     // After a sync, `scanned_root` is the root of the sync's listing, which is not the root of any version. Use the
     // root of the version with that listing instead.
     let listed = status.version_at_sources().filter(|version| !version.has_root(root));
-    let copy = holding(&dataset.metadata, status, listed.map_or(root, |version| &version.root));
+    let copy = row_for_root(&dataset.metadata, status, listed.map_or(root, |version| &version.root));
     // If the source is itself one of the copies, it gets no separate row, so that it is not counted twice.
     let is_same = |dataset_copy: &DatasetCopy| {
         dataset_copy.state == CopyState::Ready
@@ -202,7 +203,8 @@ fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
     }))
 }
 
-/// A dataset's rows in `copies`, `homes` and `outside_grants`.
+/// A dataset's rows in `copies`, in `homes` (its copies in Storages) and in `outside_grants` (its data in locations
+/// that its namespace is not granted).
 pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> {
     let mut rows = Vec::from_iter(of_sources(dataset, status));
     rows.extend(
@@ -219,8 +221,9 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
         if !is_source && copy.state != CopyState::Removing && !distinct.contains(&copy) {
             continue;
         }
+        // A copy that serves as the source shows the source's problem, if it has none of its own.
         let is_unreadable = is_source && copy.state_name() == "Ready" && status.source_problem().is_some();
-        let in_home = |kind, root, stored_bytes| StoredCopy {
+        let row_in_copy = |kind, root, stored_bytes| StoredCopy {
             kind,
             state: if is_unreadable { source_state(status) } else { copy.state_name() },
             seen: copy.seen_time.max(Some(copy.verified_time)),
@@ -230,21 +233,23 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
             cluster: &copy.cluster,
             uri: &copy.uri,
             stored_bytes: Some(stored_bytes),
-            ..holding(&dataset.metadata, status, root)
+            ..row_for_root(&dataset.metadata, status, root)
         };
+        // One row for the version that the copy has now.
         let kind = if copy.mirror { "mirror" } else { "home" };
-        let own = in_home(kind, copy.root.as_str(), copy.bytes.saturating_add(copy.kept_bytes));
+        let own = row_in_copy(kind, copy.root.as_str(), copy.bytes.saturating_add(copy.kept_bytes));
         let files = Some(copy.files);
         let bytes = Some(copy.bytes);
         let time = Some(copy.verified_time);
         rows.push(copy_row(&StoredCopy { files, bytes, time, ..own }));
+        // One row for each earlier version that it keeps. Their space is counted in the row above.
         for root in copy.kept.iter().filter(|root| **root != copy.root) {
             let state = match copy.state {
                 _ if copy.outage.is_some() || copy.state == CopyState::Removing => copy.state_name(),
                 _ if copy.holds_whole(root) => CopyState::Ready.as_str(),
                 _ => CopyState::Damaged.as_str(),
             };
-            rows.push(copy_row(&StoredCopy { state, ..in_home("kept", root.as_str(), 0) }));
+            rows.push(copy_row(&StoredCopy { state, ..row_in_copy("kept", root.as_str(), 0) }));
         }
     }
     rows
@@ -271,8 +276,9 @@ pub(super) fn of_orphan(value: &[u8]) -> Vec<Row> {
     })]
 }
 
-/// The rows of a repository's snapshots. Anyone who may see a dataset sees its rows, so they reveal nothing about the
-/// repository except its name.
+/// The rows of a repository's snapshots in `copies`, and in `outside_grants` where a namespace lacks a grant.
+///
+/// Anyone who may see a dataset sees its rows, so they reveal nothing about the repository except its name.
 pub(super) fn of_repository(repository: &BackupRepository) -> Vec<Row> {
     let row = |snapshot: &SnapshotInfo| {
         let (namespace, dataset) = snapshot.dataset.split_once('/')?;

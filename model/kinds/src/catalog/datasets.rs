@@ -111,8 +111,10 @@ fn engine(dataset: &Dataset, status: &DatasetStatus) -> String {
         .unwrap_or_else(|| "nodecache".to_owned())
 }
 
-/// A dataset's rows in all tables. `other` is another state of the same dataset, and the rows of versions that are
-/// identical in both are left out.
+/// A dataset's rows in all tables.
+///
+/// When an update is projected, `other` is the dataset's state before or after it. The rows of versions that are
+/// identical in both states are then left out.
 pub(super) fn of_dataset(dataset: &Dataset, other: Option<&Dataset>) -> Vec<Row> {
     let none = DatasetStatus::default();
     let meta = &dataset.metadata;

@@ -111,7 +111,7 @@ values!(Text: String => |text| Cell::Text(text));
 values!(Text: &str, &String => |text| Cell::Text(text.to_owned()));
 values!(Integer: bool, i32, u32 => |number| Cell::Integer(number.into()));
 values!(Integer: i64 => |number| Cell::Integer(number));
-// SQL integers are signed.
+// SQL integers are signed, so a larger value is capped at `i64::MAX`.
 values!(Integer: u64 => |number| Cell::Integer(i64::try_from(number).unwrap_or(i64::MAX)));
 values!(Real: f64 => |number| Cell::Real(number.to_bits()));
 values!(Time: Timestamp => |time| Cell::Text(time.to_string()));
@@ -124,8 +124,8 @@ pub(super) fn non_empty(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// The annotations without those in which deployment tools keep a copy of the manifest, because such a copy may hold
-/// credentials.
+/// Returns the annotations that SQL and searches may show. It omits the hub's own `CREATOR` and `TRUSTED`, and any copy
+/// of the manifest kept by a deployment tool, which may hold credentials.
 pub(crate) fn shown_annotations(meta: &ObjectMeta) -> impl Iterator<Item = (&String, &String)> {
     meta.annotations.iter().filter(|(key, value)| {
         let is_manifest = *key == LAST_APPLIED || key.ends_with("applied") || value.contains("\"spec\"");
@@ -133,6 +133,7 @@ pub(crate) fn shown_annotations(meta: &ObjectMeta) -> impl Iterator<Item = (&Str
     })
 }
 
+/// The annotations that may be shown, as a JSON object.
 pub(super) fn annotations(meta: &ObjectMeta) -> Option<String> {
     json(&shown_annotations(meta).collect::<BTreeMap<_, _>>())
 }

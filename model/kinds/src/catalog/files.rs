@@ -12,7 +12,8 @@ use super::declare::computed_table;
 pub struct VersionName {
     pub namespace: String,
     pub dataset: String,
-    /// `None` until the planner has started the history of a dataset from an earlier release.
+    /// The version's number. It is `None` for a dataset from an earlier release, until the planner has started its
+    /// history.
     pub number: Option<u64>,
 }
 
@@ -36,7 +37,8 @@ pub struct DirectoryRow {
 /// A row of `file_changes`.
 #[derive(Debug, Hash)]
 pub struct ChangeRow {
-    /// `None` if the dataset is newer than the time that was asked for.
+    /// The number of the old version. It is `None` if the dataset did not exist yet at the time that the query asks
+    /// for.
     pub from: Option<u64>,
     pub to: Arc<VersionName>,
     pub path: String,

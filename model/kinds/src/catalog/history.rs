@@ -86,15 +86,18 @@ table! {
     }
 }
 
-/// The jobs that wrote the files of a version, each with the number of the version that it made.
+/// The jobs that wrote the files of a version, including the files that it inherits from earlier versions. Each comes
+/// with the number of the version that it made.
 fn makers<'a>(status: &'a DatasetStatus, version: &'a Version) -> impl Iterator<Item = (&'a Producer, u64)> {
     let ancestors = version.inherited().iter().filter_map(|number| status.version_numbered(*number));
     ancestors.chain([version]).flat_map(|made| made.made_by.iter().map(|producer| (producer, made.number)))
 }
 
-/// The rows of a dataset's versions and their lineage. Versions that are identical in `other` are left out.
+/// The rows of a dataset's versions and their lineage. `other` is the status before or after an update; versions that
+/// are identical there are left out, since their rows do not change.
 pub(super) fn of_dataset(meta: &ObjectMeta, status: &DatasetStatus, other: &DatasetStatus) -> Vec<Row> {
-    // Do not rely on the order of the versions: a user who may write the status can store any list.
+    // The binary search needs sorted versions, but a user who may write the status can store any list. If either is
+    // unsorted, no version is left out.
     let are_sorted = [status, other].iter().all(|status| status.versions.is_sorted_by(|a, b| a.number < b.number));
     let others = if are_sorted { other.versions.as_slice() } else { &[] };
     let mut rows = Vec::new();

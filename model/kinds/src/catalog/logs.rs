@@ -21,8 +21,8 @@ table! {
     }
 }
 
-/// The store appends these rows itself ([`fluvial_base::audit`]). Their hashes depend on the values, so the columns are
-/// part of the disk format.
+/// The table of the audit log, to which the store appends rows itself ([`fluvial_base::audit`]). The records' hashes
+/// depend on the values, so the columns are part of the disk format.
 pub(super) const AUDIT: Table = Table {
     name: AUDIT_TABLE,
     description: "The audit log.",

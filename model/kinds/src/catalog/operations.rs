@@ -30,9 +30,9 @@ struct Details<'a> {
     mode: Option<&'a str>,
     target: &'a str,
     is_dry_run: bool,
-    /// For a follower: when its last complete pass began.
+    /// For a continuous sync: when its last complete pass began.
     synced_time: Option<Timestamp>,
-    /// The result of the last pass, if that was relayed.
+    /// The counts of the last pass, if its data was relayed between two agents.
     relayed: Option<Changes>,
 }
 
@@ -229,6 +229,7 @@ pub(super) fn of_process(process: &DataProcess) -> Vec<Row> {
     let claim = process.main_claim();
     let details = Details { dataset: &claim.dataset, from: executor(process), ..Details::default() };
     let Some(status) = &process.status else { return of_operation(process, &details) };
+    // Find the version of its main dataset that the job read. The namespace is empty unless the job names one.
     let (namespace, name) = claim.shared().unwrap_or(("", &claim.dataset));
     let read = status.inputs.iter().find(|input| input.namespace == namespace && input.dataset == name);
     let (version, root) = read.map(|input| (input.version, input.root.as_str())).unzip();

@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use super::row::{FileReason, ReportedFile};
 use crate::text::{number, plain};
 
-/// A summary keeps `KEPT` causes. It chooses them from the first `COUNTED` causes that occur.
+/// The most causes that a summary lists.
 const KEPT: usize = 6;
+/// The most distinct causes that are counted. Causes that first occur after that are ignored.
 const COUNTED: usize = 200;
 const MAX_PATH_BYTES: usize = 160;
 const MAX_MESSAGE_BYTES: usize = 280;
@@ -25,7 +26,7 @@ pub struct ReportedCause {
     /// The reason of the rows, such as `Unsupported`.
     pub reason: String,
     pub count: u64,
-    /// What has become of the entries, such as `left out`.
+    /// What happened to the entries, such as `left out`.
     pub outcome: String,
     /// The path of the first entry, and the message about it.
     pub example: String,
@@ -40,12 +41,13 @@ impl ReportedCause {
         FileReason::named(&self.reason) == Some(reason)
     }
 
-    /// The pronoun for the entries, in a remedy.
+    /// Returns "it" or "them", for referring to the entries in the advice to the user.
     pub const fn pronoun(&self) -> &'static str {
         if self.count == 1 { "it" } else { "them" }
     }
 
-    /// Whether the name is not UTF-8. The report shows such a name with escapes, which an exclude pattern cannot use.
+    /// Whether the cause is a file name that is not UTF-8. The report shows such a name with escapes, which an exclude
+    /// pattern cannot use.
     fn has_escaped_name(&self) -> bool {
         self.message.starts_with("its name is not UTF-8")
     }
@@ -68,7 +70,7 @@ impl ReportedCause {
     }
 }
 
-/// Such as `38 left out, such as "run/app.sock" (it is a socket)`, followed by the remedy.
+/// Formats the cause as in `38 left out, such as "run/app.sock" (it is a socket)`, followed by the remedy.
 impl fmt::Display for ReportedCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let joint = if self.count == 1 { ":" } else { ", such as" };
@@ -107,7 +109,8 @@ impl Causes {
         }
     }
 
-    /// The causes that matter most: failures first, then what is left out, and among those the commonest.
+    /// Returns the `KEPT` most serious causes, each with its advice. Failures come first, then entries that were left
+    /// out, then the rest; within each group, the most frequent come first.
     pub(super) fn gravest(self) -> Vec<ReportedCause> {
         let mut all: Vec<_> = self.0.into_iter().map(|((reason, _), cause)| (reason, cause)).collect();
         all.sort_by_key(|(reason, cause)| (!reason.is_failure(), !reason.is_left_out(), Reverse(cause.count)));

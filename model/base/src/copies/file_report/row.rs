@@ -17,13 +17,14 @@ pub enum FileReason {
     Missing,
     /// The file has different contents in a copy.
     Different,
-    /// The copy that was read no longer has the file's contents in the version that is copied.
+    /// The file was to be read from another copy, which no longer has its contents for the wanted version.
     Lost,
     /// A dataset cannot hold this kind of entry, or the source's options leave it out as unsupported.
     Unsupported,
     /// The file was removed from the source after it was listed and before it was read.
     Vanished,
-    /// The file changed during every attempt to read it, and a rule's copy keeps what it last had at that path.
+    /// The file changed during every attempt to read it. A copy made by a CopyRule keeps its previous contents at that
+    /// path.
     Busy,
     /// The file was copied without some of its metadata.
     MetadataDropped,
@@ -62,12 +63,14 @@ impl FileReason {
         )
     }
 
-    /// Whether a row with this reason names a difference between two places, and not work that was or would be done.
+    /// Whether a row with this reason names a difference between source and target, as opposed to work that was or
+    /// would be done.
     pub const fn is_difference(self) -> bool {
         self.outcome().is_some()
     }
 
-    /// What a row with this reason says about a difference between two places. `None` if it only names finished work.
+    /// The words for the difference between source and target that this reason stands for, such as "left out". `None`
+    /// for a reason that names work, such as `Added`.
     pub(super) const fn outcome(self) -> Option<&'static str> {
         Some(match self {
             Self::Missing => "missing",

@@ -53,7 +53,8 @@ impl Capabilities {
         self.layout == Layout::Directories
     }
 
-    /// The time that a file has after it was written with `mtime_ns`.
+    /// Returns the modification time that this backend stores for `mtime_ns`. A backend with 32-bit seconds truncates
+    /// and clamps it.
     pub fn stored_time(self, mtime_ns: i64) -> i64 {
         const SECOND: i64 = 1_000_000_000;
         if self.has_whole_seconds { (mtime_ns / SECOND).clamp(0, u32::MAX.into()) * SECOND } else { mtime_ns }

@@ -17,7 +17,8 @@ pub struct RepositoryPath {
 }
 
 impl RepositoryPath {
-    /// Parses what follows `hf://`; `None` if that names no repository.
+    /// Parses `[KIND/]OWNER/NAME[@REVISION]/PATH`, the part of a URI after `hf://`. The defaults are `models` and
+    /// `main`. Returns `None` if the text is invalid.
     pub fn parse(text: &str) -> Option<Self> {
         let all: Vec<&str> = text.strip_suffix('/').unwrap_or(text).split('/').collect();
         let kind = ["models", "datasets", "spaces"].into_iter().find(|kind| *kind == all[0]);
@@ -27,7 +28,7 @@ impl RepositoryPath {
         let named = named.join("/");
         let (id, revision) = named.split_once('@').unwrap_or((&named, "main"));
         let mut revision = revision.to_owned();
-        // Only these revisions may have slashes that are not encoded.
+        // The revisions `refs/pr/N` and `refs/convert/NAME` may have unencoded slashes, so they take two more parts.
         if let ("refs", [group @ ("pr" | "convert"), name, rest @ ..]) = (revision.as_str(), below) {
             revision = format!("refs/{group}/{name}");
             below = rest;

@@ -39,7 +39,8 @@ pub struct Store {
     pub permissions: Permissions,
     /// Whether unfinished uploads can be found without their ids.
     pub finds_uploads: bool,
-    /// Whether an agent without the feature `archives` ignores the option `storage_class`.
+    /// Whether this store's support for the option `storage_class` is recent, so that an agent without the feature
+    /// `archives` ignores the option.
     pub has_recent_classes: bool,
     /// Whether a restore moves an object out of the archive, in place of making a temporary copy.
     pub restores_in_place: bool,
@@ -66,7 +67,7 @@ pub enum DefaultServer {
     Host(&'static str),
     /// The option `account_name`, followed by this domain.
     OfAccount(&'static str),
-    /// The server depends on the region, so the URI's scheme is used in place of the server's name.
+    /// The server depends on the region. For comparing locations, the URI's scheme stands in for the server's name.
     Regional,
 }
 
@@ -132,12 +133,12 @@ pub struct BackendOption {
     pub chooses_server: bool,
 }
 
-/// Where an option must come from a Secret.
+/// In which locations an option's value must come from a Secret instead of being written in plain text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Secrecy {
     None,
-    /// The option must come from a Secret in a location of its own backend. In a mount for an external engine, a plain
-    /// option of this name only causes a warning.
+    /// The option must come from a Secret if the location uses the backend that defines it. In a mount for an external
+    /// engine, a plain option of this name only causes a warning.
     InBackend,
     /// The option must come from a Secret in a location of any scheme.
     Everywhere,
@@ -179,8 +180,10 @@ impl Backend {
         self.option("credentials").is_some()
     }
 
-    /// Whether a mount of this scheme may be written in an external engine's own syntax. That holds for every scheme
-    /// that an earlier release did not know, since that release left it to the engines.
+    /// Whether a mount of this scheme may also use an external cache engine's own syntax.
+    ///
+    /// That holds for the schemes that were added later, which are those with a `feature`, because earlier releases
+    /// passed them on to the engines.
     pub fn is_shared_with_engines(&self) -> bool {
         self.feature.is_some()
     }

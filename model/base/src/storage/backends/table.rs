@@ -14,7 +14,7 @@ pub const ALL: &[Backend] = &[FILE, S3, OSS, GS, AZBLOB, ABFS, COS, OBS, SFTP, H
 pub const QUEUE_OPTION: &str = "sqs_queue";
 /// The option that gives a source which is a single file another name in its dataset.
 pub const FILE_NAME_OPTION: &str = "file_name";
-/// The servers of clouds whose bucket names are global, whatever the region's address.
+/// The name that stands for all of AWS's regional S3 endpoints, because its bucket names are global.
 pub(crate) const AWS_SERVER: &str = "amazonaws.com";
 pub(crate) const GOOGLE_SERVER: &str = "storage.googleapis.com";
 pub(crate) const AZURE_DOMAIN: &str = ".blob.core.windows.net";
@@ -70,7 +70,8 @@ const S3_PROTOCOL: &[BackendOption] = &[
     plain(FILE_NAME_OPTION),
 ];
 
-/// Options of Datasets that were written for other engines, and `sharedOptions` that are meant for other mounts.
+/// Refuses unknown options except these, which may be meant for an external engine or, through `sharedOptions`, for a
+/// dataset's other mounts.
 const FOR_OTHERS: OtherOptions = OtherOptions::RefusedExcept(&[
     "bucket",
     "storage",
