@@ -14,7 +14,8 @@ use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_
 
 /// The namespace for the Secrets of Storages and repositories, in which no team has a role.
 pub const SYSTEM_NAMESPACE: &str = "fluvial-system";
-/// The label of a Secret that the hub cannot decrypt, and the annotation that says what to do.
+/// Marks a Secret that the hub cannot decrypt. It is the key of both a label and an annotation, whose value says what
+/// to do.
 pub const UNREADABLE: &str = "fluvial.io/unreadable";
 /// The maximum size of a Secret's decoded values, as in Kubernetes.
 pub const MAX_SECRET_BYTES: usize = 1024 * 1024;
@@ -34,7 +35,7 @@ pub struct NamespaceSpec {
     pub finalizers: Vec<String>,
 }
 
-/// `Active` or `Terminating`.
+/// The status of a namespace, whose phase is `Active` or `Terminating`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NamespaceStatus {
@@ -121,6 +122,7 @@ impl Resource for Secret {
 
     common_methods!();
 
+    /// Checks the total size of the values, the spelling of the keys, and that an immutable Secret keeps its data.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let data = Path::root("data");
         // Four characters of base64 encode three bytes.

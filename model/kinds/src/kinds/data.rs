@@ -1,4 +1,4 @@
-//! ① The kinds for datasets and the places that hold them.
+//! ① The kinds for datasets and for their copies, backups, caches and mounts.
 
 pub mod backuprepository;
 pub mod copyrule;

@@ -1,4 +1,4 @@
-//! ① The kinds for clusters and the lines between them.
+//! ① The kinds for clusters and the network links between them.
 
 pub mod cachelocation;
 pub mod cluster;

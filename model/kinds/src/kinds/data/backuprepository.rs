@@ -138,7 +138,8 @@ pub struct BackupRepositoryStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub last_prune_time: Option<Timestamp>,
-    /// The last list request that was handled. `pruneHandled` and `checkHandled` are analogous.
+    /// The value of the annotation `fluvial.io/list-requested` that was last acted on. `pruneHandled` and
+    /// `checkHandled` are the same for their annotations.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub list_handled: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -193,12 +194,13 @@ impl Resource for BackupRepository {
 
     common_methods!();
 
+    /// Checks the repository's location, password reference and retention rules, and that its URI is unchanged.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
         validate_uri(&self.spec.uri, &spec.key("uri"), errors);
         validate_options(&self.spec.options, &self.spec.encrypt_options, &spec, errors);
-        let local = Uri::parse(&self.spec.uri).is_ok_and(|uri| uri.is_local());
-        if local && self.spec.cluster.is_empty() {
+        let is_local = Uri::parse(&self.spec.uri).is_ok_and(|uri| uri.is_local());
+        if is_local && self.spec.cluster.is_empty() {
             errors.required(&spec.key("cluster"), "the cluster whose machine has the directory");
         }
         if !self.spec.cluster.is_empty()
@@ -206,19 +208,21 @@ impl Resource for BackupRepository {
         {
             errors.invalid(&spec.key("cluster"), &self.spec.cluster, problem);
         }
-        let password = spec.key("passwordSecretRef");
+        let password_path = spec.key("passwordSecretRef");
         for (field, value) in
             [("name", &self.spec.password_secret_ref.name), ("key", &self.spec.password_secret_ref.key)]
         {
             if value.is_empty() {
-                errors.required(&password.key(field), "the Secret and its key that hold the password");
+                errors.required(&password_path.key(field), "the Secret and its key that hold the password");
             }
         }
+
+        // A retention must keep at least some snapshots.
         if let Some(retention) = &self.spec.retention {
-            let at = spec.key("retention");
+            let retention_path = spec.key("retention");
             if !retention.keep_within.is_empty() && retention.within().is_none() {
                 let problem = "must be a duration such as 30d or 12h";
-                errors.invalid(&at.key("keepWithin"), &retention.keep_within, problem);
+                errors.invalid(&retention_path.key("keepWithin"), &retention.keep_within, problem);
             }
             let counts = [
                 retention.keep_last,
@@ -229,7 +233,10 @@ impl Resource for BackupRepository {
                 retention.keep_yearly,
             ];
             if retention.keep_within.is_empty() && counts.iter().all(|count| count.unwrap_or(0) == 0) {
-                errors.push(&at, "would keep nothing: specify at least one rule, or omit it to keep everything");
+                errors.push(
+                    &retention_path,
+                    "would keep nothing: specify at least one rule, or omit it to keep everything",
+                );
             }
         }
         if let Some(old) = old

@@ -18,11 +18,11 @@ use crate::selector::LabelSelector;
 
 /// The most copies that a rule keeps of a dataset.
 pub const MAX_COPIES: u32 = 16;
-/// The annotation on operations that a CopyRule or a drain has started. Its value is the rule's name, or empty for a
-/// drain.
+/// The annotation on operations that the hub has started for a CopyRule, or to drain a Storage. Its value is the rule's
+/// name, or empty for a drain.
 pub const FOR_RULE: &str = "fluvial.io/copy-rule";
-/// The annotation on a rule's or drain's sync that only adds its version to the mirror's kept versions, without
-/// changing the mirror's own files.
+/// The annotation on a sync that must leave the mirror's current files unchanged, and only store its version beside
+/// them. CopyRules and the drains of Storages start such syncs.
 pub const KEEP_ONLY: &str = "fluvial.io/keep-only";
 /// A client sets this annotation to retry a stalled CopyRule or the drain of a Storage. A new value increases the
 /// object's generation, so `observedGeneration` shows when the status describes the new attempt.
@@ -39,7 +39,7 @@ object!(
     CopyRuleStatus
 );
 
-/// Which datasets, how many copies, and where.
+/// Which datasets to keep copies of, how many copies, and in which Storages.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["datasets", "copies"]))]
@@ -99,11 +99,13 @@ pub struct StorageChoice {
 }
 
 impl StorageChoice {
+    /// Whether the choice is empty, which selects all Storages.
     fn is_any(&self) -> bool {
         self.names.is_empty() && self.selector.is_none() && self.paths.is_empty()
     }
 
-    /// Whether a Storage is selected by its name or by a label that it has, and not just because nothing excludes it.
+    /// Whether a Storage is selected explicitly: by its name, or by a label that it has. A selector that also matches
+    /// Storages without labels does not count.
     pub fn asks_for(&self, storage: &ObjectMeta) -> bool {
         let needs_its_label =
             |selector: &LabelSelector| selector.matches(&storage.labels) && !selector.matches(&BTreeMap::new());
@@ -134,8 +136,9 @@ pub struct CopyRuleStatus {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RulePlan {
-    /// How many datasets the rule selects. `unmet` counts the datasets in `items` for which the rule cannot be met.
+    /// How many datasets the rule selects.
     pub datasets: u64,
+    /// The number of datasets in `items` for which the rule cannot be met.
     pub unmet: u64,
     /// The bytes to transfer, summed over `items`. `cost` and `costPerMonth` are sums too.
     pub bytes: u64,
@@ -175,7 +178,7 @@ pub struct DatasetPlan {
 pub struct PlannedCopy {
     pub storage: String,
     pub cloud: String,
-    /// Where the copy is, or the place that the rule names for it.
+    /// The URI of the existing copy, or of the directory that the rule names for it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub uri: String,
     /// The Storage has a mirror of the dataset already.
@@ -197,7 +200,7 @@ impl CopyRuleSpec {
         duration(self.verify_every.as_ref()).unwrap_or(DEFAULT_VERIFY_EVERY)
     }
 
-    /// For how long restore points are kept.
+    /// For how many seconds restore points are kept; 0 if the rule keeps none.
     pub fn keep_seconds(&self) -> u32 {
         let keep = duration(self.keep.as_ref()).unwrap_or(DEFAULT_KEEP);
         if self.keeps_none() { 0 } else { u32::try_from(keep.as_secs()).unwrap_or(u32::MAX) }
@@ -221,6 +224,7 @@ impl CopyRuleSpec {
         }
     }
 
+    /// Whether `keep` is zero, so that the copies keep no earlier versions.
     fn keeps_none(&self) -> bool {
         self.keep.as_ref().is_some_and(|text| ["0", "0s", "0m", "0h", "0d"].contains(&text.trim()))
     }
@@ -231,7 +235,7 @@ impl CopyRuleSpec {
 }
 
 impl CopyRule {
-    /// Identifies this rule and the generation of its spec, as a dataset's status records them.
+    /// Returns `UID/GENERATION`. A dataset's status records this to show which spec of the rule it reflects.
     pub fn observed(&self) -> String {
         format!("{}/{}", self.metadata.uid, self.metadata.generation)
     }
@@ -263,6 +267,7 @@ impl Resource for CopyRule {
 
     common_methods!();
 
+    /// Checks the rule's choice of datasets and Storages, its number of copies, and its durations.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = &self.spec;
         let at = Path::root("spec");
@@ -277,13 +282,15 @@ impl Resource for CopyRule {
             selector.iter().for_each(|selector| selector.validate(&at.key(field).key("selector"), errors));
         }
         spec.validate_paths(&at.key("storages").key("paths"), errors);
+
+        // Check the number of copies, and the key by which they are spread.
         if !(1..=MAX_COPIES).contains(&spec.copies) {
             errors.push(&at.key("copies"), format!("is {}, and must be between 1 and {MAX_COPIES}", spec.copies));
         }
         // The longest label key has a prefix of 253 characters, a slash and a name of 63.
-        let is_key =
+        let is_label_key =
             |text: &str| text.len() <= 317 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
-        if !is_key(&spec.spread_by) {
+        if !is_label_key(&spec.spread_by) {
             errors.invalid(
                 &at.key("spreadBy"),
                 &spec.spread_by,

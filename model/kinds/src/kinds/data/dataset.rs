@@ -106,7 +106,7 @@ pub struct CacheableNodes {
 pub struct DataRestoreLocation {
     /// `local://DIR` or `pvc://CLAIM/DIR`.
     pub path: Option<String>,
-    /// With `local://`: the node.
+    /// The node that has the directory, if `path` is `local://DIR`.
     pub node_name: Option<String>,
 }
 
@@ -136,7 +136,7 @@ pub struct BoundRuntime {
 
 /// The reason of the condition `Engine` when the requested engine is not used.
 pub const FALLBACK: &str = "NativeCache";
-/// The condition of a dataset whose sources name a queue of notifications.
+/// The type of the condition that says whether the queue of change notifications for a dataset's sources can be read.
 pub const QUEUE_READABLE: &str = "QueueReadable";
 
 /// An external engine that serves a dataset in one cluster.
@@ -260,7 +260,7 @@ pub struct DatasetStatus {
     /// The machines and file systems on which the source folders were found.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub source_folders: Vec<SourceFolder>,
-    /// The places that hold the dataset's files although its namespace is not granted them.
+    /// The sources, copies and caches that hold the dataset's files, but are not granted to its namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outside: Vec<OutsidePlace>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -357,7 +357,10 @@ impl DatasetStatus {
     /// # Errors
     /// If the reference matches no version, or several.
     pub fn resolve_at(&self, reference: &str, now: Timestamp) -> Result<&Version, UnknownVersion> {
-        self.resolve(reference).or_else(|unknown| Ok(self.select_by_time(reference, now).ok_or(unknown)??.version))
+        self.resolve(reference).or_else(|unknown| match self.select_by_time(reference, now) {
+            Some(selection) => Ok(selection?.version),
+            None => Err(unknown),
+        })
     }
 
     /// Like [`Self::resolve_at`], for callers that need only the list of files. A time selects the version that was
@@ -369,18 +372,21 @@ impl DatasetStatus {
         })
     }
 
-    /// Whether a reference is a time before the dataset's first version.
+    /// Whether the dataset did not exist yet at the time that `reference` names. False if the reference is not a time,
+    /// or if version 1 has left the history, so that the answer is unknown.
     pub fn is_newer_than(&self, reference: &str, now: Timestamp) -> bool {
         let is_too_early = matches!(self.resolve_listing(reference, now), Err(UnknownVersion::TooEarly { .. }));
         is_too_early && self.version_numbered(1).is_some()
     }
 
-    /// What a reference selects if it is parsed as a time. `None` if it is not a time.
+    /// Selects the version for a reference that is a time, preferring versions whose files are still stored. Returns
+    /// `None` if the reference is not a time, and an error if no version fits the time.
     pub fn select_by_time(&self, reference: &str, now: Timestamp) -> Option<Result<Selection<'_>, UnknownVersion>> {
         let is_stored = |version: &Version| {
             version.number == self.version || self.homes.iter().any(|copy| copy.has_files_of(version))
         };
-        Some(reference::by_time(&self.versions, (self.version, now), reference::time(reference, now)?, is_stored))
+        let time = reference::time(reference, now)?;
+        Some(reference::by_time(&self.versions, (self.version, now), time, is_stored))
     }
 
     pub fn version_numbered(&self, number: u64) -> Option<&Version> {
@@ -391,13 +397,14 @@ impl DatasetStatus {
         self.version_numbered(self.version)
     }
 
-    /// The version that has this root or alias.
+    /// The version that has a manifest with this root hash. The current version is preferred if several do.
     pub fn version_of(&self, root: &str) -> Option<&Version> {
         let current = if self.root.as_deref() == Some(root) { self.current_version() } else { None };
         current.or_else(|| self.versions.iter().find(|version| version.has_root(root)))
     }
 
-    /// The version whose listing has this root: the current version if it matches, and otherwise the newest match.
+    /// The version whose paths, sizes, times and modes match `root`, the root of a manifest without digests. Prefers
+    /// the current version, and then the newest.
     pub fn version_listed_as(&self, root: &str) -> Option<&Version> {
         let listing = history::listing_hash(root);
         self.current_version().into_iter().chain(self.versions.iter().rev()).find(|version| version.listing == listing)
@@ -409,7 +416,7 @@ impl DatasetStatus {
         Some(history::KnownDigests::choose(self.root.as_ref()?, self.digested, self.files, carried))
     }
 
-    /// The current version if its tables have been read, and otherwise the last one before it whose tables have.
+    /// The newest version, up to the current one, for which an agent has read the headers of its table files.
     pub fn described_version(&self) -> Option<&Version> {
         self.versions.iter().rfind(|version| version.number <= self.version && version.contents_root.is_some())
     }
@@ -420,7 +427,8 @@ impl DatasetStatus {
         self.version_listed_as(scanned).or_else(|| self.version_of(scanned))
     }
 
-    /// Whether the sources are known to have all files of an earlier version unchanged, beside newer ones.
+    /// Whether a comparison has shown that the sources, as last scanned, still have every file of `version` unchanged.
+    /// They may have other files too.
     pub fn has_all_files_at_sources(&self, version: &Version) -> bool {
         let at_sources = self.version_at_sources().map(|scanned| scanned.number);
         version.compared_with.is_some_and(|other| other.has_all_files && Some(other.version) == at_sources)
@@ -495,15 +503,20 @@ impl Dataset {
 
     /// Whether one of the dataset's sources is known to lie inside this copy. Such a copy is never written or removed.
     pub fn has_source_in(&self, dataset_copy: &DatasetCopy) -> bool {
+        // After a cutover, the only source is the mirror.
         if let Some(cutover) = self.cutover() {
             return cutover.storage == dataset_copy.storage
                 && crate::uri::contains(&dataset_copy.uri, &cutover.source.mount_point);
         }
-        // An agent may have found that links lead a source folder into the copy.
+
+        // An agent may have found that symbolic links lead a source folder into the copy.
         let mut folders = self.status.iter().flat_map(|status| &status.source_folders);
         if folders.any(|folder| !folder.in_copy.is_empty() && folder.in_copy == dataset_copy.uri) {
             return true;
         }
+
+        // Otherwise compare addresses: each is a URI together with its cluster for a folder, or its server for a
+        // bucket.
         let cluster =
             self.status.as_ref().and_then(|status| status.source_cluster.as_ref()).unwrap_or(&dataset_copy.cluster);
         let place = |(mount, uri): &(Mount, Uri)| {
@@ -514,7 +527,7 @@ impl Dataset {
         };
         let sources = self.spec.readable_mounts();
         let Some(copy) = dataset_copy.place() else { return false };
-        // The server of a copy from an earlier release is unknown until its dataset has been reconciled.
+        // Copies from earlier releases have no server recorded yet, so only their paths are compared.
         let is_inside =
             |source: Place| copy.contains(&source) || (copy.server.is_empty() && copy.contains_path(&source));
         sources.iter().filter_map(place).any(is_inside)
@@ -588,6 +601,8 @@ impl Resource for Dataset {
         if !matches!(self.spec.placement.as_str(), "" | "Exclusive" | "Shared") {
             errors.invalid(&spec.key("placement"), &self.spec.placement, "must be Exclusive or Shared");
         }
+
+        // Check the options, and each mount by itself.
         let is_stored = |key: &String, value: &String| old.is_some_and(|old| old.spec.has_option(key, value));
         validate_options(
             &without_engine_options(&self.spec.shared_options, &self.spec.mounts, is_stored),
@@ -601,18 +616,21 @@ impl Resource for Dataset {
             let options = without_engine_options(&mount.options, std::slice::from_ref(mount), is_stored);
             validate_options(&options, &mount.encrypt_options, &mounts.index(i), errors);
         }
+
         // After a cutover, the patterns of all mounts are merged into one filter, which must be valid too.
-        let changed = old.filter(|old| old.spec.mounts != self.spec.mounts && errors.is_empty());
+        let old_with_other_mounts = old.filter(|old| old.spec.mounts != self.spec.mounts && errors.is_empty());
         if let Some(cutover) =
-            changed.and_then(Self::cutover).filter(|cutover| cutover.replaces == self.spec.locations())
+            old_with_other_mounts.and_then(Self::cutover).filter(|cutover| cutover.replaces == self.spec.locations())
             && let Err(error) = cutover.filtered_source(&self.spec.mounts).filter().compile()
         {
             errors.push(&mounts, format!("the patterns of all sources and of the cutover together: {error}"));
         }
+
+        // No two mounts may overlap in the dataset's tree.
         for (i, mount) in self.spec.mounts.iter().enumerate() {
-            let nested =
+            let collides =
                 self.spec.mounts.iter().take(i).any(|other| paths_collide(mount.tree_path(), other.tree_path()));
-            if nested {
+            if collides {
                 errors.invalid(
                     &mounts.index(i).key("path"),
                     &format!("/{}", mount.tree_path()),
@@ -632,6 +650,7 @@ fn paths_collide(a: &str, b: &str) -> bool {
 }
 
 impl DatasetSpec {
+    /// Whether any mount, or the shared options, set `key` to `value`.
     fn has_option(&self, key: &String, value: &String) -> bool {
         let mut all = self.mounts.iter().map(|mount| &mount.options).chain([&self.shared_options]);
         all.any(|options| options.get(key) == Some(value))

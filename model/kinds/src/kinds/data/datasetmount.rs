@@ -83,7 +83,7 @@ pub struct DatasetMountStatus {
     /// The number of the version that `spec.version` named when the mount first resolved it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// A file of that version that could not be read, and why.
+    /// Names a file of the mounted version that could not be read, and says why.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub unreadable: String,
     /// `passthrough` if the kernel reads fully cached files directly, `daemon` if the mount process serves them, or
@@ -114,6 +114,14 @@ impl DatasetMountStatus {
 
 /// Linux's `PATH_MAX`, without the terminating NUL.
 const MAX_DIRECTORY_BYTES: usize = 4095;
+
+/// Whether a dataset may be mounted at this path. It must be an absolute path other than `/`, without `.` and `..`.
+fn is_valid_directory(directory: &str) -> bool {
+    let is_below_root = directory.starts_with('/') && !directory.trim_matches('/').is_empty();
+    let is_linux_path = directory.len() <= MAX_DIRECTORY_BYTES && !directory.contains('\0');
+    let has_dot_component = directory.split('/').any(|part| part == "." || part == "..");
+    is_below_root && is_linux_path && !has_dot_component
+}
 
 impl Resource for DatasetMount {
     const INFO: KindInfo = KindInfo {
@@ -152,15 +160,9 @@ impl Resource for DatasetMount {
         }
         let directory = &self.spec.directory;
         let at = spec.key("directory");
-        let is_dots = |part: &str| part == "." || part == "..";
         if directory.is_empty() {
             errors.required(&at, "an absolute path on the member's machine");
-        } else if !directory.starts_with('/')
-            || directory.trim_matches('/').is_empty()
-            || directory.len() > MAX_DIRECTORY_BYTES
-            || directory.contains('\0')
-            || directory.split('/').any(is_dots)
-        {
+        } else if !is_valid_directory(directory) {
             errors.invalid(&at, directory, "must be an absolute path other than / without '.' and '..'");
         }
         if !self.spec.node.is_empty()

@@ -16,7 +16,7 @@ use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::selector::LabelSelector;
 
-/// The condition that says why a Placement has expired, or why it has not expired even though no reads were reported.
+/// The type of the condition that says why a Placement has expired, or why it stays although no reads were reported.
 pub const EXPIRED: &str = "Expired";
 
 object!(
@@ -77,7 +77,7 @@ pub struct DatasetChoice {
 }
 
 impl DatasetChoice {
-    /// The name of the dataset, if no other can ever be selected.
+    /// The dataset's name, if the choice consists of exactly one name and no selector.
     pub fn only(&self) -> Option<&str> {
         match (&self.names[..], &self.selector) {
             ([only], None) => Some(only),
@@ -162,6 +162,7 @@ impl Resource for Placement {
 
     common_methods!();
 
+    /// Checks the Placement's choice of datasets and clusters, its durations and its paths.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
         let datasets = spec.key("datasets");
@@ -183,6 +184,8 @@ impl Resource for Placement {
             }
         }
         validate_reference(&self.spec.version, &spec.key("version"), errors);
+
+        // Check the settings for prefetching, failover and expiry.
         if self.spec.on_demand && (self.spec.pinned || !self.spec.paths.is_empty()) {
             errors.push(&spec.key("onDemand"), "cannot be combined with paths or pinned, which fetch files ahead");
         }
@@ -207,10 +210,13 @@ impl Resource for Placement {
                 "must be a duration from 1s to 3660d, such as 30d or 12h",
             );
         }
+
+        // Each path must stay inside the dataset.
         for (i, path) in self.spec.paths.iter().enumerate() {
             let trimmed = path.trim_matches('/');
-            let bad = |part: &str| part.is_empty() || part == "." || part == ".." || part.contains('\0');
-            if !trimmed.is_empty() && trimmed.split('/').any(bad) {
+            let is_invalid_component =
+                |part: &str| part.is_empty() || part == "." || part == ".." || part.contains('\0');
+            if !trimmed.is_empty() && trimmed.split('/').any(is_invalid_component) {
                 errors.invalid(&spec.key("paths").index(i), path, "must be a path without '..' or empty parts");
             }
         }
@@ -225,13 +231,13 @@ impl Placement {
             .is_some_and(|status| status.expired_at.is_some() && status.observed_generation == self.metadata.generation)
     }
 
-    /// The parsed `expireAfterIdle`, if it is set and valid.
+    /// The parsed `expireAfterIdle`; `None` unless it is a duration from one second to ten years.
     pub fn expire_after_idle(&self) -> Option<SignedDuration> {
         let after = crate::display::parse_duration(self.spec.expire_after_idle.as_ref()?)?;
         (SignedDuration::from_secs(1)..=SignedDuration::from_hours(3660 * 24)).contains(&after).then_some(after)
     }
 
-    /// The parsed `failoverAfter`, if it is set and valid.
+    /// The parsed `failoverAfter`; `None` unless it is a duration from one second to one year.
     pub fn failover_after(&self) -> Option<SignedDuration> {
         let after = crate::display::parse_duration(self.spec.failover_after.as_ref()?)?;
         (SignedDuration::from_secs(1)..=SignedDuration::from_hours(366 * 24)).contains(&after).then_some(after)
@@ -239,7 +245,7 @@ impl Placement {
 }
 
 impl CacheLocationStatus {
-    /// Why pods cannot mount the claim that a Placement asks for.
+    /// Why pods cannot mount the PersistentVolumeClaim that a Placement asks for; `None` if no problem is reported.
     pub fn claim_problem(&self, placement: &Placement) -> Option<&ClaimProblem> {
         self.claim_problems.iter().find(|problem| {
             problem.version == placement.spec.version
@@ -250,17 +256,20 @@ impl CacheLocationStatus {
     /// The cache's status for the version that a Placement requests; `None` if the status does not reflect the
     /// Placement yet.
     pub fn for_placement(self, placement: &Placement) -> Option<Self> {
+        // A Placement without a version follows the dataset, which the top-level fields describe.
         if placement.spec.version.is_empty() {
             return (placement.spec.is_on_demand() || self.covers(&placement.spec.paths)).then_some(self);
         }
-        let own = self.versions.iter().find(|version| version.placements.contains(&placement.metadata.name))?.clone();
+        // A pinned version has an entry of its own, whose fields replace the top-level ones.
+        let pinned =
+            self.versions.iter().find(|version| version.placements.contains(&placement.metadata.name))?.clone();
         Some(Self {
-            phase: own.phase,
-            message: own.message,
-            route: own.route,
-            relay: own.relay,
-            cached_bytes: own.cached_bytes,
-            cached_files: own.cached_files,
+            phase: pinned.phase,
+            message: pinned.message,
+            route: pinned.route,
+            relay: pinned.relay,
+            cached_bytes: pinned.cached_bytes,
+            cached_files: pinned.cached_files,
             ..self
         })
     }

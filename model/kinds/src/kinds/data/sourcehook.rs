@@ -59,7 +59,8 @@ const RECENT: usize = 500;
 pub const STATUS_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 
 impl SourceHook {
-    /// The status with a call at `now` recorded; `None` if the last one was recorded too recently.
+    /// Returns a new status that records a call at `now`. Returns `None` if the last recorded call is within
+    /// `STATUS_INTERVAL`, so that the status need not be written.
     pub fn called(&self, now: Timestamp, message: &str) -> Option<SourceHookStatus> {
         let last = self.status.as_ref().and_then(|status| status.called_time);
         let due = last.is_none_or(|last| now.duration_since(last).abs() >= STATUS_INTERVAL);
@@ -77,7 +78,7 @@ impl SourceHook {
         now: Timestamp,
     ) -> Result<Option<(SourceHookStatus, usize)>, String> {
         let mut status = self.status.clone().unwrap_or_default();
-        let mut new = 0;
+        let mut new_events = 0;
         for event in events {
             if status.recent_events.contains(&event.name) {
                 continue;
@@ -87,12 +88,12 @@ impl SourceHook {
             }
             *status.events.entry(event.kind.clone()).or_default() += 1;
             status.recent_events.push(event.name.clone());
-            new += 1;
+            new_events += 1;
         }
         let excess = status.recent_events.len().saturating_sub(RECENT);
         status.recent_events.drain(..excess);
         status.called_time = Some(now);
-        Ok((new > 0).then_some((status, new)))
+        Ok((new_events > 0).then_some((status, new_events)))
     }
 }
 

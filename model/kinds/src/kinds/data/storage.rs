@@ -107,12 +107,14 @@ pub struct StorageStatus {
 }
 
 impl Storage {
-    /// The size of the copies that count against the capacity. Orphans do not, because a new copy may replace them.
+    /// The bytes that count against the capacity. The copies of deleted datasets (orphans) do not count, because a new
+    /// copy may replace them.
     pub fn allocated_bytes(&self) -> u64 {
         self.status.as_ref().map_or(0, |status| status.used_bytes.saturating_sub(status.orphaned_bytes))
     }
 
-    /// Identifies this Storage and the generation of its spec, as a dataset's status records them during a drain.
+    /// Returns `UID/GENERATION`. While the Storage is drained, a dataset's status records this to show which spec it
+    /// reflects.
     pub fn observed(&self) -> String {
         format!("{}/{}", self.metadata.uid, self.metadata.generation)
     }
@@ -158,6 +160,7 @@ impl Resource for Storage {
 
     common_methods!();
 
+    /// Checks the Storage's location, cluster, options and prices, and that an update keeps its location.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
         validate_uri(&self.spec.uri, &spec.key("uri"), errors);
@@ -190,6 +193,8 @@ impl Resource for Storage {
                 errors.push(&spec.key(field), "must be a number of at least 0");
             }
         }
+
+        // The URI is immutable. So is the cluster of a location that only that cluster can reach.
         if let Some(old) = old {
             for (field, changed) in [
                 ("uri", old.spec.uri != self.spec.uri),

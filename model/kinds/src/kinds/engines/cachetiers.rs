@@ -27,7 +27,8 @@ pub struct CacheTiers {
 }
 
 impl CacheTiers {
-    /// The total capacity of all tiers; `None` if no quota is set.
+    /// The total capacity of all tiers in bytes, summed over the quotas that are set and valid; `None` if there are
+    /// none.
     pub fn bytes(&self) -> Option<u64> {
         let quotas = self.levels.iter().flatten().flat_map(|level| {
             let in_memory = level.process_memory.iter().map(|memory| &memory.quota);

@@ -25,7 +25,8 @@ use crate::kinds::operation::OperationKind;
 use crate::kinds::runtime::{ImageVersion, PodMetadata, RunAs, TieredStore};
 use crate::kinds::source::EncryptOption;
 
-/// A test checks that the file parses and that its references resolve.
+/// The schemas in `json_spec.json`, by name. Parse errors are ignored here, because a test checks the file and its
+/// references.
 static SCHEMAS: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_str(include_str!("json_spec.json")).unwrap_or_default());
 
@@ -63,7 +64,7 @@ pub(crate) use json_spec;
 
 macro_rules! rust_types {
     ($($name:ident),* $(,)?) => {
-        /// Reads a value of the named Rust type or schema.
+        /// Deserializes a value, and checks it against the Rust type or the entry of `SCHEMAS` that has this name.
         pub(crate) fn read<'de, D: Deserializer<'de>>(name: &str, deserializer: D) -> Result<Value, D::Error> {
             match name {
                 $(stringify!($name) => serde_json::to_value($name::deserialize(deserializer)?).map_err(Error::custom),)*
@@ -107,10 +108,12 @@ pub(crate) fn empty(name: &str) -> Value {
     strings(&SCHEMAS[name]["required"]).map(|field| (field, "")).collect()
 }
 
+/// The strings in a JSON array; nothing for any other value.
 fn strings(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
+/// The fields of a JSON object; nothing for any other value.
 fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     object.as_object().into_iter().flatten()
 }
@@ -119,6 +122,8 @@ fn is_required(schema: &Value, field: &str) -> bool {
     strings(&schema["required"]).any(|required| required == field)
 }
 
+/// Converts an entry of `SCHEMAS` into a self-contained schema: each `$ref` is replaced by its target, and optional
+/// properties also allow `null`.
 fn inline(source: &Value, generator: &mut SchemaGenerator) -> Schema {
     let mut inlined = source["$ref"].as_str().map(|name| schema(name, generator)).unwrap_or_default();
     for (keyword, value) in entries(source) {
@@ -152,6 +157,7 @@ fn nullable(mut schema: Value) -> Value {
 struct Reader(&'static Value);
 
 impl Reader {
+    /// Returns `text` as a JSON string. Fails if the schema has an `enum` that does not list it.
     fn check_enum<E: Error>(self, text: String) -> Result<Value, E> {
         match self.0.get("enum") {
             Some(variants) if !strings(variants).any(|variant| variant == text) => {
@@ -197,14 +203,17 @@ impl<'de> Visitor<'de> for Reader {
         Ok(Value::Array(items))
     }
 
-    /// Fields are put in a fixed order, so that equal specs are stored as equal bytes.
+    /// Reads an object, drops its unknown and `null` fields, and checks that the required ones are present.
+    ///
+    /// The fields are put in a fixed order, so that equal specs are stored as equal bytes.
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let properties = &self.0["properties"];
-        let map_values = self.0.get("additionalProperties");
+        // This is set if the object is a map with arbitrary keys, and not a struct.
+        let map_value_schema = self.0.get("additionalProperties");
         let mut fields = Map::new();
         while let Some(field) = access.next_key::<String>()? {
-            let value = match properties.get(&field).or(map_values) {
-                Some(schema) if map_values.is_some() || is_required(self.0, &field) => {
+            let value = match properties.get(&field).or(map_value_schema) {
+                Some(schema) if map_value_schema.is_some() || is_required(self.0, &field) => {
                     Some(access.next_value_seed(Self(schema))?)
                 }
                 Some(schema) => access.next_value_seed(Optional(Self(schema)))?,
@@ -215,7 +224,9 @@ impl<'de> Visitor<'de> for Reader {
         if let Some(missing) = strings(&self.0["required"]).find(|field| !fields.contains_key(*field)) {
             return Err(Error::missing_field(missing));
         }
-        if map_values.is_some() {
+
+        // Order a map by its keys, and a struct like the properties in its schema.
+        if map_value_schema.is_some() {
             fields.sort_keys();
             return Ok(Value::Object(fields));
         }

@@ -57,7 +57,8 @@ pub struct TieredStore {
 }
 
 impl TieredStore {
-    /// The total capacity of all tiers; `None` if no quota is set.
+    /// The total capacity of all tiers in bytes; `None` if no quota is set. A tier's `quota` takes precedence over its
+    /// `quotaList`.
     pub fn bytes(&self) -> Option<u64> {
         let capacity = |level: &TierLevel| match (&level.quota, &level.quota_list) {
             (Some(quota), _) => quota.bytes(),
@@ -70,7 +71,7 @@ impl TieredStore {
     }
 }
 
-/// Adds the values that are present.
+/// Adds two optional sizes, saturating. A missing one is skipped, so the result is `None` only if both are missing.
 pub(crate) fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.into_iter().chain(other).reduce(u64::saturating_add)
 }
@@ -192,7 +193,8 @@ pub(crate) const RUNTIME: KindInfo = KindInfo {
     secret: false,
 };
 
-/// Workers are scaled; autoscalers find their pods by `selector`.
+/// The `scale` subresource of a runtime, which sets the number of its workers. Autoscalers find their pods by
+/// `selector`.
 pub(crate) const SCALE: Scale = Scale {
     wanted: "/spec/replicas",
     present: "/status/currentWorkerNumberScheduled",
@@ -207,6 +209,7 @@ const fn wide(name: &'static str, kind: &'static str, pointer: &'static str) -> 
     PrinterColumn { name, kind, pointer, priority: 10 }
 }
 
+/// A column that shows a component's phase in the default output.
 const fn phase(name: &'static str, pointer: &'static str) -> PrinterColumn {
     PrinterColumn { name, kind: "string", pointer, priority: 0 }
 }

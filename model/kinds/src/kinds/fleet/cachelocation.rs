@@ -69,17 +69,17 @@ pub struct CacheLocationStatus {
     pub reported_time: Option<Timestamp>,
 }
 
-/// Why pods cannot mount a placed dataset, whatever the cache holds.
+/// Why pods cannot mount the PersistentVolumeClaim of a placed dataset, regardless of what is cached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClaimProblem {
-    /// The version as the Placement names it. Empty for the claim that follows the dataset.
+    /// The version as the Placement names it. Empty for the PersistentVolumeClaim that follows the current version.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
     /// The Placements that have this problem. Empty if it affects all Placements that name `version`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub placements: Vec<String>,
-    /// Such as `NameTaken`, `NamespaceMissing` or `ClaimPending`.
+    /// The kind of problem, such as `NameTaken`, `NamespaceMissing` or `ClaimPending`.
     pub reason: Reason,
     pub message: String,
     /// Whether the problem lasts until a user changes something.
@@ -131,7 +131,8 @@ impl CacheLocationStatus {
         all.find(|(cached_root, _)| cached_root.as_deref() == Some(root)).map(|(_, bytes)| bytes)
     }
 
-    /// Whether the status takes a Placement with these paths into account.
+    /// Whether this status describes all of a Placement's `paths`. On either side, an empty list means the whole
+    /// dataset.
     pub fn covers(&self, paths: &[String]) -> bool {
         let covered: BTreeSet<&str> = self.paths.iter().map(String::as_str).collect();
         covered.is_empty() || (!paths.is_empty() && paths.iter().all(|path| covered.contains(path.trim_matches('/'))))

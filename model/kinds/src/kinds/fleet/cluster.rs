@@ -183,7 +183,8 @@ pub struct ClusterStatus {
     /// Where the agents of other clusters reach the agent, if not at `address`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub public_address: String,
-    /// The relay of the hub that the agent is connected to. Absent if that is off, or the agent is too old for it.
+    /// The relay that the agent's hub offers. Absent if the hub's relay is turned off, or if the agent is too old to
+    /// use it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hub_relay: Option<HubRelay>,
     /// The clusters from which the agent last read through a hub because a direct connection failed, each with the
@@ -193,8 +194,8 @@ pub struct ClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applicant: Option<Box<Applicant>>,
     pub conditions: Vec<Condition>,
-    /// The loans of cloud identities, which routing needs. This field is never stored or sent. The hub attaches it
-    /// before it makes a decision.
+    /// Which namespaces may use the cloud identities of which agents, as routing needs to know. This field is never
+    /// stored or sent: the hub attaches it before it makes a decision.
     #[serde(skip)]
     pub loans: Option<Arc<Loans>>,
 }

@@ -47,7 +47,8 @@ pub struct ClusterIssuerSpec {
 pub struct ClusterIssuerStatus {}
 
 impl ClusterIssuerSpec {
-    /// If `issuer` matches, the segments that stand where the pattern has a `*`.
+    /// Matches a token's `issuer` against the spec's pattern. Returns the segments that the pattern's `*` stand for, or
+    /// `None` if the issuer does not match.
     pub fn wildcard_segments<'a>(&self, issuer: &'a str) -> Option<Vec<&'a str>> {
         if self.issuer.split('/').count() != issuer.split('/').count() {
             return None;
@@ -98,18 +99,21 @@ impl Resource for ClusterIssuer {
 
     common_methods!();
 
+    /// Checks the issuer's URL and its wildcards, the formats of the keys, certificates and service account, and the
+    /// join policy.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = &self.spec;
         let at = Path::root("spec");
-        let is_plain = Url::parse(&spec.issuer).is_ok_and(|url| {
+        let is_plain_https = Url::parse(&spec.issuer).is_ok_and(|url| {
             url.scheme() == "https" && url.query().is_none() && url.fragment().is_none() && url.username().is_empty()
         });
         // The first three segments are `https:`, an empty one and the host. None of them may have a wildcard.
-        let is_misplaced = |(at, segment): (usize, &str)| segment.contains('*') && (at < 3 || segment != "*");
-        if !is_plain {
+        let has_misplaced_wildcard =
+            |(index, segment): (usize, &str)| segment.contains('*') && (index < 3 || segment != "*");
+        if !is_plain_https {
             let problem = "must be an https URL without query and fragment, exactly as the cluster writes it";
             errors.invalid(&at.key("issuer"), &spec.issuer, problem);
-        } else if spec.issuer.split('/').enumerate().any(is_misplaced) {
+        } else if spec.issuer.split('/').enumerate().any(has_misplaced_wildcard) {
             errors.invalid(&at.key("issuer"), &spec.issuer, "a * must stand for a whole segment of the path");
         } else if spec.issuer.contains('*') && !spec.keys.is_empty() {
             errors.push(&at.key("keys"), "must be left out with a * in the issuer: each cluster has its own keys");

@@ -42,6 +42,7 @@ pub fn matches(pattern: &str, name: &str) -> bool {
 }
 
 impl JoinPolicy {
+    /// Checks the policy's name patterns, labels and limit. `at` is the policy's field path.
     pub fn validate(&self, at: &Path, errors: &mut FieldErrors) {
         for (field, patterns) in [("names", &self.names), ("approve", &self.approve)] {
             for pattern in patterns {

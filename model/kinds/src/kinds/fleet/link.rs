@@ -58,7 +58,7 @@ pub struct LinkSpec {
 pub enum LinkCapacity {
     /// Open, with this cap in bytes per second; `None` if unlimited.
     Upto(Option<u64>),
-    /// Closed until this time.
+    /// Closed until this time, when the next window opens; `None` if none will.
     NothingUntil(Option<Timestamp>),
 }
 
@@ -74,12 +74,15 @@ impl LinkSpec {
         }
     }
 
-    /// The highest cap over all windows; `None` if the Link is unlimited at any time.
+    /// The highest bandwidth cap over all windows, in bytes per second; `None` if the Link is unlimited at some time.
     pub fn highest_cap(&self) -> Option<u64> {
         let caps = self.windows.iter().map(|window| self.cap_in(window));
+        // One unlimited window (`None`) makes the result unlimited. Without windows, the Link's own cap applies.
         caps.reduce(|one, other| Some(one?.max(other?))).unwrap_or(self.bandwidth_bytes_per_second)
     }
 
+    /// The bandwidth cap during a window, in bytes per second: the window's own, or else the Link's. `None` if
+    /// unlimited.
     fn cap_in(&self, window: &Window) -> Option<u64> {
         window.bandwidth_bytes_per_second.or(self.bandwidth_bytes_per_second)
     }
@@ -95,7 +98,7 @@ pub struct LinkStatus {}
 pub enum LinkEnd<'a> {
     /// `*`, which matches every cluster and store.
     Any,
-    /// `cloud:NAME` or `cloud:NAME/REGION`
+    /// A cloud with an optional region, written as `cloud:NAME` or `cloud:NAME/REGION`.
     Cloud(&'a str, Option<&'a str>),
     /// A cluster's name.
     Cluster(&'a str),
@@ -169,6 +172,7 @@ impl Resource for Link {
 
     common_methods!();
 
+    /// Checks the Link's two ends, its bandwidth limits and windows, its limit on migrations, and its price.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
         for (field, text) in [("from", &self.spec.from), ("to", &self.spec.to)] {
@@ -210,6 +214,7 @@ impl Resource for Link {
     }
 }
 
+/// Reports a bandwidth limit that is set and out of range. `at` is the path of the object that has the field.
 fn check_bandwidth(at: &Path, bandwidth: Option<u64>, errors: &mut FieldErrors) {
     let Some(bandwidth) = bandwidth.filter(|cap| !(MIN_BANDWIDTH..=MAX_BANDWIDTH).contains(cap)) else { return };
     let why = format!(

@@ -45,31 +45,39 @@ impl Site {
     /// The cloud and region that follow from a store's address. `may_be_elsewhere` means that the endpoint is set in a
     /// Secret, so the scheme alone does not identify the cloud.
     pub fn of_address(uri: &Uri, options: &BTreeMap<String, String>, may_be_elsewhere: bool) -> Self {
+        // Find the server's host name, from a web URI or else from the option `endpoint`.
         let is_web = matches!(uri.scheme(), "http" | "https");
         let address = if is_web { Some(uri.authority()) } else { options.get("endpoint").map(String::as_str) };
         let host = address.map(|address| {
             let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
             rest.split(['/', ':']).next().unwrap_or_default().to_ascii_lowercase()
         });
+
+        // The host's domain identifies the cloud. Without a host, the scheme does.
         let provider = providers().find(|(scheme, provider)| match &host {
             Some(host) => provider.domains.iter().any(|domain| host.ends_with(domain)),
             None => !may_be_elsewhere && *scheme == uri.scheme(),
         });
-        let option = options.get("region").map(String::as_str).filter(|region| *region != "auto");
-        let region = host.as_deref().and_then(region_in).or(option).unwrap_or_default();
+
+        // A region in the host name takes precedence over the option `region`.
+        let region_option = options.get("region").map(String::as_str).filter(|region| *region != "auto");
+        let region = host.as_deref().and_then(region_in).or(region_option).unwrap_or_default();
         provider.map_or_else(Self::default, |(_, provider)| Self::in_cloud(provider.names[0], region))
     }
 
+    /// Whether the site has a cluster or a cloud, and that is more than an assumption.
     pub fn is_known(&self) -> bool {
-        !(self.assumed || (self.cluster.is_empty() && self.cloud.is_empty()))
+        let is_empty = self.cluster.is_empty() && self.cloud.is_empty();
+        !self.assumed && !is_empty
     }
 
     /// Whether the site is in the named cloud. All names of one provider count as the same cloud.
     pub fn is_in(&self, cloud: &str) -> bool {
-        let has = |provider: &Provider, name: &str| provider.names.iter().any(|known| known.eq_ignore_ascii_case(name));
+        let is_called =
+            |provider: &Provider, name: &str| provider.names.iter().any(|known| known.eq_ignore_ascii_case(name));
         !cloud.is_empty()
             && (self.cloud == cloud
-                || providers().any(|(_, provider)| has(&provider, &self.cloud) && has(&provider, cloud)))
+                || providers().any(|(_, provider)| is_called(&provider, &self.cloud) && is_called(&provider, cloud)))
     }
 
     /// The site's cloud, under the provider's canonical name.
@@ -84,8 +92,9 @@ impl Site {
 
     /// Whether the two sites name different clouds or different regions. An empty field contradicts nothing.
     fn contradicts(&self, other: &Self) -> bool {
-        !(self.cloud.is_empty() || other.cloud.is_empty() || self.is_in(&other.cloud))
-            || !(self.region.is_empty() || other.region.is_empty() || self.region == other.region)
+        let clouds_differ = !self.cloud.is_empty() && !other.cloud.is_empty() && !self.is_in(&other.cloud);
+        let regions_differ = !self.region.is_empty() && !other.region.is_empty() && self.region != other.region;
+        clouds_differ || regions_differ
     }
 
     /// Fills the empty fields from `other`, a less reliable description of the same site. If the two contradict each
@@ -107,6 +116,7 @@ impl Site {
             clusters.get(&self.cluster).and_then(|cluster| cluster.metadata.labels.get(key)).map_or("", String::as_str)
         };
         let cluster = Self { cluster: self.cluster.clone(), ..Self::in_cloud(label(CLOUD_LABEL), label(REGION_LABEL)) };
+        // Clear the cluster first. `or` restores it only if the labels agree with the site.
         Self { cluster: String::new(), ..self.clone() }.or(&cluster)
     }
 }
@@ -124,7 +134,7 @@ impl fmt::Display for Site {
 
 /// The region in a host such as `s3.eu-west-1.amazonaws.com` or `oss-cn-beijing-internal.aliyuncs.com`.
 fn region_in(host: &str) -> Option<&str> {
-    // Read the labels from the right, after the two of the domain. `vpce` marks a private AWS endpoint.
+    // Read the labels from the right, skipping the two of the domain, and the `vpce` of a private AWS endpoint.
     let mut labels = host.trim_end_matches(".cn").rsplit('.').skip(2);
     let label = labels.find(|label| *label != "vpce")?;
     let region =

@@ -20,7 +20,8 @@ object!(
     AccessGrantStatus
 );
 
-/// Which namespaces may use which places. Each list takes names or `*`, and each selector adds to its list.
+/// Which namespaces may use which clusters, Storages, repositories and folders. Each list takes names or `*`, and each
+/// selector adds to its list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AccessGrantSpec {
@@ -109,6 +110,7 @@ impl AccessGrantSpec {
     }
 }
 
+/// Reports a name that is neither `*` nor a valid object name.
 fn validate_name(name: &str, at: &Path, errors: &mut FieldErrors) {
     if name != ALL
         && let Some(problem) = NameRule::Dns1123Subdomain.problem(name)
@@ -151,6 +153,7 @@ impl Resource for AccessGrant {
 
     common_methods!();
 
+    /// Checks the grant's names, selectors and paths.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = &self.spec;
         let at = Path::root("spec");
@@ -158,22 +161,25 @@ impl Resource for AccessGrant {
             errors
                 .required(&at.key("namespaces"), "the namespaces that the grant is for, *, or spec.namespaceSelector");
         }
-        for (list, names, field, selector) in [
+        for (list_field, names, selector_field, selector) in [
             ("namespaces", &spec.namespaces, "namespaceSelector", &spec.namespace_selector),
             ("clusters", &spec.clusters, "clusterSelector", &spec.cluster_selector),
             ("storages", &spec.storages, "storageSelector", &spec.storage_selector),
             ("repositories", &spec.repositories, "repositorySelector", &spec.repository_selector),
         ] {
             for name in names {
-                validate_name(name, &at.key(list), errors);
+                validate_name(name, &at.key(list_field), errors);
             }
             let Some(selector) = selector else { continue };
-            selector.validate(&at.key(field), errors);
+            selector.validate(&at.key(selector_field), errors);
             // A selector that requires no label would also match every object without labels.
             if selector.match_labels.is_empty()
                 && selector.match_expressions.iter().all(|expression| expression.operator == Operator::DoesNotExist)
             {
-                errors.push(&at.key(field), format!("must ask for a label; for all of them, put * into spec.{list}"));
+                errors.push(
+                    &at.key(selector_field),
+                    format!("must ask for a label; for all of them, put * into spec.{list_field}"),
+                );
             }
         }
         for (index, folder) in spec.folders.iter().enumerate() {

@@ -49,19 +49,22 @@ impl Resource for IdentityGrant {
 
     common_methods!();
 
+    /// Checks that the grant names its clusters and what it covers, and that each location is in a store that accepts
+    /// an agent's identity.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = &self.spec;
         let at = Path::root("spec");
         if spec.clusters.is_empty() {
             errors.required(&at.key("clusters"), "the clusters whose identity is lent, or *");
         }
-        match (spec.locations.is_empty() && !spec.programs, spec.namespaces.is_empty()) {
-            (true, _) if spec.storages.is_empty() => {
-                errors.required(&at.key("locations"), "buckets, spec.storages or spec.programs");
-            }
-            (true, false) => errors.push(&at.key("namespaces"), "must be left out: a Storage serves every namespace"),
-            (false, true) => errors.required(&at.key("namespaces"), "the namespaces that the grant is for, or *"),
-            _ => {}
+        // Locations and programs are granted to namespaces, whereas a Storage serves all of them.
+        let needs_namespaces = !spec.locations.is_empty() || spec.programs;
+        if !needs_namespaces && spec.storages.is_empty() {
+            errors.required(&at.key("locations"), "buckets, spec.storages or spec.programs");
+        } else if !needs_namespaces && !spec.namespaces.is_empty() {
+            errors.push(&at.key("namespaces"), "must be left out: a Storage serves every namespace");
+        } else if needs_namespaces && spec.namespaces.is_empty() {
+            errors.required(&at.key("namespaces"), "the namespaces that the grant is for, or *");
         }
         for (field, names) in
             [("clusters", &spec.clusters), ("namespaces", &spec.namespaces), ("storages", &spec.storages)]

@@ -111,8 +111,10 @@ impl IdentityProvider {
         if !texts(claims.get("aud")).any(|audience| spec.audiences.iter().any(|known| known == audience)) {
             return Err(ClaimProblem::Audience { expected: spec.audiences.join(", ") });
         }
+
+        // Check that the token is valid now, allowing for clock skew.
         let time = |claim: &str| {
-            let seconds = claims.get(claim).and_then(|value| value.as_i64().or_else(|| whole(value)));
+            let seconds = claims.get(claim).and_then(|value| value.as_i64().or_else(|| whole_seconds(value)));
             seconds.and_then(|seconds| Timestamp::from_second(seconds).ok())
         };
         let until = time("exp").and_then(|exp| exp.checked_add(LEEWAY).ok()).filter(|until| *until > now);
@@ -121,24 +123,28 @@ impl IdentityProvider {
         if claims.get("nbf").is_some() && time("nbf").is_none_or(|from| from > soon) {
             return Err(ClaimProblem::NotYet);
         }
-        let claim = or(&spec.username_claim, "sub");
+
+        // Read the user's name. An e-mail address is refused if the token marks it as unverified.
+        let claim = or_if_empty(&spec.username_claim, "sub");
         let name = claims.get(claim).and_then(Value::as_str).filter(|name| !name.is_empty());
         let name = name.ok_or_else(|| ClaimProblem::NoName { claim: claim.to_owned() })?;
         if claim == "email" && claims.get("email_verified").is_some_and(|verified| *verified != Value::Bool(true)) {
             return Err(ClaimProblem::Unverified);
         }
         let user = self.prefixed(spec.username_prefix.as_deref(), name)?;
-        let claim = or(&spec.groups_claim, "groups");
-        let listed: Vec<&str> = texts(claims.get(claim)).collect();
-        // The token may say that its groups are stored elsewhere: as a distributed claim (section 5.6.2), or with
-        // Entra's `hasgroups` in the implicit flow.
-        let is_elsewhere =
+
+        // Read the user's groups.
+        let claim = or_if_empty(&spec.groups_claim, "groups");
+        let group_names: Vec<&str> = texts(claims.get(claim)).collect();
+        // The token may say that its groups are stored elsewhere: as a distributed claim (OpenID Connect Core,
+        // section 5.6.2), or with Entra's `hasgroups` in the implicit flow.
+        let are_groups_elsewhere =
             claims["_claim_names"].get(claim).is_some() || (claim == "groups" && claims.get("hasgroups").is_some());
-        let warning = (listed.is_empty() && is_elsewhere).then_some(GROUPS_LEFT_OUT);
-        if listed.len() > MAX_GROUPS {
-            return Err(ClaimProblem::Groups { count: listed.len() });
+        let warning = (group_names.is_empty() && are_groups_elsewhere).then_some(GROUPS_LEFT_OUT);
+        if group_names.len() > MAX_GROUPS {
+            return Err(ClaimProblem::Groups { count: group_names.len() });
         }
-        let groups = listed.into_iter().map(|group| self.prefixed(spec.groups_prefix.as_deref(), group));
+        let groups = group_names.into_iter().map(|group| self.prefixed(spec.groups_prefix.as_deref(), group));
         Ok(OidcUser { user, groups: groups.collect::<Result<_, _>>()?, until, warning })
     }
 
@@ -154,12 +160,12 @@ impl IdentityProvider {
     }
 }
 
-fn or<'a>(text: &'a str, otherwise: &'a str) -> &'a str {
+fn or_if_empty<'a>(text: &'a str, otherwise: &'a str) -> &'a str {
     if text.is_empty() { otherwise } else { text }
 }
 
 /// Truncates a fractional timestamp, which some providers send.
-fn whole(value: &Value) -> Option<i64> {
+fn whole_seconds(value: &Value) -> Option<i64> {
     #[allow(clippy::cast_possible_truncation, reason = "out-of-range values are rejected when converted to times")]
     value.as_f64().map(|seconds| seconds as i64)
 }

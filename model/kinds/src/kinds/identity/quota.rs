@@ -60,14 +60,14 @@ pub struct QuotaStatus {
     pub cache_bytes: Option<u64>,
 }
 
-/// The namespaced, user-writable kind among `kinds` with this plural name. Such plural names are unique.
+/// Finds the kind with this plural name, if a Quota can limit it. That requires a namespaced kind that users write.
 pub fn counted<'a>(kinds: &'a [Kind], plural: &str) -> Option<&'a KindInfo> {
     let found = kinds.iter().map(|kind| &kind.info).find(|info| info.plural == plural);
     found.filter(|info| info.scope == Scope::Namespaced && info.writers == Writers::Users)
 }
 
 impl Quota {
-    /// Reports limits on anything that is not a [`counted`] kind among `kinds`.
+    /// Reports each key of `spec.objects` that does not name a kind which a Quota can limit.
     pub(crate) fn validate_kinds(&self, kinds: &[Kind], errors: &mut FieldErrors) {
         let at = Path::root("spec").key("objects");
         for plural in self.spec.objects.keys().filter(|plural| counted(kinds, plural).is_none()) {

@@ -14,7 +14,7 @@ use crate::meta::ObjectMeta;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods};
 
-/// The version of the group.
+/// The version of the RBAC API group.
 const V1: &str = "v1";
 
 const AGE: PrinterColumn =
@@ -194,6 +194,7 @@ fn validate_rule(rule: &PolicyRule, at: &Path, scope: Scope, errors: &mut FieldE
     }
 }
 
+/// Checks the role that a binding refers to. `scope` is the binding's: only a RoleBinding may refer to a Role.
 fn validate_role_ref(role: &RoleRef, scope: Scope, errors: &mut FieldErrors) {
     let at = Path::root("roleRef");
     if role.api_group != RBAC_GROUP {
@@ -228,7 +229,7 @@ fn validate_subject(subject: &Subject, at: &Path, errors: &mut FieldErrors) {
     }
 }
 
-/// Fills in the groups that clients leave out, as Kubernetes does.
+/// Fills in the `apiGroup` fields of a binding that clients leave out, as Kubernetes does.
 pub fn apply_binding_defaults(role_ref: &mut RoleRef, subjects: &mut [Subject]) {
     if role_ref.api_group.is_empty() {
         RBAC_GROUP.clone_into(&mut role_ref.api_group);
@@ -248,8 +249,10 @@ pub fn prefix() -> String {
 /// Applies a store change to the policy; `None` is a deletion. Keys of other kinds are ignored, and an undecodable
 /// value grants nothing.
 pub fn follow(policy: &mut Policy, key: &str, value: Option<&[u8]>) {
-    let Some((plural, place)) = key.strip_prefix(&prefix()).and_then(|rest| rest.split_once('/')) else { return };
-    let (namespace, name) = place.split_once('/').unwrap_or(("", place));
+    let Some((plural, namespaced_name)) = key.strip_prefix(&prefix()).and_then(|rest| rest.split_once('/')) else {
+        return;
+    };
+    let (namespace, name) = namespaced_name.split_once('/').unwrap_or(("", namespaced_name));
     match plural {
         "roles" => match value.and_then(|bytes| Role::from_bytes(bytes).ok()) {
             Some(role) => policy.put_role(namespace, name, role.rules),

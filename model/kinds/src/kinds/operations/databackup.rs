@@ -21,8 +21,8 @@ object!(
     DataBackupStatus
 );
 
-/// Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`, `cancel`, `priority`, `policy`, `schedule`,
-/// `trigger`.
+/// What to back up, and to which repository. It has Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`,
+/// `cancel`, `priority`, `policy`, `schedule` and `trigger`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataBackupSpec {

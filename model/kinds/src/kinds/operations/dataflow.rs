@@ -41,14 +41,14 @@ pub struct DataFlowSpec {
     pub parameters: BTreeMap<String, String>,
     pub steps: Vec<FlowStep>,
     /// Increase this to rerun the failed steps and their dependents.
-    #[serde(skip_serializing_if = "is_first")]
+    #[serde(skip_serializing_if = "is_first_attempt")]
     pub attempt: u32,
     #[serde(flatten)]
     pub common: CommonSpec,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
-fn is_first(attempt: &u32) -> bool {
+fn is_first_attempt(attempt: &u32) -> bool {
     *attempt == 0
 }
 
@@ -212,13 +212,14 @@ pub struct DataFlowStatus {
 }
 
 impl DataFlow {
-    /// The name of the operation for one run of a step.
+    /// The name of the operation for one run of a step: `FLOW-STEP` for run 1, and `FLOW-STEP-RUN` for later runs.
     pub fn operation_name(&self, step: &str, run: u32) -> String {
         let name = format!("{}-{step}", self.metadata.name);
         if run > 1 { format!("{name}-{run}") } else { name }
     }
 
-    /// The operation for a step's first run, unless it depends on the results of other steps.
+    /// Builds the JSON object for a step's first run, with the flow's parameters filled in. Returns `None` if a
+    /// reference cannot be filled yet, such as the result of another step.
     pub fn first_operation(&self, step: &FlowStep) -> Option<Value> {
         let lookup = |reference: &str| Some(self.spec.parameters.get(reference.strip_prefix("parameters.")?)?.clone());
         let spec = substitution::fill(&Value::Object(step.spec.0.clone()), &lookup).ok()?;
@@ -226,7 +227,8 @@ impl DataFlow {
         Some(serde_json::json!({ "metadata": { "namespace": self.metadata.namespace, "name": name }, "spec": spec }))
     }
 
-    /// A flow works on no dataset of its own.
+    /// Returns the flow's namespace and an empty dataset name. The `Recurring` trait asks for a dataset, but a flow has
+    /// none of its own.
     fn no_dataset(&self) -> (&str, &str) {
         (&self.metadata.namespace, "")
     }
@@ -242,9 +244,10 @@ impl DataFlow {
             errors.push(&at, format!("too many items: {}, must have at most {MAX_STEPS}", steps.len()));
             return;
         }
-        let before = self.before();
+        let dependencies = self.transitive_dependencies();
         for (number, step) in steps.iter().enumerate() {
             let at = at.index(number);
+            // The name must be unique, and short enough for `FLOW-STEP-RUN` to be a valid object name.
             let longest = NameRule::Dns1035Label.longest().saturating_sub(self.metadata.name.len() + 1 + RUN_SUFFIX);
             if let Some(problem) = NameRule::Dns1035Label.problem(&step.name) {
                 errors.invalid(&at.key("name"), &step.name, problem);
@@ -254,18 +257,23 @@ impl DataFlow {
             } else if steps[..number].iter().any(|other| other.name == step.name) {
                 errors.invalid(&at.key("name"), &step.name, "is the name of another step");
             }
+
+            // Each dependency must exist. A step that is among its own transitive dependencies is part of a cycle.
             for (index, name) in step.depends_on.iter().enumerate() {
                 let at = at.key("dependsOn").index(index);
                 if !steps.iter().any(|other| other.name == *name) {
                     errors.invalid(&at, name, "is not a step of this flow");
-                } else if before.get(step.name.as_str()).is_some_and(|before| before.contains(step.name.as_str())) {
+                } else if dependencies
+                    .get(step.name.as_str())
+                    .is_some_and(|dependencies| dependencies.contains(step.name.as_str()))
+                {
                     errors.invalid(&at, name, "itself depends on this step, forming a cycle");
                 }
             }
             for field in FLOW_CONTROLLED_FIELDS.iter().filter(|field| step.spec.0.contains_key(**field)) {
                 errors.push(&at.key("spec").key(field), "is not allowed in a step: the flow determines when it runs");
             }
-            self.check_references(step, before.get(step.name.as_str()), &at, errors);
+            self.check_references(step, dependencies.get(step.name.as_str()), &at, errors);
         }
     }
 
@@ -294,10 +302,10 @@ impl DataFlow {
         }
     }
 
-    /// The transitive dependencies of each step.
-    fn before(&self) -> BTreeMap<&str, BTreeSet<&str>> {
+    /// Maps each step's name to the steps that it depends on, directly or not. Names that are not steps are left out.
+    fn transitive_dependencies(&self) -> BTreeMap<&str, BTreeSet<&str>> {
         let is_step = |name: &&str| self.spec.steps.iter().any(|step| step.name == *name);
-        let mut before: BTreeMap<&str, BTreeSet<&str>> = self
+        let mut dependencies: BTreeMap<&str, BTreeSet<&str>> = self
             .spec
             .steps
             .iter()
@@ -305,19 +313,25 @@ impl DataFlow {
             .collect();
         // Each round adds the dependencies of the known dependencies. No chain is longer than the number of steps.
         for _ in 0..self.spec.steps.len() {
-            let known = before.clone();
-            for all in before.values_mut() {
-                let further = all.iter().filter_map(|name| known.get(name)).flatten().copied();
+            let known = dependencies.clone();
+            for of_step in dependencies.values_mut() {
+                let further = of_step.iter().filter_map(|name| known.get(name)).flatten().copied();
                 let further: Vec<&str> = further.collect();
-                all.extend(further);
+                of_step.extend(further);
             }
         }
-        before
+        dependencies
     }
 
-    /// Checks the `${…}` references of a step. `before` has the steps that it depends on, directly or not. If it uses
-    /// no result of another step, its operation is validated too.
-    fn check_references(&self, step: &FlowStep, before: Option<&BTreeSet<&str>>, at: &Path, errors: &mut FieldErrors) {
+    /// Checks the `${…}` references of a step. `dependencies` are the steps that it depends on, directly or not.
+    /// If it uses no result of another step, its operation is validated too.
+    fn check_references(
+        &self,
+        step: &FlowStep,
+        dependencies: Option<&BTreeSet<&str>>,
+        at: &Path,
+        errors: &mut FieldErrors,
+    ) {
         let mut used = references(&Value::Object(step.spec.0.clone()));
         let conditions = step.conditions.iter().map(|condition| Value::String(condition.value.clone()));
         used.extend(conditions.flat_map(|text| references(&text)));
@@ -326,7 +340,7 @@ impl DataFlow {
             let problem = match reference.split('.').collect::<Vec<_>>().as_slice() {
                 ["parameters", name] if self.spec.parameters.contains_key(*name) => continue,
                 ["parameters", ..] => "is not a parameter of this flow",
-                ["steps", name, _, ..] if before.is_some_and(|before| before.contains(name)) => {
+                ["steps", name, _, ..] if dependencies.is_some_and(|dependencies| dependencies.contains(name)) => {
                     uses_step_results = true;
                     continue;
                 }
@@ -343,8 +357,8 @@ impl DataFlow {
         match (step.kind.kind().validate)(&object, None) {
             Err(error) => errors.push(&at.key("spec"), fluvial_base::causes::chain(&error)),
             Ok(step_errors) => {
-                let below = |error: FieldError| FieldError { field: format!("{at}.{}", error.field), ..error };
-                errors.0.extend(step_errors.0.into_iter().map(below));
+                let with_step_path = |error: FieldError| FieldError { field: format!("{at}.{}", error.field), ..error };
+                errors.0.extend(step_errors.0.into_iter().map(with_step_path));
             }
         }
     }
@@ -377,16 +391,18 @@ impl Resource for DataFlow {
     common_methods!();
     common_spec::unknown_flattened!(DataFlowSpec);
 
+    /// Checks the flow's steps and its trigger, and that an update changes only what may change.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
-        // Only a new flow is checked. Its steps cannot change later, and a failed check must not block its
-        // cancellation.
+        // Check the expanded size only for a new flow. Its steps cannot change later, and a failed check must not block
+        // its cancellation.
         if old.is_none() {
             self.check_expansion(errors);
         }
         self.check_steps(errors);
         let when =
             (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
-        trigger::check(&self.metadata, when, false, errors);
+        let has_run_after = false;
+        trigger::check(&self.metadata, when, has_run_after, errors);
         let events = self.spec.common.trigger.iter().flat_map(|trigger| &trigger.events);
         if events.into_iter().any(|rule| matches!(rule.event, EventKind::SourceChanged | EventKind::CacheBelow)) {
             let at = Path::root("spec").key("trigger").key("events");

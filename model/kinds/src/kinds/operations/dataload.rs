@@ -30,7 +30,8 @@ object!(
     DataLoadStatus
 );
 
-/// Fluid's fields, plus `cluster`, `tier`, `dryRun`, `pause`, `cancel`, `priority` and `trigger`.
+/// What to load, and where. It has Fluid's fields, plus `cluster`, `tier`, `dryRun`, `pause`, `cancel`, `priority` and
+/// `trigger`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(transform = common_spec::default_to_once)]
@@ -131,7 +132,8 @@ impl DataLoad {
         (namespace, &named.name)
     }
 
-    /// The manifest paths to load; empty means everything.
+    /// The paths to load, without slashes at either end. The list is empty if the whole dataset is loaded, which any
+    /// target of `/` implies.
     pub fn paths(&self) -> Vec<String> {
         let paths: Vec<String> =
             self.spec.target.iter().map(|target| target.path.trim_matches('/').to_owned()).collect();
@@ -170,6 +172,7 @@ impl Resource for DataLoad {
     common_methods!();
     common_spec::unknown_flattened!(DataLoadSpec);
 
+    /// Checks the load's dataset, its target paths and its schedule, and that an update changes only what may change.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
         if self.spec.dataset.name.is_empty() {
@@ -181,6 +184,8 @@ impl Resource for DataLoad {
             errors.invalid(&at, namespace, "must be the operation's own namespace");
         }
         validate_reference(&self.spec.version, &spec.key("version"), errors);
+
+        // Check the files and directories to load.
         if self.spec.target.len() > MAX_TARGETS {
             let message = format!("too many items: {}, must have at most {MAX_TARGETS}", self.spec.target.len());
             errors.push(&spec.key("target"), message);
@@ -200,6 +205,8 @@ impl Resource for DataLoad {
                 errors.push(&at.key("replicas"), "must be at least 1");
             }
         }
+
+        // Check when the load runs.
         operation::check_run_after(OperationKind::DataLoad, &self.metadata, self.spec.run_after.as_ref(), errors);
         let when =
             (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());

@@ -42,10 +42,10 @@ pub const MAX_STREAMS: u32 = 64;
 pub const MAX_TARGETS: usize = 16;
 /// The label on each part of a migration with several targets. Its value is the name of that migration.
 pub const TARGET_OF: &str = "fluvial.io/target-of";
-/// The annotation in which a follower with several targets tells each part how many files were recently removed at the
-/// part's target.
+/// The annotation on each per-target migration of a continuous sync with several targets. It says how many files were
+/// recently removed at that target.
 pub const RECENTLY_REMOVED: &str = "fluvial.io/recently-removed";
-/// The annotation of a sync or a cutover whose report is to name each file that it writes or removes.
+/// The annotation that makes a sync or a cutover list every file that it writes or removes in its report.
 pub const NAMES_CHANGES: &str = "fluvial.io/names-changes";
 
 object!(
@@ -297,10 +297,11 @@ pub struct DataMigrateStatus {
     /// The changes that the last pass made, or that a dry run would make.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changes: Option<Changes>,
-    /// The entries at both ends after the last pass, by class. `report` lists those that differ.
+    /// Counts of the entries in the source and the target after the last pass. `report` lists those that differ.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<Account>,
-    /// If the last pass read a copy and has a report of its own: what the source has and that copy lacks.
+    /// The entries that the source has and that the last pass could not copy, because it read another copy which lacks
+    /// them. Set only if the pass has a report of its own too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_report: Option<Box<Summary>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -329,8 +330,8 @@ pub struct DataMigrateStatus {
 }
 
 impl DataMigrate {
-    /// Whether the operation keeps following its source. The dry run of a follower does not, because it ends after
-    /// planning.
+    /// Whether the operation is a continuous sync, which keeps copying its source's changes. A dry run never is,
+    /// because it ends after planning.
     pub const fn follows(&self) -> bool {
         self.spec.follow.is_some() && !self.spec.common.dry_run
     }
@@ -342,7 +343,7 @@ impl DataMigrate {
         Some((namespace, &named.name))
     }
 
-    /// The Storage that the dataset moves to.
+    /// The name of the target Storage; `None` if the operation has no `to.storage`.
     pub fn target(&self) -> Option<&str> {
         self.spec.to.storage.as_ref().map(|s| s.name.as_str())
     }
@@ -367,20 +368,20 @@ impl DataMigrate {
     pub fn storage_fields(&self) -> impl Iterator<Item = (&StorageRef, Path)> {
         let to = || Path::root("spec").key("to");
         let numbered = self.spec.to.storages.iter().enumerate();
-        let several = numbered.map(move |(at, storage)| (storage, to().key("storages").index(at)));
+        let several = numbered.map(move |(index, storage)| (storage, to().key("storages").index(index)));
         self.spec.to.storage.iter().map(move |storage| (storage, to().key("storage"))).chain(several)
     }
 
-    /// Whether both operations only add copies of the dataset, and do so in different places.
+    /// Whether two operations both only add a copy, and their targets share neither a Storage nor a part of an external
+    /// location.
     pub fn copies_beside(&self, other: &Self) -> bool {
         let only_adds =
             |operation: &Self| operation.spec.mode == MigrateMode::Copy && operation.spec.to.dataset.is_none();
-        let outside = self.spec.to.external_storage.as_ref().zip(other.spec.to.external_storage.as_ref());
-        only_adds(self)
-            && only_adds(other)
-            && self.targets().all(|own| other.targets().all(|name| name != own))
-            && outside
-                .is_none_or(|(one, other)| !uri::contains(&one.uri, &other.uri) && !uri::contains(&other.uri, &one.uri))
+        let shares_storage = self.targets().any(|own| other.targets().any(|name| name == own));
+        let external_targets = self.spec.to.external_storage.as_ref().zip(other.spec.to.external_storage.as_ref());
+        let external_targets_overlap = external_targets
+            .is_some_and(|(one, other)| uri::contains(&one.uri, &other.uri) || uri::contains(&other.uri, &one.uri));
+        only_adds(self) && only_adds(other) && !shares_storage && !external_targets_overlap
     }
 }
 
@@ -415,13 +416,16 @@ impl Resource for DataMigrate {
     common_methods!();
     common_spec::unknown_flattened!(DataMigrateSpec, CopyOptions);
 
+    /// Checks the source and the target, the options of the mode and the schedule, and that an update changes only what
+    /// may change.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
+        // The source is either a dataset or an external location, and decides which targets are valid.
         match (&self.spec.from.dataset, &self.spec.from.external_storage) {
             (Some(_), Some(_)) => {
                 errors.push(&spec.key("from").key("externalStorage"), "must not be set when there is also a dataset");
             }
-            (None, Some(outside)) => self.check_arrival(outside, &spec, errors),
+            (None, Some(outside)) => self.check_import(outside, &spec, errors),
             (Some(dataset), None) if !dataset.name.is_empty() => {
                 if !dataset.path.is_empty() {
                     errors.invalid(
@@ -442,6 +446,8 @@ impl Resource for DataMigrate {
                 self.check_target(&spec.key("to"), errors);
             }
         }
+
+        // Check the options.
         self.check_mode(&spec, errors);
         self.check_copy_options(old, &spec, errors);
         self.check_combinations(&spec, errors);
@@ -453,6 +459,8 @@ impl Resource for DataMigrate {
         if self.spec.max_cost.is_some_and(|max| !max.is_finite() || max < 0.0) {
             errors.push(&spec.key("maxCost"), "must not be negative");
         }
+
+        // Check when the operation runs.
         operation::check_run_after(OperationKind::DataMigrate, &self.metadata, self.spec.run_after.as_ref(), errors);
         let when =
             (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());

@@ -72,12 +72,13 @@ pub struct MountedDataset {
     pub sub_path: Option<String>,
 }
 
-/// An additional dataset and its mount path.
+/// A dataset that a process mounts, and its mount path. Additional datasets are requested through
+/// PersistentVolumeClaims.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClaimedDataset {
     /// `NAME`, or `NAMESPACE/NAME` for a dataset of another namespace.
     pub dataset: String,
-    /// The version that is named after the `@` in the claim's name.
+    /// The version to mount, as written after the `@` in the name of the PersistentVolumeClaim.
     pub version: Option<String>,
     pub mount_path: String,
     pub sub_path: String,
@@ -85,16 +86,17 @@ pub struct ClaimedDataset {
 }
 
 impl ClaimedDataset {
-    /// The namespace and name of a dataset that is named with its namespace.
+    /// Splits `NAMESPACE/NAME`, the form that names a dataset which another namespace shares. `None` for a plain name.
     pub fn shared(&self) -> Option<(&str, &str)> {
         self.dataset.split_once('/')
     }
 
-    /// Why `NAMESPACE/NAME` cannot be a dataset.
+    /// Why the dataset's `NAMESPACE/NAME` is invalid. `None` if it is valid, or if it has no namespace.
     pub fn name_problem(&self) -> Option<String> {
         let (namespace, name) = self.shared()?;
         let of_namespace = NameRule::Dns1123Label.problem(namespace).map(|problem| format!("NAMESPACE {problem}"));
-        let problem = of_namespace.or_else(|| Some(format!("NAME {}", NameRule::Dns1035Label.problem(name)?)))?;
+        let of_name = || NameRule::Dns1035Label.problem(name).map(|problem| format!("NAME {problem}"));
+        let problem = of_namespace.or_else(of_name)?;
         Some(format!("must be NAME or NAMESPACE/NAME, where {problem}"))
     }
 }
@@ -176,7 +178,7 @@ pub struct DataProcessStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JobVolume {
-    /// `[NAMESPACE/]NAME[@REF]`.
+    /// The dataset that is mounted, as `[NAMESPACE/]NAME[@REF]`.
     pub claim: String,
     /// The dataset's version when the process started.
     pub start: VersionId,
@@ -209,7 +211,8 @@ impl DataProcess {
         (namespace.unwrap_or(&self.metadata.namespace), &named.name)
     }
 
-    /// The process's main dataset, in the same form as its additional datasets.
+    /// Describes how the main dataset, `spec.dataset`, is mounted. A dataset of another namespace is named
+    /// `NAMESPACE/NAME`, and is read-only.
     pub fn main_claim(&self) -> ClaimedDataset {
         let (namespace, name) = self.dataset();
         let claim = self.spec.own_claim();
@@ -219,8 +222,8 @@ impl DataProcess {
         ClaimedDataset { dataset: format!("{namespace}/{name}"), read_only: true, ..claim }
     }
 
-    /// The additional datasets. Only those of other namespaces keep the namespace in their names, and they are
-    /// read-only.
+    /// The datasets that the process mounts through PersistentVolumeClaims, besides its main dataset. Its own namespace
+    /// is removed from their names, and datasets of other namespaces are read-only.
     pub fn claims(&self) -> Vec<ClaimedDataset> {
         let resolve = |claim: ClaimedDataset| match claim.shared() {
             Some((namespace, name)) if namespace == self.metadata.namespace && !name.contains('/') => {
@@ -237,7 +240,8 @@ impl DataProcess {
         [self.main_claim()].into_iter().chain(self.claims()).collect()
     }
 
-    /// Why the process cannot run in pods, whose claims are all in one namespace.
+    /// Why the process cannot run in Kubernetes pods; `None` if it can. A pod can only mount claims of its own
+    /// namespace, so no dataset may be named as `NAMESPACE/NAME`.
     pub fn pods_refusal(&self) -> Option<String> {
         let mut claims = [self.main_claim()].into_iter().chain(self.spec.claims());
         let claim = claims.find(|claim| claim.shared().is_some())?;
@@ -272,7 +276,7 @@ impl DataProcess {
 }
 
 impl DataProcessSpec {
-    /// The effective number of retries.
+    /// The number of retries: `spec.retries` if it is set, otherwise 3 with `restartPolicy: OnFailure` and 0 without.
     pub fn retries(&self) -> u32 {
         let restarts_on_failure = match (&self.processor.script, &self.processor.job) {
             (Some(script), _) => script.restart_policy == Some(RestartPolicy::OnFailure),
@@ -289,7 +293,8 @@ impl DataProcessSpec {
     /// written; [`DataProcess::claims`] resolves their namespaces.
     pub fn claims(&self) -> Vec<ClaimedDataset> {
         let list = |of: Option<&Value>| of.and_then(Value::as_array).cloned().unwrap_or_default();
-        let (volumes, mounts) = match (&self.processor.script, &self.processor.job) {
+        // Collect the volumes and their mounts as JSON, from the script or else from the job's pod.
+        let (volumes, mounts): (Vec<Value>, Vec<Value>) = match (&self.processor.script, &self.processor.job) {
             (Some(script), _) => (
                 script.volumes.iter().flatten().map(|volume| Value::Object(volume.0.clone())).collect(),
                 script.volume_mounts.iter().flatten().map(|mount| Value::Object(mount.0.clone())).collect(),
@@ -301,21 +306,7 @@ impl DataProcessSpec {
                 (list(pod.get("volumes")), mounts)
             }
         };
-        let text = |of: &Value, name: &str| of.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
-        let claim_of = |mount: &Value| {
-            let volume: &Value = volumes.iter().find(|volume| volume["name"] == mount["name"])?;
-            let claim = volume.get("persistentVolumeClaim")?;
-            let name = text(claim, "claimName");
-            let (dataset, version) = split_reference(&name);
-            Some(ClaimedDataset {
-                dataset: dataset.to_owned(),
-                version: version.map(str::to_owned),
-                mount_path: text(mount, "mountPath"),
-                sub_path: text(mount, "subPath"),
-                read_only: version.is_some() || claim["readOnly"] == true || mount["readOnly"] == true,
-            })
-        };
-        mounts.iter().filter_map(claim_of).collect()
+        mounts.iter().filter_map(|mount| claimed_dataset(mount, &volumes)).collect()
     }
 
     /// The job's main dataset, without its namespace.
@@ -342,14 +333,18 @@ impl DataProcessSpec {
         if self.dataset.name.is_empty() {
             errors.required(&at.key("name"), "the dataset to process");
         }
+
+        // Check the version references of all mounted datasets.
         let claimed = self.claims().into_iter().map(|claim| (spec.key("processor"), claim.version));
         for (at, version) in claimed.chain([(at.key("version"), self.dataset.version.clone())]) {
-            if let Some((version, problem)) =
-                version.as_deref().and_then(|version| Some((version, reference_problem(version)?)))
+            if let Some(version) = version.as_deref()
+                && let Some(problem) = reference_problem(version)
             {
                 errors.invalid(&at, version, format!("a version's number, tag or root {problem}"));
             }
         }
+
+        // Check where the main dataset is mounted, and which part of it.
         let mount_path = &self.dataset.mount_path;
         let has_dots_or_nul =
             |path: &str| path.split('/').any(|part| part == ".." || part == ".") || path.contains('\0');
@@ -375,6 +370,22 @@ impl DataProcessSpec {
         }
         self.processor.check(mount_path, &spec.key("processor"), errors);
     }
+}
+
+/// The dataset that a container's volume mount requests; `None` unless its volume is a PersistentVolumeClaim.
+fn claimed_dataset(mount: &Value, volumes: &[Value]) -> Option<ClaimedDataset> {
+    let text = |of: &Value, name: &str| of.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let volume = volumes.iter().find(|volume| volume["name"] == mount["name"])?;
+    let claim = volume.get("persistentVolumeClaim")?;
+    let name = text(claim, "claimName");
+    let (dataset, version) = split_reference(&name);
+    Some(ClaimedDataset {
+        dataset: dataset.to_owned(),
+        version: version.map(str::to_owned),
+        mount_path: text(mount, "mountPath"),
+        sub_path: text(mount, "subPath"),
+        read_only: version.is_some() || claim["readOnly"] == true || mount["readOnly"] == true,
+    })
 }
 
 impl Processor {
@@ -435,8 +446,8 @@ impl Resource for DataProcess {
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         self.spec.check(errors);
-        // Only a new process is checked. Its datasets cannot change, and a failed check must not block its
-        // cancellation.
+        // Check the datasets' names only for a new process. They cannot change later, and a failed check must not block
+        // its cancellation.
         if old.is_none() {
             self.check_names(errors);
         }

@@ -85,7 +85,8 @@ pub struct DataRestoreStatus {
 }
 
 impl DataRestoreSpec {
-    /// The namespace and name of the dataset whose snapshots the restore uses.
+    /// The namespace and name of the dataset whose snapshots are restored: `fromDataset`, or else the target dataset in
+    /// the restore's own `namespace`.
     pub fn origin<'a>(&'a self, namespace: &'a str) -> (&'a str, &'a str) {
         self.from_dataset.split_once('/').unwrap_or((namespace, &self.dataset))
     }
@@ -104,12 +105,9 @@ impl DataRestore {
                     errors.required(&at.key("cluster"), "the member whose machine has the directory");
                 }
                 let path = directory.path.as_str();
-                let is_dots = |part: &str| part == "." || part == "..";
-                if !path.starts_with('/')
-                    || path.trim_matches('/').is_empty()
-                    || path.split('/').any(is_dots)
-                    || path.contains('\0')
-                {
+                let is_below_root = path.starts_with('/') && !path.trim_matches('/').is_empty();
+                let has_dot_component = path.split('/').any(|part| part == "." || part == "..");
+                if !is_below_root || has_dot_component || path.contains('\0') {
                     errors.invalid(&at.key("path"), path, "must be an absolute path other than / without '.' and '..'");
                 }
             }
@@ -150,12 +148,13 @@ impl DataRestore {
         }
     }
 
-    /// Rejects settings that a recurring restore cannot have.
+    /// Checks the schedule or trigger, and rejects the settings that a recurring restore cannot have.
     fn check_repetition(&self, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
         let when =
             (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
-        trigger::check(&self.metadata, when, false, errors);
+        let has_run_after = false;
+        trigger::check(&self.metadata, when, has_run_after, errors);
         let Some(repetition) = self.repetition() else { return };
         if self.spec.directory.is_some() {
             errors
@@ -199,6 +198,7 @@ impl Resource for DataRestore {
     common_methods!();
     common_spec::unknown_flattened!(DataRestoreSpec);
 
+    /// Checks what is restored, to where and when, and that an update changes only what may change.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
         for (field, value, what) in [

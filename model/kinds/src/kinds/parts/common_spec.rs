@@ -59,13 +59,14 @@ impl CommonSpec {
             .map(|repetition| repetition.suspended_if(self.pause))
     }
 
-    /// The settings of one run of a recurring operation.
+    /// The settings for one run of a recurring operation: these settings without the schedule, the trigger and the
+    /// pause.
     pub fn of_run(&self) -> Self {
         Self { pause: false, policy: String::new(), schedule: String::new(), trigger: None, ..self.clone() }
     }
 }
 
-/// Gives `policy` the default that Fluid's CRDs declare.
+/// Marks `Once` as the default of `policy` in a spec's schema, as Fluid's CRDs do.
 pub(crate) fn default_to_once(spec: &mut Schema) {
     if let Some(policy) = spec.pointer_mut("/properties/policy") {
         policy["x-fluvial-default"] = "Once".into();

@@ -79,18 +79,18 @@ pub enum Quantity {
 impl Quantity {
     /// The quantity in whole bytes; `None` if it is invalid or negative.
     pub fn bytes(&self) -> Option<u64> {
-        self.whole(1.0)
+        self.scaled(1.0)
     }
 
     /// The quantity in thousandths, as used for CPUs.
     pub fn millis(&self) -> Option<u64> {
-        self.whole(1000.0)
+        self.scaled(1000.0)
     }
 
-    /// Parses the quantity, multiplies it by `times` and rounds up. `None` if it is malformed, or the result is
+    /// Parses the quantity, multiplies it by `factor` and rounds up. `None` if it is malformed, or the result is
     /// negative or too large.
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the range is checked")]
-    fn whole(&self, times: f64) -> Option<u64> {
+    fn scaled(&self, factor: f64) -> Option<u64> {
         let text = match self {
             Self::Number(number) => &number.to_string(),
             Self::Text(text) => text,
@@ -100,25 +100,32 @@ impl Quantity {
             Ok(number) => (number, 1.0),
             Err(_) => {
                 let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-                let units = ["", "k", "M", "G", "T", "P", "E"];
-                let power = |base: f64, name: &str| {
-                    Some(base.powi(i32::try_from(units.iter().position(|u| *u == name)?).ok()?))
-                };
-                let unit = match &text[digits.len()..] {
-                    "n" => 1e-9,
-                    "u" => 1e-6,
-                    "m" => 1e-3,
-                    "Ki" => 1024.0,
-                    unit => match unit.strip_suffix('i') {
-                        Some(unit) => power(1024.0, unit)?,
-                        None => power(1000.0, unit)?,
-                    },
-                };
+                let unit = suffix_multiplier(&text[digits.len()..])?;
                 (digits.parse().ok()?, unit)
             }
         };
-        let amount = (number * unit * times).ceil();
+        let amount = (number * unit * factor).ceil();
         (0.0..=u64::MAX as f64).contains(&amount).then_some(amount as u64)
+    }
+}
+
+/// The multiplier that a quantity's suffix stands for, such as 1024 for `Ki`; `None` for an unknown suffix.
+fn suffix_multiplier(suffix: &str) -> Option<f64> {
+    // A prefix's position in this list is its exponent.
+    let prefixes = ["", "k", "M", "G", "T", "P", "E"];
+    let power = |base: f64, prefix: &str| {
+        let exponent = prefixes.iter().position(|known| *known == prefix)?;
+        Some(base.powi(i32::try_from(exponent).ok()?))
+    };
+    match suffix {
+        "n" => Some(1e-9),
+        "u" => Some(1e-6),
+        "m" => Some(1e-3),
+        "Ki" => Some(1024.0),
+        _ => match suffix.strip_suffix('i') {
+            Some(prefix) => power(1024.0, prefix),
+            None => power(1000.0, suffix),
+        },
     }
 }
 

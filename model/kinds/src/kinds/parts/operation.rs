@@ -20,8 +20,8 @@ use crate::kinds::trigger::Repetition;
 use crate::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
 use crate::resource::Resource;
 
-/// The annotation on an operation that was admitted although objects that it refers to did not exist yet. On a flow,
-/// the value `false` means that its steps must not wait for missing objects.
+/// The annotation that makes an operation wait for objects that it refers to, because they did not exist when it was
+/// admitted. On a flow, the value `false` means that its steps must not wait.
 pub const AWAITS_REFERENCES: &str = "fluvial.io/awaits-references";
 
 /// The common interface of operation kinds.
@@ -45,7 +45,7 @@ pub trait Operation: Resource {
         self.common().ttl_seconds_after_finished
     }
 
-    /// Queued operations with a higher priority start first.
+    /// The operation's priority, 0 by default. Queued operations with a higher priority start first.
     fn priority(&self) -> i32 {
         self.common().priority.unwrap_or_default()
     }
@@ -82,7 +82,7 @@ pub trait Recurring: Operation {
     /// The namespace and name of the dataset that the operation works on.
     fn dataset_of(&self) -> (&str, &str);
 
-    /// Creates the operation for one run, without a name.
+    /// Creates the operation for one run of this recurring operation. Its name is still empty.
     fn new_run(&self) -> Self;
 }
 
@@ -165,9 +165,10 @@ pub(crate) struct FixedField {
     pub(crate) has_changed: bool,
 }
 
+/// Converts a Rust field name to its JSON name, such as `dry_run` to `dryRun`.
 fn camel_case(name: &str) -> String {
     let word =
-        |(at, word): (usize, &str)| if at == 0 { word.to_owned() } else { word[..1].to_uppercase() + &word[1..] };
+        |(index, word): (usize, &str)| if index == 0 { word.to_owned() } else { word[..1].to_uppercase() + &word[1..] };
     name.split('_').enumerate().map(word).collect()
 }
 
@@ -354,8 +355,8 @@ pub struct RequestedScan {
     pub number: u64,
     #[schemars(with = "Option<crate::schema::Time>")]
     pub answered_time: Option<Timestamp>,
-    /// For an operation that reads a copy: a remark for its result that names the copy's version and that version's
-    /// time.
+    /// Text to add to the result of an operation that reads a copy. It names the copy's version, and the time of that
+    /// version.
     pub remark: Option<String>,
 }
 
@@ -383,7 +384,8 @@ pub struct RunsStatus {
 }
 
 impl OperationStatus {
-    /// The message with the first failed file and the notes, for a status that has no other place for them.
+    /// Joins the message, the report's line about failed files and the notes into one text, for a status that has only
+    /// a message field.
     pub fn full_message(&self) -> String {
         let failed = self.report.iter().filter(|report| report.failed > 0).map(Summary::line);
         let failed = failed.filter(|line| !self.message.contains(line));
@@ -434,7 +436,7 @@ impl OperationStatus {
         self.message = message;
     }
 
-    /// Queues an operation that was about to start until a slot is free.
+    /// Puts an operation that was about to start back to Pending, to wait for a free slot. `why` becomes its message.
     pub fn set_queued(&mut self, why: String) {
         self.wait(why);
         self.reason = Reason::Queued;
@@ -458,8 +460,9 @@ impl OperationStatus {
         self.message = problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
     }
 
-    /// Whether the predecessor is still awaited; `None` if it was never seen.
+    /// Whether the operation still waits for its `runAfter` predecessor; `None` if that has not been recorded yet.
     pub fn waits_for_predecessor(&self) -> Option<bool> {
+        // Despite its name, Fluid's field is `true` until the predecessor is complete.
         self.waiting_for.as_ref()?.operation_complete
     }
 

@@ -5,7 +5,8 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An outage of a Storage, a copy or a source. The place does not count as holding the data until the outage ends.
+/// An outage of a Storage, a copy or a source. Until the outage ends, the affected location does not count as holding
+/// the data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Outage {

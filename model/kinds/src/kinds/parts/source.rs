@@ -138,9 +138,10 @@ pub fn validate_options(
     validate_encrypt_options(encrypt_options, &path.key("encryptOptions"), errors);
 }
 
-/// Removes the options that [`validate_options`] must not reject as secrets. An external engine may have a harmless
-/// option with the same name as one backend's secret. Such an option is removed if no mount uses that backend, if its
-/// value is a file path, or if it `is_stored` already.
+/// Returns the options that [`validate_options`] should check for secrets.
+///
+/// An external engine may have a harmless option with the same name as one backend's secret. Such an option is left out
+/// if no mount uses that backend, if its value is a file path, or if the stored object has it already (`is_stored`).
 pub(crate) fn without_engine_options(
     options: &BTreeMap<String, String>,
     mounts: &[Mount],
@@ -148,11 +149,14 @@ pub(crate) fn without_engine_options(
 ) -> BTreeMap<String, String> {
     let mut options = options.clone();
     options.retain(|key, value| {
-        let mut readers = mounts.iter().filter_map(|mount| backends::of_uri(&mount.mount_point));
+        if backends::secrecy(key) != Secrecy::InBackend {
+            return true;
+        }
+        let mut used_backends = mounts.iter().filter_map(|mount| backends::of_uri(&mount.mount_point));
+        let is_backend_option = used_backends.any(|backend| backend.option(key).is_some());
         // A base64 key may also begin with a slash, so a value that ends with `=` does not count as a path.
         let is_path = value.starts_with('/') && !value.ends_with('=');
-        backends::secrecy(key) != Secrecy::InBackend
-            || (readers.any(|backend| backend.option(key).is_some()) && !is_path && !is_stored(key, value))
+        is_backend_option && !is_path && !is_stored(key, value)
     });
     options
 }

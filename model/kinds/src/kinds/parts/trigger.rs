@@ -179,7 +179,10 @@ impl CronSchedule {
     /// The first occurrence after `after`, if any.
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         match &self.times {
-            Times::Cron(cron) => Some(cron.find_next_occurrence(&self.wall(after), false).ok()?.timestamp()),
+            Times::Cron(cron) => {
+                let inclusive = false;
+                Some(cron.find_next_occurrence(&self.local_time(after), inclusive).ok()?.timestamp())
+            }
             Times::Every(seconds) => self.last(after)?.checked_add(SignedDuration::from_secs(*seconds)).ok(),
         }
     }
@@ -187,22 +190,26 @@ impl CronSchedule {
     /// The last occurrence at or before `until`, if any.
     pub fn last(&self, until: Timestamp) -> Option<Timestamp> {
         match &self.times {
-            Times::Cron(cron) => Some(cron.find_previous_occurrence(&self.wall(until), true).ok()?.timestamp()),
+            Times::Cron(cron) => {
+                let inclusive = true;
+                Some(cron.find_previous_occurrence(&self.local_time(until), inclusive).ok()?.timestamp())
+            }
             Times::Every(seconds) => Timestamp::from_second(until.as_second().div_euclid(*seconds) * seconds).ok(),
         }
     }
 
     /// The local time, truncated to seconds.
-    fn wall(&self, at: Timestamp) -> ZonedDateTime {
+    fn local_time(&self, at: Timestamp) -> ZonedDateTime {
         Timestamp::from_second(at.as_second()).unwrap_or(at).to_zoned_datetime(self.zone.clone())
     }
 }
 
-/// Validates `policy`, `schedule` and `trigger`.
+/// Validates an operation's `policy`, `schedule` and `trigger`. `has_run_after` says whether its spec has `runAfter`,
+/// which a recurring operation must not.
 pub(crate) fn check(
     metadata: &ObjectMeta,
     (policy, schedule, trigger): (&str, &str, Option<&Trigger>),
-    runs_after: bool,
+    has_run_after: bool,
     errors: &mut FieldErrors,
 ) {
     let spec = Path::root("spec");
@@ -215,10 +222,12 @@ pub(crate) fn check(
         let why = format!("must have at most {longest} characters, because its runs' names add a suffix");
         errors.invalid(&Path::root("metadata").key("name"), &metadata.name, why);
     }
-    if runs_after {
+    if has_run_after {
         let why = "cannot be set on a recurring operation: use policy OnEvent, with the event OperationEnded";
         errors.push(&spec.key("runAfter"), why);
     }
+
+    // `OnEvent` has no schedule and needs valid event rules. `Cron` needs a schedule that occurs at some time.
     let at = spec.key("trigger");
     let given = &repetition.trigger;
     let Some(schedule) = &repetition.schedule else { return check_events(&at.key("events"), &given.events, errors) };
@@ -252,7 +261,9 @@ fn check_events(at: &Path, events: &[EventRule], errors: &mut FieldErrors) {
             (EventKind::OperationEnded, Some(_)) | (_, None) => {}
             (_, Some(_)) => errors.push(&at.key("operation"), "is only valid for the OperationEnded event"),
         }
-        if (rule.event == EventKind::CacheBelow) != rule.percent.is_some_and(|percent| (1..=100).contains(&percent)) {
+        let needs_percent = rule.event == EventKind::CacheBelow;
+        let has_valid_percent = rule.percent.is_some_and(|percent| (1..=100).contains(&percent));
+        if needs_percent != has_valid_percent {
             errors.push(
                 &at.key("percent"),
                 "must be from 1 to 100 for the CacheBelow event, and is not valid for others",

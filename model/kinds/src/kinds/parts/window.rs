@@ -68,7 +68,7 @@ impl Window {
         if start < end { since_today && time < end } else { since_today || since_yesterday }
     }
 
-    /// The window's next start after `after`.
+    /// The window's next start after `after`, which is at most a week later. `None` if the window is invalid.
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let (zone, start, _) = self.read()?;
         let today = after.to_zoned_datetime(zone.clone()).date();
@@ -103,6 +103,7 @@ impl Window {
     }
 }
 
+/// Looks up a time zone by its name; an empty name means UTC.
 fn zone(name: &str) -> Option<TimeZone> {
     TimeZone::get(if name.is_empty() { "UTC" } else { name }).ok()
 }

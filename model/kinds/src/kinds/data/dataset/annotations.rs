@@ -28,7 +28,7 @@ pub const MIN_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
 /// The maximum interval for periodic scans.
 pub const MAX_INTERVAL: SignedDuration = SignedDuration::from_hours(366 * 24);
 
-/// Checks the annotations of a dataset.
+/// Reports an invalid interval in the annotation `fluvial.io/rescan-every`.
 pub(crate) fn validate_rescan(metadata: &ObjectMeta, errors: &mut FieldErrors) {
     let Some(text) = metadata.annotations.get(EVERY) else { return };
     if every(metadata).is_none() {
@@ -70,6 +70,7 @@ pub fn keep_versions_for(metadata: &ObjectMeta) -> Option<SignedDuration> {
     parse_duration(metadata.annotations.get(KEEP_VERSIONS_FOR)?)
 }
 
+/// Reports invalid values of the annotations that limit how many untagged versions are kept, and for how long.
 pub(crate) fn validate_history(metadata: &ObjectMeta, errors: &mut FieldErrors) {
     for (key, is_valid, expected) in [
         (KEEP_VERSIONS, keep_versions(metadata).is_some(), "must be a number from 1 to 1000"),
@@ -94,7 +95,7 @@ pub fn load_first(metadata: &ObjectMeta) -> Option<LoadTier> {
     }
 }
 
-/// Rejects an unknown label value.
+/// Reports an unknown value of the label `fluvial.io/load-first`.
 pub(crate) fn validate_load_first(metadata: &ObjectMeta, errors: &mut FieldErrors) {
     if let Some(value) = metadata.labels.get(LOAD_FIRST)
         && load_first(metadata).is_none()

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The change notifications that were counted together as one step of `sourceChanges`.
+/// The paths named by a batch of change notifications. Each batch increases the dataset's `sourceChanges` by one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReportedChange {

@@ -9,7 +9,8 @@ pub struct ContentsState {
     /// The version whose tables are being read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub describing: Option<u64>,
-    /// The last value of `fluvial.io/rescan-requested` that a user set and after which the tables were read.
+    /// The last rescan request of a user for which the tables have been read, as the value of
+    /// `fluvial.io/rescan-requested`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub rescan_handled: String,
     /// Why the tables cannot be read at present.

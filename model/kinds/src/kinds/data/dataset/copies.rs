@@ -78,8 +78,8 @@ pub struct DatasetCopy {
     /// Whether the copy is a mirror, which is updated in place and may share its directory with other files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mirror: bool,
-    /// The roots of the versions that the copy keeps. Such a version is read from the copy's own files together with
-    /// the files that were set aside.
+    /// The manifest roots of the earlier versions that the copy keeps. They are read from the copy's current files,
+    /// together with the old files that syncs have set aside instead of deleting them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<String>,
     /// The size of the files that were set aside for the kept versions.
@@ -105,14 +105,15 @@ pub struct CopyAccount {
     /// The root of the pass's report.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub rows_root: String,
-    /// If the pass read another copy: the root of the report that names what the source has and both copies lack.
+    /// The root of the report that lists the source's entries which are missing from this copy and from the copy that
+    /// it was made from. Empty if the pass read the source itself.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub source_rows_root: String,
-    /// If the pass read another copy: the attributes that were lost on the way there, counted by the root of the report
-    /// that names them.
+    /// Counts the file attributes that were already lost in the copy from which this one was made. Each key is the root
+    /// of the report that lists them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub inherited_losses: BTreeMap<String, u64>,
-    /// A later pass has found changes, and stopped before it made them.
+    /// Whether these counts are out of date, because a later pass found changes and stopped before it copied them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_outdated: bool,
 }
@@ -144,7 +145,8 @@ impl DatasetCopy {
         }
     }
 
-    /// The copy's place, for overlap checks. For a folder, the cluster takes the role of the server.
+    /// The copy's address, for checking whether it overlaps other copies or sources. It combines the URI with the
+    /// bucket's server, or with the cluster for a folder.
     pub fn place(&self) -> Option<Place> {
         Place::new(&self.uri, if self.uri.starts_with("file://") { &self.cluster } else { &self.server })
     }
@@ -170,8 +172,8 @@ impl DatasetCopy {
         self.holds(root) && !self.keeping.damaged.contains_key(root)
     }
 
-    /// Whether the copy has a version as its own or keeps it, even if some files are lost or unreachable. A copy that
-    /// is being removed does not count.
+    /// Whether the copy stores this version, as its current files or as a kept earlier version. Lost or unreachable
+    /// files are ignored, but a copy that is being removed does not count.
     pub fn has_files_of(&self, version: &Version) -> bool {
         let has = |root: &str| self.root == root || self.kept.iter().any(|kept| kept == root);
         self.state != CopyState::Removing && version.roots().any(has)
@@ -195,9 +197,11 @@ impl DatasetCopy {
     /// Whether this copy was made in `storage`. Copies from earlier releases have no Storage uid, and are matched by
     /// cluster and URI. For a folder the cluster must always match, because the URI does not identify the machine.
     pub fn is_in(&self, storage: &Storage) -> bool {
+        let has_uid = !self.storage_uid.is_empty();
+        let may_change_cluster = || has_uid && !storage.is_local();
         self.storage == storage.metadata.name
-            && (self.storage_uid.is_empty() || self.storage_uid == storage.metadata.uid)
-            && (self.cluster == storage.spec.cluster || (!self.storage_uid.is_empty() && !storage.is_local()))
+            && (!has_uid || self.storage_uid == storage.metadata.uid)
+            && (self.cluster == storage.spec.cluster || may_change_cluster())
             && crate::uri::contains(&storage.spec.uri, &self.uri)
     }
 }
@@ -214,20 +218,23 @@ pub struct KeepStatus {
     /// The roots of the versions for which files may have been set aside.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub written_for: Vec<String>,
-    /// The copy may have set-aside files that no version needs, although `writtenFor` does not say so.
+    /// Requests a clean-up of the set-aside files even if `writtenFor` shows no need for one, for example after a path
+    /// was erased from the history.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_cleanup: bool,
     /// The roots of the kept versions that have lost files, each with the path of one lost file.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub damaged: BTreeMap<String, String>,
-    /// The tagged versions whose files the copy was found not to have, each with the roots that the copy had at that
-    /// time.
+    /// Records comparisons that need not be repeated. Each key is the root of a tagged version, and its value lists the
+    /// roots of this copy that were found to lack that version's files.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub lacking: BTreeMap<String, Vec<String>>,
-    /// The mirror is the whole Storage, so nothing can be set aside.
+    /// Whether the mirror occupies the whole Storage. There is then no directory beside it for set-aside files, so it
+    /// keeps no earlier versions.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub fills_storage: bool,
-    /// The last sync to the mirror named a version. Rules and drains do not update it, unless a rule names its path.
+    /// Whether the last sync asked for a specific version. CopyRules and drains then leave the mirror at that version,
+    /// unless a rule names its path.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restored: bool,
     /// The mirror was the dataset's source until a cutover gave it up as lost or damaged. It may have changes that no
@@ -244,8 +251,8 @@ pub struct KeepStatus {
     pub replaced_by: Option<String>,
     pub maintenance: Option<Maintenance>,
     pub failure: Option<MaintenanceFailure>,
-    /// Set for a mirror that was once the dataset's source: the paths that did not belong to the dataset then. At the
-    /// next cutover, files at other paths become part of the dataset again, even if Fluvial did not write them.
+    /// The paths that were excluded from the dataset while this mirror was its source; absent if it never was. The next
+    /// cutover includes all other files, even those that Fluvial did not write.
     pub excluded_as_source: Option<Vec<String>>,
     /// When the copy first had everything that a CopyRule requires. The time until its first verification counts from
     /// then.
@@ -266,31 +273,34 @@ pub struct KeepStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClaimStatus {
-    /// Increases with each pass, and with each change of the copy's role or tags. The counter in the stored claim is
-    /// never higher.
+    /// A counter that increases with each pass, and with each change of the copy's role or tags. The ownership record
+    /// in the Storage (the claim) holds the same or an earlier value.
     pub counter: u64,
-    /// A hash of the role and tags in the stored claim; empty for a copy without tags.
+    /// A hash of the copy's role and tags as the ownership record in the Storage (the claim) has them. Empty for a copy
+    /// without tags.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub recorded: String,
     /// The update of the claim that an agent is currently writing.
     pub writing: Option<ClaimWrite>,
-    /// The hub was restored, and has not checked the stored claim yet. Nothing is written to the copy until it has.
+    /// Whether the hub was restored from a snapshot and has yet to check the copy's ownership record in the Storage.
+    /// Nothing is written to the copy until then.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unconfirmed: bool,
     /// Why the dataset no longer owns the copy. Nothing is written to the copy until it is taken over.
     pub conflict: Option<String>,
-    /// The conflict arose because the copy was ahead of a restored hub, and the hub has since read the copy's newer
-    /// description.
+    /// Whether a restored hub has read the copy's newer description from the Storage, after it found the copy ahead of
+    /// its own records and reported that as `conflict`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub caught_up: bool,
-    /// The copy's Storage had an outage, and may have come back with older contents. The stored claim must still be
-    /// checked.
+    /// Whether the copy's ownership record must be checked, because its Storage had an outage and may have come back
+    /// with older contents.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_returned: bool,
-    /// A user has taken over the copy, and the stored claim has not been updated yet.
+    /// Whether a user has taken over the copy, and its ownership record in the Storage has yet to be updated.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub taken_over: bool,
-    /// The counter of the last pass that is known to have had files to write or to compare.
+    /// The value of `counter` at the last pass that may have changed the copy, because it had files to write or to
+    /// compare.
     pub changed_at: u64,
     pub description: Option<Box<DescriptionStatus>>,
 }
@@ -301,7 +311,7 @@ impl ClaimStatus {
     }
 }
 
-/// An update of a claim that is being written.
+/// A pending update of a copy's claim, the record in the Storage that says who owns the copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClaimWrite {
@@ -367,14 +377,15 @@ pub struct WriteHold {
 pub struct Removal {
     /// Each copy as `STORAGE=URI`.
     pub copies: Vec<String>,
-    /// The request waits until the dataset's `scansAnswered` reaches this value.
+    /// The number of the scan that the removal waits for. It waits until the dataset's `scansAnswered` reaches this
+    /// value.
     pub scan: u64,
     #[schemars(with = "crate::schema::Time")]
     pub requested_time: Timestamp,
     /// Why the copies were kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
-    /// With a refusal: the Storages whose copies must be verified before the request is repeated.
+    /// If the request was refused, the Storages whose copies must be verified before it is repeated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub verify: Vec<String>,
     /// The request removes all of the dataset's files on purpose, so no other copy has to remain.
@@ -392,7 +403,7 @@ pub struct Removal {
     /// Only check the request. Nothing is removed until the request is repeated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub check_only: bool,
-    /// With `checkOnly`: when all checks had passed.
+    /// When all checks had passed. Set only for a request with `checkOnly`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub approved_time: Option<Timestamp>,

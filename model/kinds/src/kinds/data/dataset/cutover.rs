@@ -57,6 +57,7 @@ pub struct LeftOutEntries {
 }
 
 impl LeftOutEntries {
+    /// The count and hash of the entries that a report lists as unsupported.
     pub fn of(report: &Summary) -> Self {
         Self { count: report.count(FileReason::Unsupported), hash: report.unsupported_hash.clone() }
     }
@@ -100,33 +101,37 @@ impl Cutover {
 }
 
 /// Merges the filters of several sources into one filter for the mirror, in which each source's files are at that
-/// source's path.
+/// source's path. Patterns follow `.gitignore`, where `!` makes an exception.
 fn merged_filter(mounts: &[Mount]) -> SourceFilter {
+    // Start from the filter of the source at `/`, if there is one.
     let (top, below): (Vec<&Mount>, Vec<&Mount>) = mounts.iter().partition(|mount| mount.tree_path().is_empty());
     let mut filter = top.first().map(|top| top.filter()).unwrap_or_default();
-    let top_excludes = !filter.exclude.is_empty();
-    let any_includes = mounts.iter().any(|mount| !mount.include.is_empty());
+    let top_has_excludes = !filter.exclude.is_empty();
+    let any_has_includes = mounts.iter().any(|mount| !mount.include.is_empty());
     // Once any source has `include` patterns, a source without them needs a pattern that includes all its files.
-    if any_includes && !top.is_empty() && filter.include.is_empty() {
+    if any_has_includes && !top.is_empty() && filter.include.is_empty() {
         filter.include.push("/*".to_owned());
     }
+
+    // Add the patterns of each other source, moved below its directory.
     for mount in below {
         let path = mount.tree_path();
         let directory = literal_pattern(mount.tree_path());
-        if top_excludes {
+        if top_has_excludes {
             // The exclusions of the source at `/` must not apply to the other sources mounted inside it, so add
             // exceptions for those.
-            let above = path.match_indices('/').map(|(end, _)| literal_pattern(&path[..end]));
-            filter.exclude.extend(above.chain([directory.clone()]).map(|directory| format!("!{directory}/")));
+            let ancestors = path.match_indices('/').map(|(end, _)| literal_pattern(&path[..end]));
+            filter.exclude.extend(ancestors.chain([directory.clone()]).map(|directory| format!("!{directory}/")));
             filter.exclude.push(format!("!{directory}/**"));
         }
-        filter.exclude.extend(mount.exclude.iter().map(|pattern| moved(pattern, &directory)));
+        filter.exclude.extend(mount.exclude.iter().map(|pattern| moved_below(pattern, &directory)));
         if !mount.include.is_empty() {
             if !top.is_empty() {
+                // Cancel the inclusions of the source at `/` here, so that only this source's own apply.
                 filter.include.push(format!("!{directory}/"));
             }
-            filter.include.extend(mount.include.iter().map(|pattern| moved(pattern, &directory)));
-        } else if any_includes {
+            filter.include.extend(mount.include.iter().map(|pattern| moved_below(pattern, &directory)));
+        } else if any_has_includes {
             filter.include.extend([format!("{directory}/"), format!("{directory}/**")]);
         }
     }
@@ -134,7 +139,7 @@ fn merged_filter(mounts: &[Mount]) -> SourceFilter {
 }
 
 /// Rewrites a pattern for the top of a source, so that it matches the same files below `directory`.
-fn moved(pattern: &str, directory: &str) -> String {
+fn moved_below(pattern: &str, directory: &str) -> String {
     let (negation, glob) = pattern.strip_prefix('!').map_or(("", pattern), |glob| ("!", glob));
     // As in `.gitignore`, a pattern without a leading or inner slash matches at any depth.
     let depth = if glob.trim_end().trim_end_matches('/').contains('/') { "" } else { "**/" };

@@ -60,8 +60,8 @@ pub struct Version {
     /// Only caches have the version: no source and no copy does.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_cached: bool,
-    /// The number of the scan request whose result must show whether the sources still have the version, before the
-    /// version's last cache is removed.
+    /// The number of the scan request that must be answered before the version's last cache is removed. That scan shows
+    /// whether the sources still have the version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_scan: Option<u64>,
     /// Set while the copies of a CopyRule keep the version's files.
@@ -90,7 +90,8 @@ pub struct Inheritance {
     pub truncated: bool,
 }
 
-/// Whether another version has all files of a version unchanged.
+/// The result of comparing a version with the one numbered `version`: whether the latter has all of its files
+/// unchanged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Comparison {
@@ -140,8 +141,8 @@ pub struct RestorePoint {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub superseded_time: Option<Timestamp>,
-    /// A later time from which `keepSeconds` counts: that of an adoption, or that of the next restore point if the ones
-    /// in between are gone.
+    /// If set, `keepSeconds` counts from this time instead of `supersededTime`. It is the time of an adoption, or of
+    /// the next restore point once those in between are gone.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub extended_time: Option<Timestamp>,
@@ -157,7 +158,8 @@ impl RestorePoint {
         Some(start.checked_add(keep).unwrap_or(Timestamp::MAX))
     }
 
-    /// Counts the retention time from `time` at the earliest.
+    /// Postpones the expiry, so that the retention period starts no earlier than `time`. Does nothing while the copies
+    /// still have this version as their current one.
     pub fn extend(&mut self, time: Timestamp) {
         if self.superseded_time.is_some_and(|superseded| superseded < time) {
             self.extended_time = self.extended_time.max(Some(time));
@@ -165,19 +167,20 @@ impl RestorePoint {
     }
 }
 
-/// [`Version::listing`] for the root of a manifest without digests.
+/// Shortens the root of a manifest without digests to the 16 characters that [`Version::listing`] stores.
 pub fn listing_hash(root: &str) -> String {
     root.chars().take(16).collect()
 }
 
 impl Version {
-    /// Beyond this many gaps, the oldest periods between them are forgotten.
+    /// The maximum number of gaps that a version records. Beyond it, the two oldest gaps are merged.
     const MAX_GAPS: usize = 16;
 
-    /// Records that the dataset has returned to this version after a gap.
+    /// Records a time in which other versions were current, before the dataset returned to this one.
     pub fn add_gap(&mut self, gap: Gap) {
         self.gaps.push(gap);
         if self.gaps.len() > Self::MAX_GAPS {
+            // Merge the two oldest gaps, which forgets that the version was current between them.
             self.gaps[0].until = self.gaps.remove(1).until;
         }
     }
@@ -270,7 +273,7 @@ pub struct Producer {
     #[schemars(with = "crate::schema::Time")]
     pub time: Timestamp,
     pub inputs: Vec<VersionId>,
-    /// The places that a reported run has read, and that belong to no dataset.
+    /// The input locations of a reported run that belong to no dataset.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub other_inputs: Vec<String>,
     /// The version that the output had when the job began. The job has written what has changed since.
@@ -347,8 +350,8 @@ pub struct VersionInfo {
     /// A running operation will resolve the warning.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pending: bool,
-    /// The Storages whose claims do not record the version's tags yet. A hub that is restored from an earlier snapshot
-    /// would not protect the version's files there.
+    /// The Storages whose ownership records (claims) do not list the version's tags yet. A hub that is restored from an
+    /// earlier snapshot would not protect the version's files there.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unclaimed_in: Vec<String>,
 }

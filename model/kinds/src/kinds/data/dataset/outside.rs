@@ -1,4 +1,4 @@
-//! A place that has a dataset's files, and that its namespace is not granted.
+//! Records the sources, copies and caches of a dataset that its namespace has no grant for.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct OutsidePlace {
-    /// `source`, `home`, `mirror` or `cache`.
+    /// What holds the files: `source`, `home` (a copy), `mirror` (a copy that a sync updates) or `cache`.
     pub kind: String,
     pub cluster: String,
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -14,7 +14,8 @@ pub struct Protection {
     pub rules: Vec<RuleState>,
     /// The version to which all copies are updated. A later version is accepted once one of the copies has it.
     pub version: u64,
-    /// The version before `version`, unless a user has accepted `version` with a sync or a cutover.
+    /// The version that the copies had before `version`. It is 0 if a user has accepted `version` by running a sync or
+    /// a cutover.
     pub previous: u64,
     /// The number of files in `version`.
     pub files: u64,
@@ -24,7 +25,8 @@ pub struct Protection {
     pub alarm: Option<String>,
     /// Names the files that changed too fast for the last sync from the sources to copy them.
     pub busy_files: Option<String>,
-    /// A new rule can be met only after the dataset's `scansAnswered` has reached this value.
+    /// The number of the scan that a new rule waits for. The rule counts as met only after the dataset's
+    /// `scansAnswered` has reached this value.
     pub awaited_scan: u64,
     /// The latest operation for each Storage.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -115,12 +117,12 @@ pub struct CopyTask {
 }
 
 impl Protection {
-    /// Whether a CopyRule has chosen this Storage.
+    /// Whether a CopyRule has chosen this Storage for a copy. Drains, which have no rule name, do not count.
     pub fn has_chosen(&self, storage: &str) -> bool {
         self.rules.iter().any(|state| !state.rule.is_empty() && state.storages.iter().any(|name| name == storage))
     }
 
-    /// The most copies that a CopyRule asks for.
+    /// The highest number of copies that any CopyRule asks for; `None` if the dataset has no rule.
     pub fn wanted(&self) -> Option<u32> {
         self.rules.iter().filter(|state| !state.rule.is_empty()).map(|state| state.wanted).max()
     }

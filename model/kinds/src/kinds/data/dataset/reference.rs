@@ -51,9 +51,13 @@ pub(super) fn by_name<'a>(versions: &'a [Version], reference: &str) -> Result<&'
     if let Some(version) = versions.iter().find(is_named) {
         return Ok(version);
     }
+
+    // A missing number below the newest one belongs to a version that has left the history.
     if let Some(number) = number.filter(|number| versions.last().is_some_and(|last| *number < last.number)) {
         return Err(UnknownVersion::Expired(number));
     }
+
+    // Otherwise the reference must be the prefix of the root of exactly one version.
     let prefix = reference.to_ascii_lowercase();
     let has_prefix =
         |version: &&Version| prefix.len() >= MIN_ROOT_PREFIX && version.roots().any(|root| root.starts_with(&prefix));
@@ -75,7 +79,8 @@ pub struct Selection<'a> {
 }
 
 impl Selection<'_> {
-    /// Selects the version that was current then, whether or not its files are stored.
+    /// Changes the selection to the version that was current at its time, whether or not that version's files are
+    /// stored. Fails if that version has left the history.
     pub fn for_listing(self) -> Result<Self, UnknownVersion> {
         let forgotten = UnknownVersion::Forgotten { asked: self.time, nearest: self.version.number };
         Ok(Self { version: self.current_then.ok_or(forgotten)?, ..self })
@@ -94,8 +99,11 @@ impl fmt::Display for Selection<'_> {
     }
 }
 
-/// Of the versions whose files are still stored, selects the one that was current at `time` or last before. If there
-/// is none, selects among all versions. `current` is the number of the version that is current `now`.
+/// Selects the version that was current at `time`, or else the latest one before. Versions whose files are still stored
+/// take precedence over all others.
+///
+/// `current` is the number of the version that is current `now`. Fails if `time` is in the future or before all
+/// versions.
 pub(super) fn by_time(
     versions: &[Version],
     (current, now): (u64, Timestamp),
@@ -105,7 +113,8 @@ pub(super) fn by_time(
     if time.duration_since(now) > CLOCK_SKEW {
         return Err(UnknownVersion::Future { asked: time, now });
     }
-    // Version lists show whole seconds. A time that is copied from a list must select that version.
+    // Version lists show whole seconds, so a whole second stands for its last nanosecond. A time that is copied from a
+    // list then selects that version.
     let rest_of_second = SignedDuration::from_nanos(if time.subsec_nanosecond() == 0 { 999_999_999 } else { 0 });
     let latest = time.checked_add(rest_of_second).unwrap_or(time);
     // Rank each version by its last period that began by `latest`: by its end, then its start, then the number.
@@ -119,6 +128,7 @@ pub(super) fn by_time(
             None => UnknownVersion::NotFound(format!("{time:.0}")),
         });
     };
+    // The version that was current at that time is the one whose period lasted until `latest`.
     let current_then = ranked.filter(|(_, (end, ..))| *end == latest).max_by_key(|(_, rank)| *rank);
     Ok(Selection { time, version, current_then: current_then.map(|(version, _)| version) })
 }
@@ -147,16 +157,17 @@ pub fn split_reference(text: &str) -> (&str, Option<&str>) {
     text.split_once('@').map_or((text, None), |(name, reference)| (name, Some(reference)))
 }
 
-/// Splits `NAME[@REF][:PATH]` before the path. The colons of a time of day belong to the reference.
+/// Splits `NAME[@REF][:PATH]` into `NAME[@REF]` and the path, which is empty if absent. The colons of a time of day
+/// belong to the reference.
 pub fn split_path(text: &str) -> (&str, &str) {
-    let Some(first) = text.find(':') else { return (text, "") };
+    let Some(first_colon) = text.find(':') else { return (text, "") };
     // The path begins after the longest reference that is a time, or else after the first colon.
-    let ends_time = |end: &usize| match split_reference(&text[..*end]) {
-        (name, Some(reference)) => name.len() < first && absolute_time(reference).is_some(),
+    let ends_with_time = |end: &usize| match split_reference(&text[..*end]) {
+        (name, Some(reference)) => name.len() < first_colon && absolute_time(reference).is_some(),
         (_, None) => false,
     };
-    let ends = text.match_indices(':').map(|(at, _)| at).chain([text.len()]);
-    let end = ends.filter(ends_time).max().unwrap_or(first);
+    let ends = text.match_indices(':').map(|(offset, _)| offset).chain([text.len()]);
+    let end = ends.filter(ends_with_time).max().unwrap_or(first_colon);
     (&text[..end], text.get(end + 1..).unwrap_or_default())
 }
 

@@ -106,6 +106,8 @@ impl ScanState {
 
     /// Counts a change at the sources, unless a scan that will cover it is already due. Returns whether it was counted.
     pub fn count_change(&mut self) -> bool {
+        // The running scan, or else the last one, covers the changes up to this number. A higher count already makes
+        // another scan due.
         let covered = self.listing_changes.unwrap_or(self.listed_changes);
         let is_new = self.source_changes <= covered;
         if is_new {
@@ -120,7 +122,8 @@ impl ScanState {
         self.scans_requested
     }
 
-    /// Starts a scan, unless one is running.
+    /// Marks a scan as running, and records which counted changes it will cover. Does nothing if one is running
+    /// already.
     pub fn begin(&mut self) {
         self.listing_changes.get_or_insert(self.source_changes);
     }

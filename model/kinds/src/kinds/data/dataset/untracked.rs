@@ -1,5 +1,5 @@
-//! ⑧ Copies that have left the catalog while their files stayed, because their Storage was deleted or their place is in
-//! use.
+//! ⑧ Copies that have left the catalog while their files stayed, because their Storage was deleted or their directory
+//! belongs to another dataset or fleet.
 
 use fluvial_base::reason::Reason;
 use schemars::JsonSchema;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct UntrackedCopy {
     pub uri: String,
-    /// `StorageDeleted`, or `InUse` if the place belongs to another dataset or fleet.
+    /// Why the copy was dropped: `StorageDeleted`, or `InUse` if its directory belongs to another dataset or fleet.
     pub reason: Reason,
     pub message: String,
 }

@@ -71,10 +71,12 @@ pub struct CutoverOptions<'a> {
 
 /// Accessors for the code that several modes share. Asking for the options of another mode returns the defaults.
 impl<'a> MigrateAction<'a> {
+    /// The options of a sync; the defaults for any other action.
     pub fn sync(self) -> SyncOptions<'a> {
         if let Self::Sync(options) = self { options } else { SyncOptions::default() }
     }
 
+    /// The options of a cutover, of its undo or of the replacement of a lost source; the defaults for any other action.
     pub fn cutover(self) -> CutoverOptions<'a> {
         match self {
             Self::Cutover(options) | Self::UndoCutover(options) | Self::ReplaceLostSource(options) => options,
@@ -82,11 +84,13 @@ impl<'a> MigrateAction<'a> {
         }
     }
 
+    /// The options for writing the mirror of a sync or a cutover; the defaults for any other action.
     pub fn mirror(self) -> MirrorOptions<'a> {
         if let Self::Sync(options) = self { options.mirror } else { self.cutover().mirror }
     }
 
-    /// Whether the user consents to taking a copy from its present owner.
+    /// Whether `takeOver` is set, which allows a sync or a verification to make this dataset the owner of a copy that
+    /// another owner claims.
     pub fn takes_over(self) -> bool {
         match self {
             Self::Verify(options) | Self::VerifyOldSource(options) => options.take_over,
@@ -157,9 +161,11 @@ impl DataMigrateSpec {
         }
     }
 
-    /// The options that are set although the mode does not have them, each with the modes that do.
+    /// Finds the options that are set but do not belong to the spec's mode. Yields each field's name, and the modes
+    /// that accept it as text for a message.
     pub(super) fn misplaced_options(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         use MigrateMode::{Cutover, Sync, Verify};
+        // Each pair says whether the spec has one of the modes that an option needs, and names those modes.
         let sync = (self.mode == Sync, "sync");
         let verify = (self.mode == Verify, "verify");
         let cutover = (self.mode == Cutover, "cutover");

@@ -13,8 +13,8 @@ use crate::uri::Uri;
 
 pub(super) const ONLY_FOR_CLAIMS: &str = "must not be set, except for a target pvc://CLAIM";
 
-/// An external location that is not a Storage. As a target it must not exist yet, unless it is a claim, and it is not
-/// recorded as a copy of the dataset.
+/// An external location that is not a Storage, and is never recorded as a copy of the dataset. As a target it must not
+/// exist yet, unless it is a PersistentVolumeClaim.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["uri"]))]
@@ -45,12 +45,15 @@ impl ExternalStorage {
         Uri::parse(&self.uri).is_ok_and(|uri| uri.is_claim())
     }
 
-    /// Converts a URI in JuiceFS's form `minio://HOST[:PORT]/BUCKET/PREFIX` by moving the host into the options. If the
-    /// options already name an endpoint and the URI has no port, it is left alone and means `minio://BUCKET/PREFIX`, as
-    /// in a Dataset.
+    /// Converts a URI in JuiceFS's form `minio://HOST[:PORT]/BUCKET/PREFIX` to `s3://BUCKET/PREFIX`, and moves the host
+    /// into the options.
+    ///
+    /// If the options already name an endpoint and the URI has no port, the URI stays as it is. It then means
+    /// `minio://BUCKET/PREFIX`, as in a Dataset.
     pub fn normalized(&self) -> Self {
         let mut normal = self.clone();
         let names = self.options.keys().chain(self.encrypt_options.iter().map(|option| &option.name));
+        // The option may have another engine's name for `endpoint`, so translate the names first.
         let has_endpoint = dialect::translate("s3", names.map(|name| (name.clone(), ()))).contains_key("endpoint");
         if let Some((host, rest)) = self.uri.strip_prefix("minio://").and_then(|rest| rest.split_once('/'))
             && !host.is_empty()
@@ -65,6 +68,7 @@ impl ExternalStorage {
         normal
     }
 
+    /// Checks the location's URI, options and site. A host directory is refused, because it needs a Storage.
     pub(super) fn check(&self, at: &Path, errors: &mut FieldErrors) {
         validate_uri(&self.normalized().uri, &at.key("uri"), errors);
         validate_options(&self.options, &self.encrypt_options, at, errors);

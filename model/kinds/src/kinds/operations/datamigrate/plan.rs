@@ -76,7 +76,8 @@ impl MigratePlan {
         if self.through.is_empty() { &self.executor } else { &self.through }
     }
 
-    /// The two ends of each leg. A plan from an earlier release has no legs, so its two clusters are returned instead.
+    /// The origin and destination of each network leg of the route. A plan from an earlier release has no legs, so its
+    /// source and target clusters count as one leg.
     pub fn hops(&self) -> Vec<(Site, Site)> {
         if self.legs.is_empty() {
             return vec![(Site::of_cluster(&self.from_cluster), Site::of_cluster(&self.to_cluster))];
@@ -96,10 +97,12 @@ pub struct Room {
 }
 
 impl Room {
-    /// Rounded up from the case `huge` of the benchmark `wan`, at 60,000 objects.
+    /// The disk space per file. It was measured with 60,000 objects in the case `huge` of the benchmark `wan`, and
+    /// rounded up.
     const PER_FILE: Self = Self { agent_bytes: 1000, hub_bytes: 450 };
 
-    /// `None` for a source that is too small for the space to matter.
+    /// Estimates the disk space for the records of this many files. Returns `None` for a source that is too small for
+    /// the space to matter.
     pub fn for_files(files: u64) -> Option<Self> {
         (files >= LARGE_LISTING).then(|| Self {
             agent_bytes: files.saturating_mul(Self::PER_FILE.agent_bytes),
@@ -154,7 +157,7 @@ pub struct Leg {
     pub cost: Option<f64>,
 }
 
-/// The requests that a follower sends to the stores in 30 days without any change.
+/// The requests that a continuous sync sends to the stores in 30 days if nothing changes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct IdleMonth {
@@ -192,6 +195,7 @@ pub struct ArchivedObjects {
 impl std::ops::Add for ArchivedObjects {
     type Output = Self;
 
+    /// Adds up the objects of two sources. The total cost is unknown if either cost is.
     fn add(self, other: Self) -> Self {
         Self {
             files: self.files.saturating_add(other.files),

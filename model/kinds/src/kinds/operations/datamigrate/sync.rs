@@ -30,14 +30,15 @@ pub struct FollowStatus {
     /// How far the mirror may be behind: the seconds since `syncedTime`, or else since the operation was created,
     /// accurate to 10 s or 10%. While watches or polls report no change, the lag does not grow.
     pub lag_seconds: u64,
-    /// The number of passes that have ended. `failures` counts how many of the latest passes have failed in a row.
+    /// The number of passes that have ended.
     pub passes: u64,
+    /// How many of the latest passes have failed in a row.
     pub failures: u32,
     /// Identifies the edits and rescans that the last pass covers.
     pub seen: String,
-    /// The dataset's `listedChanges` when the last pass became due. `copiedChanges` is its value when the last complete
-    /// pass began.
+    /// The dataset's `listedChanges` when the last pass became due.
     pub seen_changes: u64,
+    /// The dataset's `listedChanges` when the last complete pass began.
     pub copied_changes: Option<u64>,
     /// When the next full pass is due. Until then, passes list only the paths that notifications have named.
     #[schemars(with = "Option<crate::schema::Time>")]
@@ -62,14 +63,15 @@ pub struct FollowStatus {
     /// The time since which full passes have found no changes.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub quiet_time: Option<Timestamp>,
-    /// Reported changes were copied since the last full pass.
+    /// Whether changes that notifications reported have been copied since the last full pass.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_notified: bool,
     pub polls: Option<Polls>,
-    /// The lag that applies for as long as a watch or polls report no change.
+    /// The most that the mirror can be behind, in seconds, as long as a folder watch or the agents' polls report no
+    /// change.
     pub lag_bound_seconds: Option<u64>,
-    /// After watches or polls have stopped bounding the lag: the time from which the lag is counted, if it is later
-    /// than `syncedTime`.
+    /// The time from which the lag is counted once folder watches or polls no longer bound it. It applies only if it is
+    /// later than `syncedTime`.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub lag_time: Option<Timestamp>,
 }
@@ -214,11 +216,10 @@ pub struct PassStatus {
     pub round_time: Option<Timestamp>,
     /// Why the sources could not be listed. While this is set, the next pass reads a copy if that is allowed.
     pub source_problem: Option<String>,
-    /// The places that earlier passes failed to read. The next pass reads another place, if there is one.
+    /// The sources and copies that earlier passes failed to read. The next pass reads a different one, if there is any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreadable: Vec<String>,
-    /// For a cutover that goes back to an earlier version: the files of that version that are left out, because no copy
-    /// has them.
+    /// The files that a cutover to an earlier version leaves out, because no copy has them.
     pub lost: Option<Box<Summary>>,
     /// The stores that an agent in another cluster could not reach. The next pass accesses each through the agent of
     /// the store's own cluster.
@@ -243,7 +244,8 @@ pub struct PassStatus {
     /// The cutover has relocated its tables after the switch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub relocated: bool,
-    /// The cutover has added files to the dataset that were written to the copy when it was the source before.
+    /// Whether the cutover has added files to the dataset that were written to the copy during an earlier time as the
+    /// source.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub took_back: bool,
 }

@@ -43,9 +43,12 @@ impl DataMigrate {
         if self.fans_out() {
             return self.check_targets(&to.key("storages"), errors);
         }
-        let Some(outside) = &self.spec.to.external_storage else {
+        let Some(external) = &self.spec.to.external_storage else {
             // Only an action that copies needs a target, but a target that is given must have a name.
-            let lacks_name = self.target().map_or_else(|| self.spec.action().copies_dataset(), str::is_empty);
+            let lacks_name = match self.target() {
+                Some(name) => name.is_empty(),
+                None => self.spec.action().copies_dataset(),
+            };
             if lacks_name {
                 errors.required(&to.key("storage").key("name"), "the Storage to migrate to");
             }
@@ -55,12 +58,12 @@ impl DataMigrate {
         if self.target().is_some() {
             errors.push(&at, "must not be set when there is also a Storage");
         }
-        outside.check(&at, errors);
-        if outside.is_claim() {
-            return self.check_claim(outside, &at, errors);
+        external.check(&at, errors);
+        if external.is_claim() {
+            return self.check_claim(external, &at, errors);
         }
-        if Uri::parse(&outside.uri).is_ok_and(|uri| uri.is_read_only()) {
-            errors.invalid(&at.key("uri"), &outside.uri, "cannot be written to");
+        if Uri::parse(&external.uri).is_ok_and(|uri| uri.is_read_only()) {
+            errors.invalid(&at.key("uri"), &external.uri, "cannot be written to");
         }
         if self.spec.mode != MigrateMode::Copy {
             errors.push(&Path::root("spec").key("mode"), "must be copy: a dataset can only be moved into a Storage");
@@ -94,9 +97,9 @@ impl DataMigrate {
     }
 
     /// Validates an import from an external location into a dataset.
-    pub(super) fn check_arrival(&self, outside: &ExternalStorage, spec: &Path, errors: &mut FieldErrors) {
-        outside.check(&spec.key("from").key("externalStorage"), errors);
-        if outside.is_claim() && !outside.cluster.is_empty() {
+    pub(super) fn check_import(&self, external: &ExternalStorage, spec: &Path, errors: &mut FieldErrors) {
+        external.check(&spec.key("from").key("externalStorage"), errors);
+        if external.is_claim() && !external.cluster.is_empty() {
             errors.push(&spec.key("from").key("externalStorage").key("cluster"), ONLY_FOR_CLAIMS);
         }
         let to = spec.key("to");
@@ -120,7 +123,7 @@ impl DataMigrate {
         }
     }
 
-    /// Validates the fields that belong to some modes only.
+    /// Rejects the options that do not belong to the spec's mode, and checks the name of the storage class.
     pub(super) fn check_mode(&self, at: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
         for (field, modes) in spec.misplaced_options() {
@@ -140,10 +143,10 @@ impl DataMigrate {
         }
     }
 
-    /// Validates that the mode has each of the [`CopyOptions`] that is set, and that an update changes none.
+    /// Rejects each of the [`CopyOptions`] that is set in a mode which does not support it, or that an update changes.
     pub(super) fn check_copy_options(&self, old: Option<&Self>, at: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
-        // There is no `..` here, so a new option does not compile until its modes and its updates are decided.
+        // The pattern has no `..` on purpose: a new option then fails to compile until it is added to both lists below.
         let CopyOptions { server_side, keep_locks, keep_owners, restore_archived } = spec.copy;
         let writes_mirror = matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover);
         let may_keep_owners = spec.mode == MigrateMode::Sync || self.target_claim().is_some();
@@ -174,6 +177,7 @@ impl DataMigrate {
     /// Validates the options that exclude or need each other.
     pub(super) fn check_combinations(&self, at: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
+        // Check the options for writing a mirror.
         if spec.delete_foreign && spec.keep_foreign {
             errors.push(&at.key("deleteForeign"), "contradicts keepForeign");
         }
@@ -185,6 +189,8 @@ impl DataMigrate {
                 "must not be set with follow, through, allowStale, undo, sourceLost, a version or several targets";
             errors.push(&at.key("keepLocks"), why);
         }
+
+        // Check the options of cutovers, and those that choose what is read.
         if spec.abandon_changes && !spec.undo {
             errors.push(&at.key("abandonChanges"), "must not be set without undo");
         }
@@ -208,19 +214,26 @@ impl DataMigrate {
         if spec.old_source && (spec.repair || self.target().is_some()) {
             errors.push(&at.key("oldSource"), "checks no copy, so it must not be set with repair or a Storage");
         }
+
+        // Only an operation that copies a dataset once, or replaces its lost source, can name a version.
         validate_reference(&spec.version, &at.key("version"), errors);
         let copies_once = spec.mode.makes_new_copy() || (spec.mode == MigrateMode::Sync && spec.follow.is_none());
-        if !spec.version.is_empty() && (!(copies_once || spec.source_lost) || spec.from.dataset.is_none()) {
+        let may_name_version = (copies_once || spec.source_lost) && spec.from.dataset.is_some();
+        if !spec.version.is_empty() && !may_name_version {
             errors.invalid(
                 &at.key("version"),
                 &spec.version,
                 "only a migration or a single sync of a dataset can name a version, or a cutover with sourceLost (--source-lost)",
             );
         }
+
+        // Check the Storages that the two ends name.
         self.check_storage_paths(errors);
         if !spec.from.storages.is_empty() {
             errors.push(&at.key("from").key("storages"), "must not be set: the cheapest copy is read");
         }
+
+        // Check the options that depend on when and how often the operation runs.
         if spec.follow.is_some() && self.repetition().is_some() {
             errors.push(&at.key("follow"), "never ends, so it cannot have a schedule");
         }
@@ -265,6 +278,8 @@ impl DataMigrate {
         }
     }
 
+    /// Checks the `path` of each target Storage. It must be a valid relative path, and the modes `copy` and `move`
+    /// allow none.
     fn check_storage_paths(&self, errors: &mut FieldErrors) {
         for (StorageRef { path, .. }, at) in self.storage_fields() {
             let inner = path.trim_matches('/');
@@ -278,6 +293,7 @@ impl DataMigrate {
         }
     }
 
+    /// Rejects a dataset of another namespace than the operation's. `end` is the field path `spec.from` or `spec.to`.
     pub(super) fn check_namespace(&self, dataset: &DatasetRef, end: &Path, errors: &mut FieldErrors) {
         if !dataset.namespace.is_empty() && dataset.namespace != self.metadata.namespace {
             let at = end.key("dataset").key("namespace");
