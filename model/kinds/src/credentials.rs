@@ -9,19 +9,21 @@ use crate::dialect::MAX_WARNINGS;
 use crate::kinds::source::is_secret_option;
 use crate::names::printable;
 
-/// Warnings for the spec of a Dataset, Storage or BackupRepository.
+/// Returns a warning for each field that shows a secret in plain text, up to `MAX_WARNINGS`. `spec` is that of a
+/// Dataset, Storage or BackupRepository.
 pub fn warnings(spec: &Value) -> Vec<String> {
     let mounts = spec["mounts"].as_array().into_iter().flatten().enumerate();
     let locations = mounts.map(|(index, mount)| (format!("spec.mounts[{index}]"), mount));
+    // Each entry is the path of a field that shows a secret, and the name of the field to use instead.
     let mut exposed = Vec::new();
     for (path, location) in locations.chain([("spec".to_owned(), spec)]) {
         if location["mountPoint"].as_str().is_some_and(has_password) {
             exposed.push((format!("{path}.mountPoint"), "encryptOptions"));
         }
-        for (plain, secret) in [("options", "encryptOptions"), ("sharedOptions", "sharedEncryptOptions")] {
-            for (key, value) in location[plain].as_object().into_iter().flatten() {
+        for (plain_field, secret_field) in [("options", "encryptOptions"), ("sharedOptions", "sharedEncryptOptions")] {
+            for (key, value) in location[plain_field].as_object().into_iter().flatten() {
                 if is_spelling_of_secret(key) || value.as_str().is_some_and(has_password) {
-                    exposed.push((format!("{path}.{plain}.{}", printable(key)), secret));
+                    exposed.push((format!("{path}.{plain_field}.{}", printable(key)), secret_field));
                 }
             }
         }

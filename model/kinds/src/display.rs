@@ -36,7 +36,8 @@ pub fn first_paths(paths: &[impl AsRef<str>]) -> String {
     first.join(", ") + if paths.len() > SHOWN { ", …" } else { "" }
 }
 
-/// A size in the first binary unit in which it is less than `limit`.
+/// Converts a size to the smallest binary unit in which its number is less than `limit`. Returns the number and the
+/// unit.
 #[allow(clippy::cast_precision_loss, reason = "the number is for display only")]
 fn in_units(bytes: u64, limit: f64) -> (f64, &'static str) {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
@@ -68,6 +69,7 @@ pub fn fluid_bytes(bytes: u64) -> String {
 
 /// A length of time for people: `0.3 s`, `45 s`, `12 min`, `3 h 5 min`, `4 days`.
 pub fn human_duration(duration: Duration) -> String {
+    // Each of these is the whole duration, rounded to the nearest tenth of a second, second or minute.
     let tenths = (duration.as_millis() + 50) / 100;
     let seconds = (duration.as_millis() + 500) / 1000;
     let minutes = (seconds + 30) / 60;
@@ -75,6 +77,7 @@ pub fn human_duration(duration: Duration) -> String {
         _ if tenths < 100 => format!("{}.{} s", tenths / 10, tenths % 10),
         _ if seconds < 60 => format!("{seconds} s"),
         (0, minutes) => format!("{minutes} min"),
+        // From 48 hours on, round to the nearest day of 1,440 minutes.
         (48.., _) => format!("{} days", (minutes + 720) / 1440),
         (hours, 0) => format!("{hours} h"),
         (hours, minutes) => format!("{hours} h {minutes} min"),
@@ -99,6 +102,7 @@ pub fn parse_duration(text: &str) -> Option<jiff::SignedDuration> {
 /// digits.
 pub fn amount(value: f64) -> String {
     let shows_too_few_digits = |decimals: &u8| value > 0.0 && value * 10f64.powi((*decimals).into()) < 10.0;
+    // Start with two decimals, and add one at a time, up to twelve.
     let decimals = 2 + (2..12).take_while(shows_too_few_digits).count();
     format!("{value:.decimals$}")
 }

@@ -28,10 +28,11 @@ use crate::selector::{LabelSelector, Labels, Operator};
 /// The store key that records that the fleet's initial grants were set up, with or without [`OPEN`]. It is never
 /// deleted.
 pub const SEEDED_KEY: &str = "/grants/seeded";
-/// The maximum number of granted places that a refusal names as alternatives.
+/// The maximum number of granted clusters, Storages, repositories or folders that a refusal suggests instead.
 const NAMED_PLACES: usize = 10;
 
-/// Whether an administrator made the object and no user has changed its places, so that it needs no grant.
+/// Whether the object needs no grant. That is so if an administrator created it, and no user has since changed the
+/// clusters, Storages, repositories or folders that it names.
 pub fn is_exempt(metadata: &ObjectMeta) -> bool {
     metadata.trusted() == Some(true)
 }
@@ -61,10 +62,12 @@ impl Grants {
         [SEEDED_KEY.to_owned()].into_iter().chain(kinds.map(|info| info.prefix())).collect()
     }
 
-    /// Applies a write or a deletion of any store key. Returns whether the grants or labels changed.
+    /// Updates the grants or labels after a store key was written, or deleted if `value` is `None`. Unrelated keys are
+    /// ignored. Returns whether anything changed.
     pub fn apply(&mut self, key: &str, value: Option<&[u8]>) -> bool {
         if key == SEEDED_KEY {
-            return std::mem::replace(&mut self.is_seeded, value.is_some()) != value.is_some();
+            let was_seeded = std::mem::replace(&mut self.is_seeded, value.is_some());
+            return was_seeded != self.is_seeded;
         }
         let name = key.rsplit('/').next().unwrap_or_default();
         let labels = match kind_of_key(key).map(|kind| kind.info.kind) {
@@ -81,7 +84,8 @@ impl Grants {
         set(labels, name, value.map(labels_of))
     }
 
-    /// Whether every namespace may use everything.
+    /// Whether every namespace may use everything: either the store predates grants, or the grant named `OPEN` allows
+    /// it.
     pub fn is_open(&self) -> bool {
         !self.is_seeded || self.specs.get(OPEN).is_some_and(AccessGrantSpec::is_open)
     }
@@ -101,9 +105,9 @@ impl Grants {
     /// The grants of a namespace, with their names.
     pub fn of<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = (&'a String, &'a AccessGrantSpec)> {
         let known = &self.namespaces;
-        self.specs
-            .iter()
-            .filter(move |(_, spec)| chooses(&spec.namespaces, spec.namespace_selector.as_ref(), known, namespace))
+        self.specs.iter().filter(move |(_, spec)| {
+            grant_selects(&spec.namespaces, spec.namespace_selector.as_ref(), known, namespace)
+        })
     }
 
     /// Whether everything is open, or one of the namespace's grants satisfies `allows`.
@@ -112,23 +116,27 @@ impl Grants {
     }
 
     pub fn allows_cluster(&self, namespace: &str, name: &str) -> bool {
-        self.any(namespace, |spec| chooses(&spec.clusters, spec.cluster_selector.as_ref(), &self.clusters, name))
+        self.any(namespace, |spec| grant_selects(&spec.clusters, spec.cluster_selector.as_ref(), &self.clusters, name))
     }
 
-    /// Whether the namespace's files may pass through hubs with these labels, on their way between two clusters.
+    /// Whether the namespace's files may be relayed by hubs with these `labels`, between the two clusters in `ends`.
     ///
-    /// A selector states where the data may be, so the hubs must match it. A list of clusters states no such rule: it
-    /// excludes the hubs only if their labels put them where no granted cluster is.
+    /// They may if a grant would select the hubs as a cluster. Otherwise they may not if an end is granted only by a
+    /// selector, because a selector states where the data may be. A list of cluster names states no such rule, so it
+    /// allows hubs without labels, and hubs whose labels a listed cluster has too.
     pub fn allows_hubs(&self, namespace: &str, labels: &Labels, ends: [&str; 2]) -> bool {
+        // Treat the hubs as one cluster, which only the wildcard or a selector can match.
         let hubs = BTreeMap::from([(ALL.to_owned(), labels.clone())]);
-        if self.any(namespace, |spec| chooses(&spec.clusters, spec.cluster_selector.as_ref(), &hubs, ALL)) {
+        if self.any(namespace, |spec| grant_selects(&spec.clusters, spec.cluster_selector.as_ref(), &hubs, ALL)) {
             return true;
         }
         let is_listed = |cluster: &str| self.any(namespace, |spec| spec.clusters.iter().any(|name| name == cluster));
-        let is_selected = |cluster: &str| self.allows_cluster(namespace, cluster) && !is_listed(cluster);
-        let has_labels = |own: &Labels| labels.iter().all(|(key, value)| own.get(key) == Some(value));
-        !ends.into_iter().any(is_selected)
-            && (labels.is_empty() || self.clusters.iter().any(|(name, own)| is_listed(name) && has_labels(own)))
+        let is_granted_by_selector = |cluster: &str| self.allows_cluster(namespace, cluster) && !is_listed(cluster);
+        let has_hub_labels =
+            |cluster_labels: &Labels| labels.iter().all(|(key, value)| cluster_labels.get(key) == Some(value));
+        !ends.into_iter().any(is_granted_by_selector)
+            && (labels.is_empty()
+                || self.clusters.iter().any(|(name, cluster_labels)| is_listed(name) && has_hub_labels(cluster_labels)))
     }
 
     /// Whether the namespace is granted any cluster, which need not have joined yet.
@@ -137,12 +145,12 @@ impl Grants {
     }
 
     pub fn allows_storage(&self, namespace: &str, name: &str) -> bool {
-        self.any(namespace, |spec| chooses(&spec.storages, spec.storage_selector.as_ref(), &self.storages, name))
+        self.any(namespace, |spec| grant_selects(&spec.storages, spec.storage_selector.as_ref(), &self.storages, name))
     }
 
     pub fn allows_repository(&self, namespace: &str, name: &str) -> bool {
         self.any(namespace, |spec| {
-            chooses(&spec.repositories, spec.repository_selector.as_ref(), &self.repositories, name)
+            grant_selects(&spec.repositories, spec.repository_selector.as_ref(), &self.repositories, name)
         })
     }
 
@@ -151,14 +159,14 @@ impl Grants {
         if self.is_open() {
             return None;
         }
-        let is_granted = self.allows_cluster(namespace, cluster);
+        let is_cluster_granted = self.allows_cluster(namespace, cluster);
         let folders = self.of(namespace).flat_map(|(_, spec)| &spec.folders);
-        let here = folders.filter(|folder| is_granted && is_named(&folder.cluster, cluster));
-        let paths: BTreeSet<String> = here.map(|folder| format!("/{}", parts(&folder.path).join("/"))).collect();
-        (!paths.contains("/")).then(|| paths.into_iter().collect())
+        let on_cluster = folders.filter(|folder| is_cluster_granted && name_matches(&folder.cluster, cluster));
+        let paths: BTreeSet<String> = on_cluster.map(|folder| format!("/{}", parts(&folder.path).join("/"))).collect();
+        if paths.contains("/") { None } else { Some(paths.into_iter().collect()) }
     }
 
-    /// Whether the namespace is granted a place that it needs.
+    /// Whether the namespace is granted the cluster, Storage, repository or path that `need` names.
     pub fn allows(&self, namespace: &str, need: &Need) -> bool {
         match need {
             Need::Cluster(name) => self.allows_cluster(namespace, name),
@@ -169,27 +177,28 @@ impl Grants {
                 self.allows_storage(namespace, storage)
             }
             Need::StoragePath { storage, path } | Need::DefaultMirror { storage, path } => {
-                let has_path = |spec: &AccessGrantSpec| {
+                let grants_path = |spec: &AccessGrantSpec| {
                     spec.storage_paths
                         .iter()
-                        .any(|granted| is_named(&granted.storage, storage) && covers(&granted.path, path))
+                        .any(|granted| name_matches(&granted.storage, storage) && covers(&granted.path, path))
                 };
-                let is_own = prefix_owner(path) == namespace && !parts(path).contains(&"..");
-                self.allows_storage(namespace, storage) && (is_own || self.any(namespace, has_path))
+                let is_under_own_prefix = prefix_owner(path) == namespace && !parts(path).contains(&"..");
+                self.allows_storage(namespace, storage) && (is_under_own_prefix || self.any(namespace, grants_path))
             }
             Need::Folder { cluster, path } => self.any(namespace, |spec| {
                 // A relative path could be anywhere, so only a grant of `/` covers it.
                 let enclosing = spec.folders.iter().filter(|folder| covers(&folder.path, path));
                 enclosing.filter(|folder| path.starts_with('/') || folder.path == "/").any(|folder| match cluster {
-                    Some(cluster) => is_named(&folder.cluster, cluster) && self.allows_cluster(namespace, cluster),
+                    Some(cluster) => name_matches(&folder.cluster, cluster) && self.allows_cluster(namespace, cluster),
+                    // The planner will choose the cluster, so the folder may be granted on any allowed cluster.
                     None => folder.cluster == ALL || self.allows_cluster(namespace, &folder.cluster),
                 })
             }),
         }
     }
 
-    /// The key of a label that differs between `old` and `new`, and that some grant uses to select objects of this
-    /// kind.
+    /// Finds a label whose change could affect what is granted. Returns the first key that differs between `old` and
+    /// `new` and is used by a selector for objects of this kind.
     pub fn changed_label(&self, kind: &str, old: &Labels, new: &Labels) -> Option<&String> {
         let selectors = self.specs.values().filter_map(|spec| match kind {
             "Namespace" => spec.namespace_selector.as_ref(),
@@ -210,7 +219,8 @@ impl Grants {
         needs.iter().filter(|need| !self.allows(namespace, need)).map(|need| self.least(need.clone())).collect()
     }
 
-    /// The narrowest need that must be granted to satisfy `need`.
+    /// The narrowest need that must be granted to satisfy `need`. A default mirror needs only its Storage, unless its
+    /// path is the prefix of an existing namespace. Other needs stay as they are.
     pub fn least(&self, need: Need) -> Need {
         match need {
             Need::DefaultMirror { storage, path } if !self.namespaces.contains_key(prefix_owner(&path)) => {
@@ -239,18 +249,21 @@ impl Grants {
         }
     }
 
-    /// Like [`Self::refusal`], but describes the needs as `what`, for places whose names must not be revealed.
+    /// Formats the message that the namespace is not granted `needs`. The message calls them `what`, but its suggested
+    /// command names them.
     pub fn refusal_of(&self, namespace: &str, what: &str, needs: &[Need]) -> String {
         self.refusal_with(namespace, what, needs, "")
     }
 
-    /// Like [`Self::check`], but the refusal also tells the namespace's user which places they may use instead.
+    /// Checks that the namespace is granted all of the needs. Unlike in [`Self::check`], the refusal also suggests
+    /// granted alternatives.
     ///
     /// # Errors
     /// If the namespace lacks any of the needs.
     pub fn admit(&self, namespace: &str, needs: &[Need]) -> Result<(), String> {
         let missing = self.missing(namespace, needs);
-        let instead: BTreeSet<String> = missing.iter().filter_map(|need| self.instead(namespace, need)).collect();
+        let instead: BTreeSet<String> =
+            missing.iter().filter_map(|need| self.alternatives_hint(namespace, need)).collect();
         let instead: String = instead.into_iter().map(|text| format!("{text}; ")).collect();
         if missing.is_empty() {
             Ok(())
@@ -259,8 +272,9 @@ impl Grants {
         }
     }
 
-    /// A hint that names the granted places which the namespace may use instead of `need`.
-    fn instead(&self, namespace: &str, need: &Need) -> Option<String> {
+    /// A hint that lists the clusters, Storages, repositories or paths which the namespace may use instead of `need`.
+    /// `None` if it is granted none of that kind.
+    fn alternatives_hint(&self, namespace: &str, need: &Need) -> Option<String> {
         let granted = |all: &BTreeMap<String, Labels>, allows: fn(&Self, &str, &str) -> bool| -> Vec<String> {
             all.keys().filter(|name| allows(self, namespace, name)).cloned().collect()
         };
@@ -330,14 +344,19 @@ pub fn labels_of(bytes: &[u8]) -> Labels {
 }
 
 /// Whether a name in a grant, which may be the wildcard, matches `name`.
-fn is_named(granted: &str, name: &str) -> bool {
+fn name_matches(granted: &str, name: &str) -> bool {
     granted == ALL || granted == name
 }
 
 /// Whether a grant selects the object `name`, by its list of names or by its selector. `known` has the labels of all
 /// objects of that kind.
-fn chooses(names: &[String], selector: Option<&LabelSelector>, known: &BTreeMap<String, Labels>, name: &str) -> bool {
-    names.iter().any(|granted| is_named(granted, name))
+fn grant_selects(
+    names: &[String],
+    selector: Option<&LabelSelector>,
+    known: &BTreeMap<String, Labels>,
+    name: &str,
+) -> bool {
+    names.iter().any(|granted| name_matches(granted, name))
         || selector.zip(known.get(name)).is_some_and(|(selector, labels)| {
             // Unlike in Kubernetes, `NotIn` does not match an object that lacks the label.
             let mut negated =

@@ -15,8 +15,8 @@ pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration
 pub const CREATOR: &str = "fluvial.io/creator";
 /// The annotation in which the hub records the namespaces, joined by commas, whose snapshots the creator may restore.
 pub const RESTORE_SCOPE: &str = "fluvial.io/restore-scope";
-/// The annotation in which the hub records whether an administrator created an object that runs programs or names
-/// places: `true` or `false`.
+/// The annotation, `true` or `false`, in which the hub records whether an administrator created an object. It is set on
+/// objects that run programs or name clusters, Storages or folders.
 pub const TRUSTED: &str = "fluvial.io/trusted";
 /// The annotation in which the hub records the datasets of other namespaces that a job or a flow was admitted to read.
 pub const SHARED_INPUTS: &str = "fluvial.io/shared-inputs";
@@ -136,7 +136,8 @@ impl ObjectMeta {
             .or_else(|| self.creator())
     }
 
-    /// Whether the object counts as an administrator's. `None` if it was created before the hub recorded this.
+    /// Whether an administrator created the object, according to the annotation `TRUSTED`. `None` if the hub has not
+    /// recorded this.
     pub fn trusted(&self) -> Option<bool> {
         self.annotations.get(TRUSTED).map(|value| value == "true")
     }

@@ -96,7 +96,8 @@ impl DatasetRegistration {
         }
     }
 
-    /// Updates the annotations of the hub's Dataset. Annotations set only on the hub are kept.
+    /// Copies the forwarded annotations of the cluster's Dataset into `annotations`, those of the hub's Dataset.
+    /// Removes the ones that the cluster has dropped, and keeps those set only on the hub.
     pub fn annotate(&self, annotations: &mut BTreeMap<String, String>) {
         let forwarded_before = annotations.remove(FORWARDED_KEYS).unwrap_or_default();
         let mut keys = Vec::new();
@@ -113,7 +114,8 @@ impl DatasetRegistration {
         }
     }
 
-    /// Candidate names on the hub, in order of preference. Another cluster or a hub user may have taken the first.
+    /// The two names that the dataset may get on the hub, in order of preference: its own, or `NAME-CLUSTER` if that is
+    /// taken. A name that is too long is shortened, and ends with a hash.
     pub fn names(&self, cluster: &str) -> [String; 2] {
         let long = format!("{}-{cluster}", self.name);
         let longest = NameRule::Dns1035Label.longest();
@@ -130,11 +132,14 @@ impl DatasetRegistration {
         origin(cluster, &self.name, &self.cluster_uid)
     }
 
-    /// Whether this registration is for the Dataset from which the hub's `dataset` was detached, so that the two are
-    /// joined again. If the dataset has copies, the sources must be the same too, because the next sync would otherwise
-    /// replace the copies with unrelated files.
+    /// Whether this registration should take over the hub's `dataset`, which the same Dataset of the same cluster
+    /// registered earlier and which no cluster registers now.
+    ///
+    /// If the dataset has copies, the sources must be the same too, because the next sync would otherwise replace the
+    /// copies with unrelated files.
     pub fn resumes(&self, cluster: &str, dataset: &Dataset) -> bool {
         let Some(recorded) = dataset.metadata.annotations.get(ORIGIN) else { return false };
+        // The recorded origin lacks the cluster's uid if the agent did not know it.
         let is_same_dataset = *recorded == self.origin(cluster) || *recorded == origin(cluster, &self.name, "");
         let has_copies = dataset.status.as_ref().is_some_and(|status| !status.homes.is_empty());
         is_same_dataset
@@ -175,17 +180,21 @@ pub fn origin(cluster: &str, name: &str, cluster_uid: &str) -> String {
 
 /// The cluster that used to register a dataset, if no cluster registers it now.
 pub fn former_cluster_of(dataset: &Dataset) -> Option<&str> {
-    let origin = dataset.metadata.annotations.get(ORIGIN).filter(|_| cluster_of(dataset).is_none())?;
+    if cluster_of(dataset).is_some() {
+        return None;
+    }
+    let origin = dataset.metadata.annotations.get(ORIGIN)?;
     origin.split('/').next()
 }
 
-/// Whether the hub keeps a dataset when its Dataset or its cluster is removed: it has copies or tags.
+/// Whether the hub keeps a dataset after the cluster's Dataset, or the cluster itself, is removed. It does if the
+/// dataset has copies or tagged versions.
 pub fn outlives_registration(dataset: &Dataset) -> bool {
     let Some(status) = &dataset.status else { return false };
     !status.homes.is_empty() || status.versions.iter().any(|version| !version.tags.is_empty())
 }
 
-/// Whether an object is shared with `name`.
+/// Whether an object's annotation `SHARED_WITH` lists `name`, which is a namespace or a cluster, or has `*`.
 pub fn is_shared_with(object: &ObjectMeta, name: &str) -> bool {
     let with = object.annotations.get(SHARED_WITH).map(String::as_str).unwrap_or_default();
     with.split(',').map(str::trim).any(|one| one == "*" || one == name)

@@ -58,7 +58,7 @@ pub struct Scale {
 /// The names and the shape of a kind.
 #[derive(Debug, Clone, Copy)]
 pub struct KindInfo {
-    /// Empty for the core group.
+    /// The API group; empty for the core group.
     pub group: &'static str,
     pub version: &'static str,
     pub kind: &'static str,
@@ -199,8 +199,8 @@ pub(crate) fn read_bytes<R: DeserializeOwned>(bytes: &[u8]) -> Result<R, DecodeE
         Ok(object) => return Ok(object),
         Err(error) => error.to_string(),
     };
-    let no_json = |_| DecodeError::Type { path: ".".to_owned(), problem };
-    read_value(&serde_json::from_slice(bytes).map_err(no_json)?)
+    let not_json = |_| DecodeError::Type { path: ".".to_owned(), problem };
+    read_value(&serde_json::from_slice(bytes).map_err(not_json)?)
 }
 
 /// A row of the table of kinds: the names, and the kind's functions over untyped objects.
@@ -228,6 +228,8 @@ fn decode<R: Resource>(value: &Value) -> Result<Decoded, DecodeError> {
     Ok(Decoded { object, unknown })
 }
 
+/// Decodes `new` as the kind `R`, and returns the rules that its metadata and its fields break. `old` is the object
+/// that an update would replace.
 pub(crate) fn validate<R: Resource>(new: &Value, old: Option<&Value>) -> Result<FieldErrors, DecodeError> {
     let new = R::from_value(new)?;
     let old = old.map(R::from_value).transpose()?;
@@ -237,6 +239,7 @@ pub(crate) fn validate<R: Resource>(new: &Value, old: Option<&Value>) -> Result<
     Ok(errors)
 }
 
+/// Generates the OpenAPI 3 schema of `R`, with all subschemas inlined.
 pub(crate) fn schema<R: JsonSchema>() -> schemars::Schema {
     let settings = schemars::generate::SchemaSettings::openapi3().with(|s| s.inline_subschemas = true);
     settings.into_generator().into_root_schema_for::<R>()

@@ -34,6 +34,8 @@ impl RuleChange {
         if let Some(only) = datasets.only() {
             return only.to_owned();
         }
+        // Without a single dataset, join the first name and the selector's labels, cut them to 50 characters, and add a
+        // hash of the whole choice.
         let labels =
             datasets.selector.iter().flat_map(|selector| &selector.match_labels).flat_map(|(key, value)| [key, value]);
         let words = datasets.names.iter().take(1).chain(labels);
@@ -55,21 +57,23 @@ impl RuleChange {
         let old_names: BTreeSet<&String> = old.storages.names.iter().collect();
         let copies = match self.copies {
             Some(copies) => copies,
+            // The request names other Storages than before, so each of them gets one copy.
             None if !names.is_empty() && names != old_names => u32::try_from(names.len()).unwrap_or(u32::MAX),
             None if is_new => return Err("a new rule needs a number of copies (--copies) or their places (--to)"),
             None => old.copies,
         };
-        let text =
+        // An empty text clears the field, which restores its default.
+        let given_or_old =
             |given: &Option<String>, old: Option<String>| given.clone().or(old).filter(|value| !value.is_empty());
         Ok(CopyRuleSpec {
             datasets: self.datasets.clone(),
             copies,
             storages,
             spread_by: self.spread_by.clone().unwrap_or(old.spread_by),
-            replace_after: text(&self.replace_after, old.replace_after),
-            verify_every: text(&self.verify_every, old.verify_every),
-            interval: text(&self.interval, old.interval),
-            keep: text(&self.keep, old.keep),
+            replace_after: given_or_old(&self.replace_after, old.replace_after),
+            verify_every: given_or_old(&self.verify_every, old.verify_every),
+            interval: given_or_old(&self.interval, old.interval),
+            keep: given_or_old(&self.keep, old.keep),
             server_side: self.server_side.unwrap_or(old.server_side),
             through: self.through.clone().unwrap_or(old.through),
         })

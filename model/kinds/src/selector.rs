@@ -76,7 +76,8 @@ impl LabelSelector {
                 errors.invalid(&at.key("key"), &requirement.key, problem);
             }
             let wants_values = matches!(requirement.operator, Operator::In | Operator::NotIn);
-            if wants_values == requirement.values.is_empty() {
+            let has_values = !requirement.values.is_empty();
+            if wants_values != has_values {
                 let rule =
                     if wants_values { "In and NotIn need values" } else { "Exists and DoesNotExist take no values" };
                 errors.push(&at.key("values"), rule);
@@ -144,6 +145,8 @@ fn parse_requirement(part: &str) -> Result<Requirement, String> {
         }
         Ok(Requirement { key: key.to_owned(), operator, values })
     };
+
+    // Try the forms with a list first, then the comparisons, and last the tests for existence.
     if let Some((head, list)) = part.split_once('(') {
         let list = list.trim().strip_suffix(')').ok_or_else(|| format!("label selector \"{part}\": missing ')'"))?;
         let values = list.split(',').map(|v| v.trim().to_owned()).collect();

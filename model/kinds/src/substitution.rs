@@ -36,28 +36,30 @@ pub fn references(value: &Value) -> Vec<String> {
 /// # Errors
 /// The first unresolved reference, or that the result is too large.
 pub fn fill(value: &Value, lookup: &impl Fn(&str) -> Option<String>) -> Result<Value, FillError> {
-    Filler { lookup, room: MAX_BODY }.value(value)
+    Filler { lookup, bytes_left: MAX_BODY }.value(value)
 }
 
 /// Substitutes every reference in a text using `lookup`.
 pub fn fill_text(text: &str, lookup: &impl Fn(&str) -> Option<String>) -> Result<String, FillError> {
-    Filler { lookup, room: MAX_BODY }.text(text)
+    Filler { lookup, bytes_left: MAX_BODY }.text(text)
 }
 
-/// The bytes in the strings of [`fill`]'s result.
+/// The total length in bytes that a value's strings have once [`fill`] has substituted their references.
 pub fn filled_bytes(value: &Value, lookup: &impl Fn(&str) -> Option<String>) -> Result<usize, FillError> {
-    let mut filler = Filler { lookup, room: MAX_BODY };
+    let mut filler = Filler { lookup, bytes_left: MAX_BODY };
     filler.value(value)?;
-    Ok(MAX_BODY - filler.room)
+    Ok(MAX_BODY - filler.bytes_left)
 }
 
+/// Substitutes `${…}` references, and limits the total size of the resulting strings.
 struct Filler<'a> {
     lookup: &'a dyn Fn(&str) -> Option<String>,
     /// How many more bytes all strings together may have.
-    room: usize,
+    bytes_left: usize,
 }
 
 impl Filler<'_> {
+    /// Returns a copy of `value` with the references in all of its strings substituted.
     fn value(&mut self, value: &Value) -> Result<Value, FillError> {
         Ok(match value {
             Value::String(text) => Value::String(self.text(text)?),
@@ -87,7 +89,7 @@ impl Filler<'_> {
 
     /// Appends `text` to `filled`, unless that would exceed the limit for all strings together.
     fn append(&mut self, filled: &mut String, text: &str) -> Result<(), FillError> {
-        self.room = self.room.checked_sub(text.len()).ok_or(FillError::TooLarge)?;
+        self.bytes_left = self.bytes_left.checked_sub(text.len()).ok_or(FillError::TooLarge)?;
         filled.push_str(text);
         Ok(())
     }

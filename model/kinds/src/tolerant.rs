@@ -31,7 +31,8 @@ impl fmt::Display for Unknown {
     }
 }
 
-/// Reads an object, whose status may have unknown values.
+/// Decodes an object, tolerating enum values in its status that this release does not know. Those are replaced or
+/// dropped, and returned beside the object.
 ///
 /// # Errors
 /// If anything else does not match the kind's schema.
@@ -45,7 +46,8 @@ pub fn object<R: Resource>(object: &Value) -> Result<(R, Vec<Unknown>), DecodeEr
     })
 }
 
-/// Reads a status, or another answer of the hub, that may have unknown values.
+/// Decodes a status or another answer of the hub, tolerating enum values that this release does not know. Those are
+/// replaced or dropped, and returned beside the result.
 ///
 /// # Errors
 /// If anything else does not match the type.
@@ -70,6 +72,7 @@ fn variants(schema: &Value) -> Vec<&str> {
     listed.flatten().filter_map(Value::as_str).collect()
 }
 
+/// The neutral value, such as `Pending`, that replaces an unknown value of the enum with these variants, if it has one.
 fn stand_in(variants: &[&str]) -> Option<&'static str> {
     STAND_INS.into_iter().find(|stand_in| variants.contains(stand_in))
 }
@@ -77,11 +80,12 @@ fn stand_in(variants: &[&str]) -> Option<&'static str> {
 /// Replaces the unknown enum values in `value`, and adds them to `unknown`. Returns false if `value` itself is unknown
 /// and has no stand-in, so that the caller must leave it out.
 fn replace_unknown(schema: &Value, value: &mut Value, path: &str, unknown: &mut Vec<Unknown>) -> bool {
-    let inner = |find: &dyn Fn(&Value) -> Option<&Value>| branches(schema).into_iter().find_map(find);
+    let find_subschema = |find: &dyn Fn(&Value) -> Option<&Value>| branches(schema).into_iter().find_map(find);
     match value {
         Value::String(text) => {
             let variants = variants(schema);
-            // Fluid writes an empty phase.
+            // Keep a string that is not an enum, or is a known variant. Keep an empty one too, because Fluid writes an
+            // empty phase.
             if variants.is_empty() || text.is_empty() || variants.contains(&text.as_str()) {
                 return true;
             }
@@ -90,7 +94,7 @@ fn replace_unknown(schema: &Value, value: &mut Value, path: &str, unknown: &mut 
             stand_in.clone_into(text);
         }
         Value::Array(items) => {
-            let schema = inner(&|schema| schema.get("items")).unwrap_or(&Value::Null);
+            let schema = find_subschema(&|schema| schema.get("items")).unwrap_or(&Value::Null);
             let mut number = 0;
             items.retain_mut(|item| {
                 number += 1;
@@ -99,7 +103,7 @@ fn replace_unknown(schema: &Value, value: &mut Value, path: &str, unknown: &mut 
         }
         Value::Object(fields) => fields.retain(|name, field| {
             let path = if path.is_empty() { printable(name) } else { format!("{path}.{}", printable(name)) };
-            inner(&|schema| schema["properties"].get(name).or(schema.get("additionalProperties")))
+            find_subschema(&|schema| schema["properties"].get(name).or(schema.get("additionalProperties")))
                 .is_none_or(|schema| replace_unknown(schema, field, &path, unknown))
         }),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}

@@ -60,7 +60,7 @@ pub fn is_reserved_scheme(scheme: &str) -> bool {
 
 /// Removes the user, password, query and fragment from a location of any scheme, so that a message can quote it.
 pub fn redacted(text: &str) -> String {
-    let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
+    let (scheme, rest) = text.split_at(text.find("://").map_or(0, |offset| offset + "://".len()));
     let backend = backends::of_uri(text);
     // A local path needs no redaction: `@`, `?` and `#` are ordinary characters in the name of a directory.
     if rest.starts_with('/')
@@ -73,15 +73,19 @@ pub fn redacted(text: &str) -> String {
     let may_have_login = rest.split('/').next().is_some_and(|authority| authority.contains([':', '@']));
     let is_login =
         |(login, _): &(&str, &str)| may_have_login && !backend.is_some_and(|backend| backend.is_name_before_at(login));
-    let (login, rest) = rest.rsplit_once('@').filter(is_login).map_or(("", rest), |(_, rest)| ("…@", rest));
+    let (login, rest) = match rest.rsplit_once('@').filter(is_login) {
+        Some((_, after_login)) => ("…@", after_login),
+        None => ("", rest),
+    };
     match backends::query_start(backend, rest) {
-        Some(at) => format!("{scheme}{login}{}…", &rest[..=at]),
+        Some(offset) => format!("{scheme}{login}{}…", &rest[..=offset]),
         None => format!("{scheme}{login}{rest}"),
     }
 }
 
 impl Uri {
-    /// The mount of the dataset's own external engine. Only assignments contain it; [`Self::parse`] refuses it.
+    /// The internal URI for the files that the dataset's external engine has mounted. Only assignments contain it;
+    /// [`Self::parse`] refuses it.
     pub fn engine() -> Self {
         Self { scheme: "engine".to_owned(), authority: "mount".to_owned(), path: String::new() }
     }
@@ -91,7 +95,8 @@ impl Uri {
         self.scheme == "engine"
     }
 
-    /// A cluster's cache of the version with this root. Only assignments contain it; [`Self::parse`] refuses it.
+    /// The internal URI for a cluster's cache of the version with this root. Only assignments contain it;
+    /// [`Self::parse`] refuses it.
     pub fn cache(root: &str) -> Self {
         Self { scheme: "cache".to_owned(), authority: root.to_owned(), path: String::new() }
     }
@@ -109,32 +114,35 @@ impl Uri {
         if text.len() > MAX_URI {
             return Err(UriError::TooLong(text.len()));
         }
-        let shown = || printable(&redacted(text));
-        let (scheme, rest) = text.split_once("://").ok_or_else(|| UriError::NotAUri(shown()))?;
+        let redacted_text = || printable(&redacted(text));
+        let (scheme, rest) = text.split_once("://").ok_or_else(|| UriError::NotAUri(redacted_text()))?;
         let backend = backends::find(scheme).ok_or_else(|| UriError::Scheme(printable(scheme)))?;
         let scheme = backend.scheme;
         let (authority, path) = match rest.find('/') {
-            Some(at) => rest.split_at(at),
+            Some(slash) => rest.split_at(slash),
             None => (rest, ""),
         };
+
+        // Check the part before the path. Only a local path may contain `?` and `#`.
         if has_credentials(backend, authority, path) {
             return Err(UriError::Credentials(format!("{scheme}://…")));
         }
         if backends::query_start(Some(backend), rest).is_some() && !matches!(backend.authority, Authority::None) {
-            return Err(UriError::Query(shown()));
+            return Err(UriError::Query(redacted_text()));
         }
-        check_authority(backend, authority, rest, shown)?;
-        // Only the URI of a web server keeps a final slash, which marks a directory.
+        check_authority(backend, authority, rest, redacted_text)?;
+
+        // Normalize and check the path. Only the URI of a web server keeps a final slash, which marks a directory.
         let is_web = matches!(backend.authority, Authority::WebHost);
         let (path, is_web_directory) = match path.strip_suffix('/') {
             Some(path) => (path, is_web),
             None => (path, is_web && path.is_empty()),
         };
-        let part_ok = |part: &str| {
+        let is_valid_component = |part: &str| {
             !part.is_empty() && part != "." && part != ".." && !part.chars().any(|c| c.is_control() || c == '\\')
         };
-        if !path.is_empty() && !path[1..].split('/').all(part_ok) {
-            return Err(UriError::Path(shown()));
+        if !path.is_empty() && !path[1..].split('/').all(is_valid_component) {
+            return Err(UriError::Path(redacted_text()));
         }
         let path = if is_web_directory { format!("{path}/") } else { path.to_owned() };
         Ok(Self { scheme: scheme.to_owned(), authority: authority.to_owned(), path })
@@ -207,17 +215,18 @@ impl Uri {
 }
 
 /// Whether `authority` is a host name or address, with or without a port.
-fn host(authority: &str) -> bool {
+fn is_host(authority: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':' | '[' | ']');
     !authority.is_empty() && !authority.starts_with(':') && authority.chars().all(plain)
 }
 
 /// Whether `authority` has the form `[USER@]HOST[:PORT]`.
-fn user_at_host(authority: &str) -> bool {
+fn is_user_at_host(authority: &str) -> bool {
     let (user, server) = authority.rsplit_once('@').map_or((None, authority), |(user, server)| (Some(user), server));
+    // Look for the port after any `]`, because an IPv6 address has colons of its own.
     let port = server.rsplit(']').next().and_then(|end| end.split_once(':'));
     user.is_none_or(|user| !user.is_empty() && !user.contains(|c: char| c.is_control() || c.is_whitespace()))
-        && host(server)
+        && is_host(server)
         && port.is_none_or(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0))
 }
 
@@ -230,13 +239,14 @@ fn has_credentials(backend: &Backend, authority: &str, path: &str) -> bool {
     // as the start of a password.
     let may_have_port = match backend.authority {
         Authority::Bucket(_) | Authority::BucketAtHost(_) | Authority::Repository => false,
-        Authority::UserAtHost => user_at_host(authority),
+        Authority::UserAtHost => is_user_at_host(authority),
         _ => true,
     };
     !may_have_port && authority.contains(':') && path.contains('@')
 }
 
-/// Checks the start of `rest`, which is what follows `://`.
+/// Checks that a URI names a valid bucket, host or claim for its backend. `rest` is everything after `://`, `authority`
+/// is its part before the path, and `shown` returns the URI for messages.
 fn check_authority(backend: &Backend, authority: &str, rest: &str, shown: impl Fn() -> String) -> Result<(), UriError> {
     let needs = |what: &str| UriError::Needs(shown(), format!("{what}: {}", backend.form));
     let needs_bucket =
@@ -246,12 +256,12 @@ fn check_authority(backend: &Backend, authority: &str, rest: &str, shown: impl F
         Authority::Claim if NameRule::Dns1123Subdomain.problem(authority).is_some() => Err(UriError::Claim(shown())),
         Authority::Bucket(rule) if !rule.allows(authority) => Err(needs_bucket(rule)),
         Authority::BucketAtHost(rule) => match authority.split_once('@') {
-            Some((_, server)) if !host(server) => Err(needs("host")),
+            Some((_, server)) if !is_host(server) => Err(needs("host")),
             split if !rule.allows(split.map_or(authority, |(bucket, _)| bucket)) => Err(needs_bucket(rule)),
             _ => Ok(()),
         },
-        Authority::Host | Authority::WebHost if !host(authority) => Err(needs("host")),
-        Authority::UserAtHost if !user_at_host(authority) => Err(needs("host, and a number for a port")),
+        Authority::Host | Authority::WebHost if !is_host(authority) => Err(needs("host")),
+        Authority::UserAtHost if !is_user_at_host(authority) => Err(needs("host, and a number for a port")),
         Authority::Repository if RepositoryPath::parse(rest).is_none() => Err(needs("repository")),
         _ => Ok(()),
     }
@@ -266,6 +276,7 @@ impl fmt::Display for Uri {
 
 impl TryFrom<String> for Uri {
     type Error = UriError;
+    /// Parses a stored URI. Unlike `Uri::parse`, it also accepts the internal URIs of caches and engines.
     fn try_from(text: String) -> Result<Self, UriError> {
         match text.strip_prefix(CACHE_PREFIX) {
             Some(root) => Ok(Self::cache(root)),

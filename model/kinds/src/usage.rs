@@ -31,7 +31,8 @@ pub fn prefix_of(namespace: &str, dataset: &str) -> String {
     format!("{PREFIX}{namespace}/{dataset}/")
 }
 
-/// Decodes a batch that has just been [received](Batch::received).
+/// Decodes an agent's batch of usage counts, and checks it with [`Batch::received`]. `now` is the time at which it
+/// arrived.
 ///
 /// # Errors
 /// If it is malformed or too large.
@@ -123,6 +124,7 @@ impl Usage {
             // sending of the batch.
             let at = dataset.creation_timestamp.unwrap_or_default().max(*at).min(batch.sent_at);
             let at = Timestamp::from_second(at.as_second()).unwrap_or(at);
+            // An entry without counts only says that a pod has the dataset mounted.
             let Some(counts) = *counts else {
                 self.mounted_at = self.mounted_at.max(Some(at));
                 continue;
@@ -137,7 +139,7 @@ impl Usage {
         true
     }
 
-    /// Adds the record that the same cluster had for the dataset before a rename.
+    /// Merges in the usage record that the same cluster had for the dataset before the dataset was renamed.
     pub fn inherit(&mut self, earlier: Self) {
         for (day, total) in earlier.days {
             self.days.entry(day).or_default().add(total.counts, total.last_used_at);

@@ -40,8 +40,8 @@ impl fmt::Display for Path {
 pub enum Cause {
     Invalid,
     Required,
-    /// The field refers to something that does not exist. That is the given object or, with `None`, a part of an
-    /// object.
+    /// The field refers to something that does not exist. Holds the missing object, or `None` if only a part of an
+    /// object is missing.
     NotFound(Option<MissingObject>),
 }
 
@@ -71,6 +71,7 @@ impl fmt::Display for FieldError {
 pub struct FieldErrors(pub Vec<FieldError>);
 
 impl FieldErrors {
+    /// Records an error with the cause `Invalid`.
     pub fn push(&mut self, path: &Path, message: impl Into<String>) {
         self.push_as(Cause::Invalid, path, message);
     }
@@ -79,17 +80,17 @@ impl FieldErrors {
         self.0.push(FieldError { field: path.to_string(), cause, message: message.into() });
     }
 
-    /// The value is present but invalid.
+    /// Records that the field at `path` has an invalid value. The message quotes the value.
     pub fn invalid(&mut self, path: &Path, value: &str, problem: impl fmt::Display) {
         self.push(path, format!("invalid value \"{}\": {problem}", printable(value)));
     }
 
-    /// The value is missing.
+    /// Records that the field at `path` is missing. `what` describes the value that belongs there.
     pub fn required(&mut self, path: &Path, what: impl fmt::Display) {
         self.push_as(Cause::Required, path, format!("required value: {what}"));
     }
 
-    /// The change is not allowed once the object exists.
+    /// Records that an update changes the field at `path`, which is immutable.
     pub fn immutable(&mut self, path: &Path) {
         self.push(path, "is immutable: delete the object and create another");
     }

@@ -11,9 +11,9 @@ pub const DATA_GROUP: &str = "data.fluid.io";
 /// The one version of both groups.
 pub const VERSION: &str = "v1alpha1";
 
-/// The longest label (RFC 1035 section 2.3.4), bytes.
+/// The maximum length of a DNS label, in bytes (RFC 1035 section 2.3.4).
 pub const MAX_LABEL: usize = 63;
-/// The longest subdomain, bytes.
+/// The maximum length of a DNS subdomain, in bytes.
 pub const MAX_SUBDOMAIN: usize = 253;
 
 /// Which rule a kind's names follow.
@@ -30,11 +30,12 @@ pub enum NameRule {
 }
 
 impl NameRule {
-    /// Why `name` breaks the rule, or nothing if it does not.
+    /// Returns a message that says why `name` breaks the rule, with an example of a valid name. `None` if it is valid.
     pub fn problem(self, name: &str) -> Option<String> {
         if name.is_empty() {
             return Some("must not be empty".to_owned());
         }
+        // The `?` after the match returns `None` for a valid name.
         let rule = match self {
             Self::Dns1035Label => dns1035_problem(name),
             Self::Dns1123Label => dns1123_problem(name),
@@ -65,7 +66,7 @@ impl NameRule {
     }
 }
 
-fn label_characters(label: &str) -> bool {
+fn has_only_label_characters(label: &str) -> bool {
     label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
@@ -73,9 +74,10 @@ fn label_characters(label: &str) -> bool {
 fn dns1035_problem(name: &str) -> Option<String> {
     let rule =
         "must have at most 63 lower-case letters, digits and '-', start with a letter, and end with a letter or digit";
-    let starts = name.bytes().next().is_some_and(|b| b.is_ascii_lowercase());
-    let ends = !name.ends_with('-');
-    (name.len() > MAX_LABEL || !starts || !ends || !label_characters(name)).then(|| rule.to_owned())
+    let starts_with_letter = name.bytes().next().is_some_and(|b| b.is_ascii_lowercase());
+    let has_valid_end = !name.ends_with('-');
+    (name.len() > MAX_LABEL || !starts_with_letter || !has_valid_end || !has_only_label_characters(name))
+        .then(|| rule.to_owned())
 }
 
 /// The rule for DNS-1123 labels as a message, if `name` breaks it.
@@ -87,8 +89,9 @@ fn dns1123_problem(name: &str) -> Option<String> {
 /// The rule for DNS-1123 subdomains as a message, if `name` breaks it.
 fn subdomain_problem(name: &str) -> Option<String> {
     let rule = "must have at most 253 lower-case letters, digits, '-' and '.', with a letter or digit at both ends of each part";
-    let part_ok =
-        |part: &str| !part.is_empty() && !part.starts_with('-') && !part.ends_with('-') && label_characters(part);
+    let part_ok = |part: &str| {
+        !part.is_empty() && !part.starts_with('-') && !part.ends_with('-') && has_only_label_characters(part)
+    };
     (name.len() > MAX_SUBDOMAIN || !name.split('.').all(part_ok)).then(|| rule.to_owned())
 }
 
@@ -109,7 +112,7 @@ pub fn label_key_problem(key: &str) -> Option<String> {
     if prefix.is_some_and(|p| subdomain_problem(p).is_some()) {
         return Some("the part before '/' must be a domain name in lower case".to_owned());
     }
-    if name.is_empty() || !qualified_text(name) {
+    if name.is_empty() || !is_label_text(name) {
         return Some(
             "must be letters, digits, '-', '_' or '.', starting and ending with a letter or digit, at most 63 characters"
                 .to_owned(),
@@ -120,7 +123,7 @@ pub fn label_key_problem(key: &str) -> Option<String> {
 
 /// Why `value` is not a valid label value; `None` if it is valid or empty.
 pub fn label_value_problem(value: &str) -> Option<String> {
-    (!value.is_empty() && !qualified_text(value)).then(|| {
+    (!value.is_empty() && !is_label_text(value)).then(|| {
         "must be empty or letters, digits, '-', '_' or '.', starting and ending with a letter or digit, at most 63 \
          characters"
             .to_owned()
@@ -128,11 +131,14 @@ pub fn label_value_problem(value: &str) -> Option<String> {
 }
 
 /// Whether the text is valid as a label's value, or as the part of its key after the prefix.
-fn qualified_text(text: &str) -> bool {
-    let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
-    let edge = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphanumeric);
+fn is_label_text(text: &str) -> bool {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
+    let is_alphanumeric = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphanumeric);
     let bytes = text.as_bytes();
-    bytes.len() <= MAX_LABEL && edge(bytes.first()) && edge(bytes.last()) && bytes.iter().all(|b| inner(*b))
+    bytes.len() <= MAX_LABEL
+        && is_alphanumeric(bytes.first())
+        && is_alphanumeric(bytes.last())
+        && bytes.iter().all(|b| is_allowed(*b))
 }
 
 #[cfg(test)]

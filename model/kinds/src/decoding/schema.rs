@@ -28,7 +28,8 @@ pub fn immutable() -> Value {
     json!([{ "rule": "self == oldSelf", "message": "is immutable: delete the object and create another" }])
 }
 
-/// The direct subschemas of a schema. Handles properties that are named like schema keywords.
+/// Returns the direct subschemas of a schema. A property that is named like a keyword, such as `items`, is not mistaken
+/// for that keyword.
 pub fn children(schema: &mut Map<String, Value>) -> Vec<&mut Value> {
     let mut found = Vec::new();
     for (key, value) in schema.iter_mut() {
@@ -42,7 +43,7 @@ pub fn children(schema: &mut Map<String, Value>) -> Vec<&mut Value> {
     found
 }
 
-/// Removes what OpenAPI 3.0 and `kubectl explain` do not understand.
+/// Rewrites a JSON schema in place, recursively, to remove what OpenAPI 3.0 and `kubectl explain` do not understand.
 pub fn openapi(schema: &mut Value) {
     let Value::Object(fields) = schema else { return };
     for key in ["$schema", "title", "definitions", "components"] {
@@ -51,7 +52,7 @@ pub fn openapi(schema: &mut Value) {
     collapse_choice(fields);
     let anything = || json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
     if let Some(properties) = fields.get_mut("properties").and_then(Value::as_object_mut) {
-        // A schema of `true` allows everything.
+        // The schema `true` allows everything, but OpenAPI 3.0 lacks it, so it becomes an object with any fields.
         properties.values_mut().filter(|property| **property == Value::Bool(true)).for_each(|any| *any = anything());
     }
     if fields.get("items") == Some(&Value::Bool(true)) {
@@ -60,34 +61,38 @@ pub fn openapi(schema: &mut Value) {
     children(fields).into_iter().for_each(openapi);
 }
 
+/// The strings that these alternative schemas allow; `None` if any alternative is not a string constant or string enum.
+fn string_constants(choices: &[Value]) -> Option<Vec<Value>> {
+    let mut words = Vec::new();
+    for choice in choices {
+        match (choice.get("const"), choice.get("enum").and_then(Value::as_array)) {
+            (Some(word @ Value::String(_)), _) => words.push(word.clone()),
+            (None, Some(list)) if list.iter().all(Value::is_string) => words.extend(list.iter().cloned()),
+            _ => return None,
+        }
+    }
+    Some(words)
+}
+
 /// Collapses a `oneOf` of string constants, generated for enums with documented variants, into a plain `enum`. A choice
 /// with a single alternative is inlined.
 fn collapse_choice(fields: &mut Map<String, Value>) {
-    let words = |choices: &Vec<Value>| -> Option<Vec<Value>> {
-        let mut words = Vec::new();
-        for choice in choices {
-            match (choice.get("const"), choice.get("enum").and_then(Value::as_array)) {
-                (Some(word @ Value::String(_)), _) => words.push(word.clone()),
-                (None, Some(list)) if list.iter().all(Value::is_string) => words.extend(list.iter().cloned()),
-                _ => return None,
-            }
-        }
-        Some(words)
-    };
     for key in ["oneOf", "anyOf", "allOf"] {
         let Some(Value::Array(choices)) = fields.get(key) else { continue };
         if key != "allOf"
-            && let Some(words) = words(choices)
+            && let Some(words) = string_constants(choices)
         {
             fields.remove(key);
             fields.insert("type".into(), json!("string"));
             fields.insert("enum".into(), Value::Array(words));
             return;
         }
-        let nullable =
+
+        // If only one alternative remains besides `null`, merge its keywords into this schema.
+        let is_null =
             |choice: &&Value| choice.get("enum") == Some(&json!([null])) || choice.get("type") == Some(&json!("null"));
-        let real: Vec<Value> = choices.iter().filter(|choice| !nullable(choice)).cloned().collect();
-        if let [Value::Object(only)] = real.as_slice() {
+        let non_null: Vec<Value> = choices.iter().filter(|choice| !is_null(choice)).cloned().collect();
+        if let [Value::Object(only)] = non_null.as_slice() {
             let only = only.clone();
             fields.remove(key);
             for (name, value) in only {

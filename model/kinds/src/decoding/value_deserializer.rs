@@ -31,7 +31,7 @@ pub(crate) struct Diagnostics {
 /// A position in the document, linked to its parent.
 #[derive(Clone, Copy)]
 pub(crate) struct JsonPosition<'p> {
-    around: Option<&'p JsonPosition<'p>>,
+    parent: Option<&'p JsonPosition<'p>>,
     step: Step<'p>,
     diagnostics: &'p Diagnostics,
 }
@@ -45,17 +45,18 @@ enum Step<'p> {
 
 impl<'p> JsonPosition<'p> {
     pub(crate) const fn root(diagnostics: &'p Diagnostics) -> Self {
-        Self { around: None, step: Step::Root, diagnostics }
+        Self { parent: None, step: Step::Root, diagnostics }
     }
 
+    /// The position of a field or item of the value at this position.
     const fn inside(&'p self, step: Step<'p>) -> Self {
-        Self { around: Some(self), step, diagnostics: self.diagnostics }
+        Self { parent: Some(self), step, diagnostics: self.diagnostics }
     }
 
     /// Appends the path of this position, such as `spec.mounts[0]`, to `path`.
     fn write(&self, path: &mut String) {
-        if let Some(around) = self.around {
-            around.write(path);
+        if let Some(parent) = self.parent {
+            parent.write(path);
         }
         match self.step {
             Step::Root => {}
@@ -71,6 +72,7 @@ impl<'p> JsonPosition<'p> {
         }
     }
 
+    /// The path of this position as text; `.` for the root.
     fn path(&self) -> String {
         let mut path = String::new();
         self.write(&mut path);
@@ -118,6 +120,7 @@ impl<'de> ValueDeserializer<'de, '_> {
         Error::invalid_type(found, expected)
     }
 
+    /// Visits a number as the first of `u64`, `i64` and `f64` that can hold it. Fails for any other value.
     fn number<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let Value::Number(number) = self.value else { return Err(self.mismatch(&visitor)) };
         match (number.as_u64(), number.as_i64(), number.as_f64()) {
@@ -127,6 +130,7 @@ impl<'de> ValueDeserializer<'de, '_> {
         }
     }
 
+    /// Visits a string. Fails for any other value.
     fn text<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
             Value::String(text) => visitor.visit_borrowed_str(text),
@@ -149,6 +153,7 @@ impl<'de> ValueDeserializer<'de, '_> {
         }
     }
 
+    /// Visits an object. Fails for any other value, including an array, which `serde_json` would accept for a struct.
     fn object<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
             Value::Object(fields) => {
@@ -237,6 +242,7 @@ impl<'de> Deserializer<'de> for ValueDeserializer<'de, '_> {
         _variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        // A variant is written either as its name, or as an object that maps its name to its content.
         let variant = match self.value {
             Value::String(name) => Variant { name, content: None, position: self.position },
             Value::Object(fields) => match fields.iter().next() {
@@ -250,7 +256,7 @@ impl<'de> Deserializer<'de> for ValueDeserializer<'de, '_> {
         visitor.visit_enum(variant)
     }
 
-    /// Serde calls this only for unknown fields.
+    /// Records the path of an unknown field and skips its value. Serde calls this method only for unknown fields.
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         self.position.diagnostics.unknown.borrow_mut().push(self.position.path());
         visitor.visit_unit()
@@ -308,7 +314,7 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
     }
 }
 
-/// A variant by its name alone, or with its content.
+/// An enum variant in JSON: its name, and its content unless it was written as a bare string.
 struct Variant<'de, 'p> {
     name: &'de str,
     content: Option<&'de Value>,
@@ -345,6 +351,7 @@ impl<'de> EnumAccess<'de> for Variant<'de, '_> {
 impl<'de> VariantAccess<'de> for Variant<'de, '_> {
     type Error = Error;
 
+    /// Accepts a variant without content or with `null`. Any other content is an error, whose path is recorded.
     fn unit_variant(self) -> Result<(), Error> {
         match self.content {
             None | Some(Value::Null) => Ok(()),

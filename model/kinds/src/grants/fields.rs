@@ -35,37 +35,41 @@ const PLACES: [&str; 17] = [
 /// The name suffixes of options whose value may be a path on the agent's machine.
 const PATH_OPTIONS: [&str; 6] = ["file", "keytab", "private_key", "credential.path", "cache-dir", "bucket"];
 
-/// Whether objects of this kind can need a grant.
+/// Whether objects of this kind can name clusters, Storages, repositories or folders, and so can need a grant.
 pub fn names_places(kind: &str) -> bool {
     kind.starts_with("Data") || kind.ends_with("Runtime") || ["Placement", "CopyRule"].contains(&kind)
 }
 
-/// Whether an update changes which data goes where.
+/// Whether an update changes which data goes where: either one of the spec fields in `PLACES`, or the grants that the
+/// object needs.
 pub fn changes_places(kind: &str, old: &Value, new: &Value) -> bool {
     PLACES.iter().any(|field| old["spec"][field] != new["spec"][field]) || needs(kind, old) != needs(kind, new)
 }
 
-/// The places that an object's spec and metadata name, regardless of who created the object.
+/// The clusters, Storages, repositories and folders that an object's spec and metadata name, regardless of who created
+/// the object.
 pub fn needs(kind: &str, object: &Value) -> Vec<Need> {
     let metadata = &object["metadata"];
     let namespace = text(&metadata["namespace"]).unwrap_or_default();
-    let mut found = Found { namespace, clusters: Vec::new(), needs: BTreeSet::new() };
+    let mut collector = NeedCollector { namespace, clusters: Vec::new(), needs: BTreeSet::new() };
+    // Datasets and runtimes can also name clusters in an annotation, separated by commas, and in a label.
     if kind == "Dataset" || kind.ends_with("Runtime") {
         let sources = text(&metadata["annotations"][SOURCE_CLUSTERS]).into_iter().flat_map(|names| names.split(','));
         for name in
             sources.map(str::trim).filter(|name| !name.is_empty()).chain(text(&metadata["labels"][CLUSTER_LABEL]))
         {
-            found.on_cluster(name);
+            collector.add_cluster(name);
         }
     }
     if names_places(kind) {
-        found.spec(kind, &object["spec"]);
+        collector.add_spec(kind, &object["spec"]);
     }
-    found.needs.into_iter().collect()
+    collector.needs.into_iter().collect()
 }
 
-/// The locations for which a spec declares a cloud or region. Each array has the location's address fields, followed by
-/// its cloud and region.
+/// The locations for which a spec, or one of its flow steps, declares a cloud or region.
+///
+/// Each is returned as `[mountPoint, uri, endpoint, shared endpoint, cloud, region]`, with null for absent fields.
 pub fn declared_sites(spec: &Value) -> Vec<[&Value; 6]> {
     let ends = [&spec["from"]["externalStorage"], &spec["to"]["externalStorage"]];
     let declared = items(&spec["mounts"])
@@ -90,13 +94,14 @@ pub fn declared_sites(spec: &Value) -> Vec<[&Value; 6]> {
 /// The path on the agent's machine that an option names, if any.
 pub fn option_path<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     if let Some(database) = value.trim().strip_prefix("sqlite3://") {
-        // SQLite writes its journal beside the database.
+        // SQLite writes its journal beside the database, so the whole folder is needed.
         let (folder, _) = database.split('?').next()?.rsplit_once('/')?;
         return Some(if folder.is_empty() { "/" } else { folder });
     }
     let key = key.to_ascii_lowercase();
     let is_path = value.starts_with('/') && PATH_OPTIONS.iter().any(|end| key.ends_with(end));
     match folder_of(value) {
+        // The value is not the URI of a folder, but the option's name shows that it is a path.
         None if is_path || key == "ca_file" => Some(value),
         folder => folder,
     }
@@ -108,62 +113,64 @@ fn folder_of(uri: &str) -> Option<&str> {
     (backends::find(scheme)?.scheme == "file").then_some(path)
 }
 
+/// The value as a string; `None` if it is empty or not a string.
 fn text(value: &Value) -> Option<&str> {
     value.as_str().filter(|text| !text.is_empty())
 }
 
+/// The items of an array; nothing for any other value.
 fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
 /// Collects the needs of one object.
-struct Found<'a> {
+struct NeedCollector<'a> {
     namespace: &'a str,
     /// The clusters on which the object's folders are; empty if the object names none.
     clusters: Vec<String>,
     needs: BTreeSet<Need>,
 }
 
-impl Found<'_> {
+impl NeedCollector<'_> {
     /// Collects the needs of the spec of an object of this kind.
-    fn spec(&mut self, kind: &str, spec: &Value) {
+    fn add_spec(&mut self, kind: &str, spec: &Value) {
         for event in items(&spec["trigger"]["events"]) {
-            self.name(Need::Cluster, &event["cluster"]);
+            self.add_named(Need::Cluster, &event["cluster"]);
         }
         if let Some(cluster) = text(&spec["cluster"]).or(text(&spec["directory"]["cluster"])) {
-            self.on_cluster(cluster);
+            self.add_cluster(cluster);
         }
         match kind {
             "Dataset" => {
                 for mount in items(&spec["mounts"]) {
-                    self.uri(&mount["mountPoint"]);
-                    self.options(&mount["options"], &mount["encryptOptions"]);
+                    self.add_uri(&mount["mountPoint"]);
+                    self.add_options(&mount["options"], &mount["encryptOptions"]);
                 }
-                self.options(&spec["sharedOptions"], &spec["sharedEncryptOptions"]);
-                self.uri(&spec["dataRestoreLocation"]["path"]);
+                self.add_options(&spec["sharedOptions"], &spec["sharedEncryptOptions"]);
+                self.add_uri(&spec["dataRestoreLocation"]["path"]);
             }
-            "DataMigrate" => self.migration(spec),
+            "DataMigrate" => self.add_migration(spec),
             "DataBackup" | "DataRestore" => {
-                self.name(Need::Repository, &spec["repository"]);
-                self.name(Need::Storage, &spec["storage"]);
-                self.folder(text(&spec["directory"]["path"]));
-                self.uri(&spec["backupPath"]);
+                self.add_named(Need::Repository, &spec["repository"]);
+                self.add_named(Need::Storage, &spec["storage"]);
+                self.add_folder(text(&spec["directory"]["path"]));
+                self.add_uri(&spec["backupPath"]);
             }
-            "DatasetMount" => self.folder(text(&spec["directory"])),
-            "Placement" => items(&spec["clusters"]["names"]).for_each(|name| self.name(Need::Cluster, name)),
-            "CopyRule" => items(&spec["storages"]["names"]).for_each(|name| self.name(Need::Storage, name)),
-            "DataFlow" => self.steps(spec),
+            "DatasetMount" => self.add_folder(text(&spec["directory"])),
+            "Placement" => items(&spec["clusters"]["names"]).for_each(|name| self.add_named(Need::Cluster, name)),
+            "CopyRule" => items(&spec["storages"]["names"]).for_each(|name| self.add_named(Need::Storage, name)),
+            "DataFlow" => self.add_steps(spec),
             "DataLoad" => {}
-            _ => self.host_paths(spec),
+            _ => self.add_host_paths(spec),
         }
     }
 
     /// Collects the needs of a DataMigrate's spec: its external locations and its target Storages.
-    fn migration(&mut self, spec: &Value) {
+    fn add_migration(&mut self, spec: &Value) {
         for external in [&spec["from"]["externalStorage"], &spec["to"]["externalStorage"]] {
-            self.uri(&external["uri"]);
-            self.name(Need::Cluster, &external["cluster"]);
-            self.options(&external["options"], &external["encryptOptions"]);
+            self.add_uri(&external["uri"]);
+            self.add_named(Need::Cluster, &external["cluster"]);
+            self.add_options(&external["options"], &external["encryptOptions"]);
         }
         let dataset = text(&spec["from"]["dataset"]["name"]).unwrap_or_default();
         // In the namespace `default`, a mirror's default path is the dataset's name without a namespace prefix.
@@ -178,24 +185,28 @@ impl Found<'_> {
         }
     }
 
-    /// Collects the needs of a flow's steps. Two kinds are left out here, and checked when their step starts: needs
-    /// that depend on another step's result, and those that would take the total text beyond `MAX_BODY` bytes.
-    fn steps(&mut self, flow: &Value) {
+    /// Collects the needs of a flow's steps, after filling in the flow's parameters.
+    ///
+    /// A need is left out if it depends on another step's result, or if the text of all needs would exceed `MAX_BODY`
+    /// bytes. Such needs are checked when their step starts.
+    fn add_steps(&mut self, flow: &Value) {
+        // Stands in for a value that is only known at run time.
         const UNKNOWN: &str = "${}";
         let lookup = |reference: &str| {
             let value = reference.strip_prefix("parameters.").and_then(|name| flow["parameters"][name].as_str());
             Some(value.unwrap_or(UNKNOWN).to_owned())
         };
         let mut collected = std::mem::take(&mut self.needs);
-        let mut room = fluvial_base::limits::MAX_BODY;
+        let mut bytes_left = fluvial_base::limits::MAX_BODY;
         for step in items(&flow["steps"]) {
             let Ok(spec) = substitution::fill(&step["spec"], &lookup) else { continue };
             self.clusters.clear();
-            self.spec(text(&step["kind"]).unwrap_or_default(), &spec);
+            self.add_spec(text(&step["kind"]).unwrap_or_default(), &spec);
+            // `self.needs` now holds only this step's needs.
             for need in std::mem::take(&mut self.needs) {
                 let need_text = format!("{need:?}");
-                if !need_text.contains(UNKNOWN) && need_text.len() <= room && collected.insert(need) {
-                    room -= need_text.len();
+                if !need_text.contains(UNKNOWN) && need_text.len() <= bytes_left && collected.insert(need) {
+                    bytes_left -= need_text.len();
                 }
             }
         }
@@ -204,42 +215,42 @@ impl Found<'_> {
 
     /// Collects the `hostPath` volumes and path options anywhere in a runtime or a job. The path of a cache tier needs
     /// no grant, because agents choose it.
-    fn host_paths(&mut self, value: &Value) {
-        self.folder(text(&value["hostPath"]["path"]));
-        self.options(&value["options"], &Value::Null);
+    fn add_host_paths(&mut self, value: &Value) {
+        self.add_folder(text(&value["hostPath"]["path"]));
+        self.add_options(&value["options"], &Value::Null);
         for inner in items(value).chain(value.as_object().into_iter().flat_map(serde_json::Map::values)) {
-            self.host_paths(inner);
+            self.add_host_paths(inner);
         }
     }
 
     /// Collects the paths that plain options name, and the clusters from which secret options are read.
-    fn options(&mut self, plain: &Value, secret: &Value) {
+    fn add_options(&mut self, plain: &Value, secret: &Value) {
         for (key, value) in plain.as_object().into_iter().flatten() {
-            self.folder(text(value).and_then(|value| option_path(key, value)));
+            self.add_folder(text(value).and_then(|value| option_path(key, value)));
         }
         for option in items(secret) {
-            self.name(Need::Cluster, &option["valueFrom"]["secretKeyRef"]["cluster"]);
+            self.add_named(Need::Cluster, &option["valueFrom"]["secretKeyRef"]["cluster"]);
         }
     }
 
     /// Records that the object needs this cluster, and that its folders are there.
-    fn on_cluster(&mut self, name: &str) {
+    fn add_cluster(&mut self, name: &str) {
         self.needs.insert(Need::Cluster(name.to_owned()));
         self.clusters.push(name.to_owned());
     }
 
     /// Records the need that `need` builds from the name in a field, unless the field is empty.
-    fn name(&mut self, need: fn(String) -> Need, name: &Value) {
+    fn add_named(&mut self, need: fn(String) -> Need, name: &Value) {
         self.needs.extend(text(name).map(|name| need(name.to_owned())));
     }
 
     /// Records a need for the folder that a URI names, if it names one.
-    fn uri(&mut self, uri: &Value) {
-        self.folder(text(uri).and_then(folder_of));
+    fn add_uri(&mut self, uri: &Value) {
+        self.add_folder(text(uri).and_then(folder_of));
     }
 
     /// Records a need for a folder on each of the object's clusters, or on any cluster if it names none.
-    fn folder(&mut self, path: Option<&str>) {
+    fn add_folder(&mut self, path: Option<&str>) {
         let Some(path) = path else { return };
         if self.clusters.is_empty() {
             self.needs.insert(Need::Folder { cluster: None, path: path.to_owned() });

@@ -12,7 +12,7 @@ use crate::names::printable;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
     Cluster(String),
-    /// A Storage, below the namespace's own prefix.
+    /// The use of a Storage, limited to the paths that begin with the namespace's name.
     Storage(String),
     /// A path relative to a Storage.
     StoragePath {
@@ -92,7 +92,7 @@ pub fn command(namespace: &str, needs: &[Need]) -> String {
     format!("fluvial namespace allow {namespace} {}", Vec::from_iter(flags).join(" "))
 }
 
-/// The needs as part of a sentence.
+/// Lists the needs for a message, separated by commas.
 pub fn listed(needs: &[Need]) -> String {
     needs.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -32,7 +32,7 @@ pub fn key(cluster: &str, namespace: &str, name: &str) -> String {
 pub struct RegisteredOperation {
     #[serde(flatten)]
     pub record: RegistrationRecord,
-    #[serde(default = "load")]
+    #[serde(default = "default_kind")]
     pub kind: OperationKind,
     /// The digest of the spec that the cluster last submitted. Edits made on the hub are kept until the cluster's spec
     /// changes.
@@ -41,7 +41,7 @@ pub struct RegisteredOperation {
 }
 
 /// The default kind: old records have none, because all were loads.
-const fn load() -> OperationKind {
+const fn default_kind() -> OperationKind {
     OperationKind::DataLoad
 }
 
@@ -73,7 +73,8 @@ pub trait HubOperation: Recurring + PartialEq {
     }
 }
 
-macro_rules! without_pods {
+/// Clears the fields of a spec that matter only in the cluster: the pod settings, the TTL and `runAfter`.
+macro_rules! clear_cluster_fields {
     ($spec:expr) => {
         let spec = &mut $spec;
         spec.common.ttl_seconds_after_finished = None;
@@ -91,7 +92,7 @@ impl HubOperation for DataLoad {
     fn set_hub_dataset(&mut self, dataset: &str) {
         let namespace = self.metadata.namespace.clone();
         self.spec.dataset = DatasetRef { name: dataset.to_owned(), namespace, ..DatasetRef::default() };
-        without_pods!(self.spec);
+        clear_cluster_fields!(self.spec);
     }
 
     fn restrict_to(&mut self, cluster: &str) {
@@ -106,12 +107,14 @@ impl HubOperation for DataMigrate {
         for named in [&mut self.spec.from.dataset, &mut self.spec.to.dataset].into_iter().flatten() {
             dataset.clone_into(&mut named.name);
         }
-        without_pods!(self.spec);
-        // The cluster's API server defaults this to 1, meaning one pod.
+        clear_cluster_fields!(self.spec);
+        // The cluster's API server fills in 1, which means one pod there. Drop it, so that the hub does not take it for
+        // one stream.
         self.spec.parallelism = self.spec.parallelism.filter(|streams| *streams > 1);
     }
 
     fn restrict_to(&mut self, cluster: &str) {
+        // A target PersistentVolumeClaim that names no cluster is in the submitting cluster.
         if let Some(claim) =
             self.spec.to.external_storage.as_mut().filter(|external| external.is_claim() && external.cluster.is_empty())
         {
@@ -124,6 +127,8 @@ impl HubOperation for DataMigrate {
         }
     }
 
+    /// The migration's targets. An import into a dataset counts as external. Clusters may not request a move or a
+    /// cutover.
     fn writes_to(&self) -> Result<Vec<Target<'_>>, &'static str> {
         if self.spec.mode == MigrateMode::Move {
             return Err("spec.mode: `move` removes copies that the hub manages: use `copy`, or migrate on the hub");
@@ -199,7 +204,8 @@ impl OperationRegistration {
     }
 }
 
-/// The operation's name on the hub. It includes a hash of the uid, so a recreated operation gets a new name.
+/// Returns the name that a cluster's operation gets on the hub: `NAME-HASH`. The hash is of the uid, so a recreated
+/// operation gets a new name.
 pub fn called(name: &str, uid: &str) -> String {
     // Leave space for the run suffix of recurring operations.
     let longest = NameRule::Dns1035Label.longest() - RUN_SUFFIX - DIGEST - 1;

@@ -11,7 +11,7 @@ use fluvial_base::command_environment::belongs_to_a_cloud;
 pub const WORKING_DIRECTORY: &str = "PWD";
 /// The variables that are needed to find the clouds' configuration files and helper programs.
 pub const GENERAL: [&str; 2] = ["HOME", "PATH"];
-/// The only variables that a shared fleet gets.
+/// The variables that name endpoints and regions. They hold no keys, so they are the only ones sent to a shared fleet.
 const SETTINGS: [&str; 5] = [
     "AWS_ENDPOINT_URL",
     "AWS_ENDPOINT_URL_S3",
@@ -23,13 +23,16 @@ const SETTINGS: [&str; 5] = [
 /// agents could obtain the machine's cloud identity against the user's wish.
 const PROHIBITIONS: [&str; 3] = ["AWS_EC2_METADATA_DISABLED", "NO_GCE_CHECK", "ALIBABA_CLOUD_ECS_METADATA_DISABLED"];
 
-/// Whether a variable may choose a server or an identity. A fleet that a command starts must not inherit it, or it
-/// would apply to later commands too.
+/// Whether an environment variable may choose a cloud's server or identity. A local fleet must not inherit such a
+/// variable from the command that starts it, or it would affect later commands too.
 pub fn is_cloud_variable(name: &str) -> bool {
     belongs_to_a_cloud(name) && !PROHIBITIONS.contains(&name)
 }
 
-/// The variables for the field `environment` of a request.
+/// Selects the environment variables to send in a request's field `environment`.
+///
+/// The user's own local fleet gets all cloud variables, including keys, and the working directory. A shared fleet gets
+/// only endpoints and regions.
 pub fn to_send(
     variables: impl Iterator<Item = (String, String)>,
     working_directory: &str,

@@ -100,7 +100,8 @@ pub(crate) fn is_ignored(key: &str) -> bool {
     key.contains('.') && key != UNTRIMMED_PASSWORD && !aliases().any(|alias| alias == key)
 }
 
-/// A "did you mean" hint, if `key` is ignored and is close to a known alias.
+/// A "did you mean" hint for an option that no backend reads, if its name is close to another engine's name for a known
+/// option.
 pub fn misspelling(key: &str) -> Option<String> {
     if !is_ignored(key) {
         return None;
@@ -134,10 +135,11 @@ pub fn is_secret(key: &str) -> bool {
 /// Translates the non-secret options of a location to their native names and formats.
 pub fn options(scheme: &str, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut translated = translate(scheme, given.clone());
+    // An endpoint that was given under another engine's name also follows that engine's syntax.
     if !given.contains_key("endpoint")
         && let Some(endpoint) = translated.get_mut("endpoint")
     {
-        *endpoint = url(endpoint);
+        *endpoint = endpoint_url(endpoint);
     }
     translated
 }
@@ -157,11 +159,12 @@ pub fn translate<V>(scheme: &str, options: impl IntoIterator<Item = (String, V)>
     translated
 }
 
-/// Interprets an endpoint as those engines do: without a scheme it uses TLS, unless it has a port other than 443.
-fn url(endpoint: &str) -> String {
+/// Adds `http://` to an endpoint that has no scheme and a port other than 443, because Fluid's engines read it that
+/// way. Any other endpoint is returned unchanged.
+fn endpoint_url(endpoint: &str) -> String {
     let port = || endpoint.trim_end_matches('/').rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-    let is_plain = !endpoint.contains("://") && port().is_some_and(|port| port != 443);
-    if is_plain { format!("http://{endpoint}") } else { endpoint.to_owned() }
+    let is_plain_http = !endpoint.contains("://") && port().is_some_and(|port| port != 443);
+    if is_plain_http { format!("http://{endpoint}") } else { endpoint.to_owned() }
 }
 
 #[cfg(test)]

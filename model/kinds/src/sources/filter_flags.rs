@@ -62,9 +62,12 @@ pub fn translate(flags: &[Flag]) -> Result<Translation, String> {
         let warning = flags.iter().find_map(|flag| other_syntax(flag).or_else(|| excludes_less(flag)));
         return Ok(Translation { filter: as_lists(flags), warning });
     }
+
+    // Both kinds of flags are present. The position of `--exclude '*'` tells whose rules apply: the AWS CLI's if it is
+    // first, and rsync's if it is last.
     match flags.iter().position(Flag::excludes_all) {
         Some(0) => as_aws_cli(&flags[1..]),
-        Some(at) if at + 1 == flags.len() => as_rsync(&flags[..at]),
+        Some(position) if position + 1 == flags.len() => as_rsync(&flags[..position]),
         Some(_) => Err("rsync and the AWS CLI select different files with these flags: put --exclude '*' last, so \
                         that the first matching flag decides as in rsync, or first, so that the last one decides as \
                         in the AWS CLI"
@@ -93,10 +96,11 @@ fn other_syntax(flag: &Flag) -> Option<String> {
     Some(format!("in {flag}, unlike in rsync and the AWS CLI, {difference}"))
 }
 
-/// A warning if an `--exclude` leaves out fewer files than in rsync, or than in the AWS CLI. Such a pattern has always
-/// been read as in a `.gitignore`, so it cannot be refused.
+/// A warning if an `--exclude` such as `a/b` matches only at the top of the source, whereas rsync matches it at any
+/// depth. Fluvial has always accepted such a pattern, so it is not refused.
 fn excludes_less(flag: &Flag) -> Option<String> {
     let pattern = flag.pattern();
+    // No warning is needed if the start of the pattern already says where it matches.
     if flag.is_include() || !is_anchored(pattern) || pattern.starts_with(['/', '*']) || pattern.starts_with("./") {
         return None;
     }
@@ -123,7 +127,8 @@ pub fn is_anchored(pattern: &str) -> bool {
     pattern.trim_end_matches('/').contains('/')
 }
 
-/// Rewrites `dir/**.log`, where both tools let the stars match slashes, since a `.gitignore` does not.
+/// Rewrites a pattern such as `dir/**.log` to `dir/**/*.log`. In rsync and the AWS CLI these stars match slashes, but
+/// in a `.gitignore` they would not.
 pub fn with_deep_stars(pattern: &str) -> String {
     let deepen = |part: &str| match part.strip_prefix("**") {
         Some(rest) if !rest.is_empty() && !rest.starts_with('*') => format!("**/*{rest}"),
@@ -135,6 +140,7 @@ pub fn with_deep_stars(pattern: &str) -> String {
 /// Translates the flags before a final `--exclude '*'`. A `.gitignore` follows the rules of rsync if it is read
 /// backwards: the last line that matches decides, and an excluded directory is not entered.
 fn as_rsync(flags: &[Flag]) -> Result<Translation, String> {
+    // Refuse the flags if they include no directory: rsync would then enter none, which the user is unlikely to want.
     let includes: Vec<&str> = flags.iter().filter(|flag| flag.is_include()).map(Flag::pattern).collect();
     let is_directory = |pattern: &&str| {
         let is_inside = |other: &&str| other.strip_prefix(*pattern).is_some_and(|rest| rest.starts_with('/'));
@@ -149,26 +155,31 @@ fn as_rsync(flags: &[Flag]) -> Result<Translation, String> {
              matches at any depth, leave out --exclude '*'; for the top directory only, begin the pattern with /"
         ));
     }
+
+    // Exclude everything, and then add the flags in reverse order, each `--include` as an exception.
     let mut exclude = vec!["*".to_owned()];
     for flag in flags.iter().rev() {
         let negation = if flag.is_include() { "!" } else { "" };
+        // In rsync, `DIR/***` means the directory and everything in it.
         let patterns = match flag.pattern().strip_suffix("/***") {
             Some(directory) => vec![format!("{directory}/"), format!("{directory}/**")],
             None => vec![with_deep_stars(flag.pattern())],
         };
         for pattern in patterns {
             // For rsync, only a leading slash ties a pattern to the top.
-            let floats = is_anchored(&pattern) && !pattern.starts_with('/') && !pattern.starts_with("**/");
-            exclude.push(format!("{negation}{}{pattern}", if floats { "**/" } else { "" }));
+            let matches_at_any_depth =
+                is_anchored(&pattern) && !pattern.starts_with('/') && !pattern.starts_with("**/");
+            exclude.push(format!("{negation}{}{pattern}", if matches_at_any_depth { "**/" } else { "" }));
         }
     }
     Ok(Translation { filter: SourceFilter { exclude, ..SourceFilter::default() }, warning: None })
 }
 
-/// Translates the flags after an initial `--exclude '*'`. In a list of `include` patterns too, the last match decides.
+/// Translates the flags after an initial `--exclude '*'` by the rules of the AWS CLI. There the last matching flag
+/// decides, as it does in a source's list of `include` patterns.
 fn as_aws_cli(flags: &[Flag]) -> Result<Translation, String> {
-    let last_include = flags.iter().rposition(Flag::is_include).map_or(0, |at| at + 1);
-    let (deciding, trailing) = flags.split_at(last_include);
+    let after_last_include = flags.iter().rposition(Flag::is_include).map_or(0, |position| position + 1);
+    let (deciding, trailing) = flags.split_at(after_last_include);
     let mut filter = SourceFilter::default();
     // Each --exclude after the last --include is kept as a `.gitignore` pattern. If it has a star inside, add the
     // patterns for the AWS CLI's meaning too, in which that star also matches slashes.
@@ -178,23 +189,30 @@ fn as_aws_cli(flags: &[Flag]) -> Result<Translation, String> {
             filter.exclude.extend(aws_alternatives(pattern)?);
         }
     }
+
+    // If all remaining flags include a prefix, such as `data/*`, they need no translation.
     let is_prefix = |flag: &Flag| {
         let start = flag.pattern().strip_suffix('*').unwrap_or("*");
         flag.is_include() && start.contains('/') && !start.contains('*')
     };
     if deciding.iter().all(is_prefix) {
-        // A pattern such as `data/*` means the same in a `.gitignore`.
+        // Such a pattern means the same in a `.gitignore`.
         filter.include = as_lists(deciding).include;
         return Ok(Translation { filter, warning: None });
     }
-    // Skip the pattern `*/`. It is an rsync idiom for all directories, and matches nothing in the AWS CLI.
+
+    // Translate each flag, and negate each `--exclude`. Skip `*/`, which is an rsync idiom for all directories and
+    // matches nothing in the AWS CLI.
     for flag in deciding.iter().filter(|flag| flag.pattern() != "*/") {
         let negation = if flag.is_include() { "" } else { "!" };
         filter.include.extend(aws_alternatives(flag.pattern())?.iter().map(|pattern| format!("{negation}{pattern}")));
     }
     filter.include.push(ONLY_FILES.to_owned());
-    let is_bare = |flag: &&Flag| flag.is_include() && !is_anchored(flag.pattern()) && !flag.pattern().starts_with('*');
-    let warning = deciding.iter().find(is_bare).map(|flag| {
+
+    // Warn about a bare name, which the user may expect to match at any depth.
+    let includes_bare_name =
+        |flag: &&Flag| flag.is_include() && !is_anchored(flag.pattern()) && !flag.pattern().starts_with('*');
+    let warning = deciding.iter().find(includes_bare_name).map(|flag| {
         format!(
             "after --exclude '*', {flag} matches only from the top of the source, as in the AWS CLI; to match that \
              name at any depth, leave out --exclude '*'"
@@ -203,12 +221,13 @@ fn as_aws_cli(flags: &[Flag]) -> Result<Translation, String> {
     Ok(Translation { filter, warning })
 }
 
-/// The patterns that together match the same files as a pattern of the AWS CLI. There, a pattern describes the whole
-/// path, and `*` matches slashes too.
+/// Translates one pattern of the AWS CLI into `.gitignore` patterns that together match the same files. In the AWS CLI
+/// a pattern describes the whole path, and `*` matches slashes too.
 fn aws_alternatives(pattern: &str) -> Result<Vec<String>, String> {
+    // Normalize the pattern: a final slash means everything below it, and a run of stars equals one star.
     let whole = if pattern.ends_with('/') { format!("{pattern}*") } else { pattern.to_owned() };
-    let floats = whole.starts_with('*');
-    let mut rest = whole.trim_start_matches(if floats { '*' } else { '/' }).to_owned();
+    let matches_at_any_depth = whole.starts_with('*');
+    let mut rest = whole.trim_start_matches(if matches_at_any_depth { '*' } else { '/' }).to_owned();
     while rest.contains("**") {
         rest = rest.replace("**", "*");
     }
@@ -222,12 +241,14 @@ fn aws_alternatives(pattern: &str) -> Result<Vec<String>, String> {
         let continued = |start: &String| [format!("{start}*{part}"), format!("{start}*/**/*{part}")];
         alternatives = alternatives.iter().flat_map(continued).collect();
     }
-    let placed = |tail: &String| match (floats, tail.contains('/')) {
+
+    // Put the leading star back, or tie the pattern to the top of the source.
+    let with_start = |tail: &String| match (matches_at_any_depth, tail.contains('/')) {
         (true, true) => format!("**/*{tail}"),
         (true, false) => format!("*{tail}"),
         (false, _) => format!("/{tail}"),
     };
-    Ok(alternatives.iter().map(placed).collect())
+    Ok(alternatives.iter().map(with_start).collect())
 }
 
 #[cfg(test)]

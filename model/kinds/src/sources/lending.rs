@@ -33,7 +33,8 @@ pub fn takes_identity(uri: &Uri) -> bool {
     uri.backend().is_some_and(|backend| backend.takes_agent_credentials())
 }
 
-/// Whether a location asks for the agent's identity. Any value counts, so that no spelling gets around a check.
+/// Whether a location asks for the agent's cloud identity, by having the option `credentials`. Any value counts, so
+/// that an unusual spelling cannot avoid a check.
 pub fn asks(uri: &Uri, options: &BTreeMap<String, String>) -> bool {
     options.contains_key(OPTION) && takes_identity(uri)
 }
@@ -43,7 +44,8 @@ pub fn is_agent(options: &BTreeMap<String, String>) -> bool {
     options.get(OPTION).is_some_and(|value| value == AGENT)
 }
 
-/// The options that must be the same in a location and its grant, by their native names.
+/// The options that must be equal in a location and in the IdentityGrant that covers it. Harmless and ignored options
+/// are left out, and an endpoint loses its final slashes.
 pub fn restricted(options: &BTreeMap<String, String>) -> BTreeMap<&str, &str> {
     let significant = options.iter().filter(|(key, _)| !FREE.contains(&key.as_str()) && !dialect::is_ignored(key));
     significant
@@ -51,8 +53,8 @@ pub fn restricted(options: &BTreeMap<String, String>) -> BTreeMap<&str, &str> {
         .collect()
 }
 
-/// Why these options are invalid, whichever grants exist. `secrets` are the native names of the options that come from
-/// Secrets.
+/// Why a location uses the option `credentials` wrongly, whichever grants exist; `None` if it does not. `secrets` are
+/// the native names of the options that come from Secrets.
 pub fn misuse<'a>(
     uri: &Uri,
     options: &BTreeMap<String, String>,
@@ -70,13 +72,13 @@ pub fn misuse<'a>(
     if has_disguised_parent(uri) {
         return Some(format!("a server could read \"..\" in {uri}, so it cannot be opened with {OPTION}={AGENT}"));
     }
-    // The command's variables may come from a Secret if their digest is a plain option. Editing that Secret gains a
-    // user nothing, because the agent compares the variables with the digest.
+    // Only harmless options may come from a Secret. A command's environment variables count as harmless if their digest
+    // is a plain option, because the agent then detects any edit of the Secret.
     let has_digest = options.contains_key(command_environment::DIGEST_OPTION);
-    let is_free = |name: &str| {
+    let may_be_in_secret = |name: &str| {
         FREE_SECRETS.contains(&name) || dialect::is_ignored(name) || (has_digest && name == command_environment::OPTION)
     };
-    let secret = printable(secrets.find(|name| !is_free(name))?);
+    let secret = printable(secrets.find(|name| !may_be_in_secret(name))?);
     Some(format!(
         "option `{secret}` cannot come from a Secret beside {OPTION}={AGENT}: leave out keys, and give other options as \
          plain ones"

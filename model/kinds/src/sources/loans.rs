@@ -107,7 +107,8 @@ pub struct Lender {
     pub cluster: String,
 }
 
-/// Everything that administrators have lent.
+/// All permissions to use the cloud identities of agents: the IdentityGrants, and the Storages and repositories with
+/// `credentials=agent`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Loans {
     pub grants: Vec<IdentityGrantSpec>,
@@ -122,24 +123,27 @@ fn includes(names: &[String], name: &str) -> bool {
 }
 
 impl Loans {
-    /// Whether the agent of `cluster` may carry out the request.
+    /// Whether the agent of `cluster` may use its cloud identity for the request. Either the request's own Storage or
+    /// repository lends that identity, or an IdentityGrant covers the request.
     pub fn allow(&self, cluster: &str, request: Request<'_>) -> bool {
         // A command's environment variables may be used only on the clusters that `fluvial up` runs.
         if request.options.contains_key(DIGEST_OPTION) && !self.local.contains(cluster) {
             return false;
         }
         let grants = || self.grants_on(cluster);
-        let lends = |lender: &Lender| {
+        let lends_on_cluster = |lender: &Lender| {
             lender.cluster.is_empty()
                 || self.share_identity(&lender.cluster, cluster)
                 || grants().any(|grant| includes(&grant.storages, &lender.name))
         };
-        let is_own = |lender: &&Lender| lender.name == request.borrower.storage && lender.uri.contains(request.uri);
-        self.lenders.iter().filter(is_own).any(lends) || grants().any(|grant| request.is_covered_by(grant))
+        let is_origin_of_request =
+            |lender: &&Lender| lender.name == request.borrower.storage && lender.uri.contains(request.uri);
+        self.lenders.iter().filter(is_origin_of_request).any(lends_on_cluster)
+            || grants().any(|grant| request.is_covered_by(grant))
     }
 
-    /// If `cluster` may not run jobs or external engines for users of `namespace`: a message that says why, and how to
-    /// allow it.
+    /// Why `cluster` must not run jobs or external engines for users of `namespace`, and how to allow it; `None` if it
+    /// may. Such programs could misuse a cloud identity that the cluster lends.
     pub fn program_refusal(&self, cluster: &str, namespace: &str) -> Option<String> {
         let is_allowed = |grant: &IdentityGrantSpec| grant.programs && includes(&grant.namespaces, namespace);
         (self.lends_anything(cluster) && !self.grants_on(cluster).any(is_allowed)).then(|| {
@@ -154,8 +158,8 @@ impl Loans {
     /// Whether a grant, a Storage or a repository lends the identity that this cluster's agent has.
     fn lends_anything(&self, cluster: &str) -> bool {
         let lends = |grant: &IdentityGrantSpec| {
-            !(grant.locations.is_empty() && grant.storages.is_empty())
-                && grant.clusters.iter().any(|named| named == ALL || self.share_identity(named, cluster))
+            let covers_data = !grant.locations.is_empty() || !grant.storages.is_empty();
+            covers_data && grant.clusters.iter().any(|named| named == ALL || self.share_identity(named, cluster))
         };
         self.grants.iter().any(lends)
             || self
@@ -177,12 +181,14 @@ impl Loans {
 impl Request<'_> {
     /// Whether the grant allows this request on the grant's clusters.
     pub fn is_covered_by(self, grant: &IdentityGrantSpec) -> bool {
-        self.locations_in(grant).any(|location| (location.write || self.access == Access::Read) && self.fits(location))
+        self.locations_in(grant)
+            .any(|location| (location.write || self.access == Access::Read) && self.has_options_of(location))
     }
 
-    /// If the grant has this location but with different options: a sentence that names the granted options.
+    /// A hint that names the granted options, if the grant covers this URI only with other options than the request
+    /// has.
     pub fn other_options(self, grant: &IdentityGrantSpec) -> Option<String> {
-        let location = self.locations_in(grant).find(|location| !self.fits(location))?;
+        let location = self.locations_in(grant).find(|location| !self.has_options_of(location))?;
         let options = option_flags(&dialect::options(self.uri.scheme(), &location.options));
         Some(format!("{} is granted with exactly --option credentials=agent{options}", location.uri))
     }
@@ -200,7 +206,7 @@ impl Request<'_> {
     }
 
     /// Whether the request has the same restricted options as a granted location.
-    fn fits(self, location: &GrantedLocation) -> bool {
+    fn has_options_of(self, location: &GrantedLocation) -> bool {
         lending::restricted(&dialect::options(self.uri.scheme(), &location.options))
             == lending::restricted(self.options)
     }
@@ -217,19 +223,22 @@ impl Request<'_> {
                  keys or an identity of its own"
             );
         }
-        let whose =
+
+        // Suggest a grant for the Storage if the location is from one, and otherwise a grant for the URI.
+        let identity =
             cluster.map_or("the agents' identity".to_owned(), |name| format!("the identity of cluster \"{name}\""));
         let cluster = cluster.unwrap_or("CLUSTER");
         let command = format!("an administrator can run: fluvial grant create NAME --cluster {cluster}");
         if !storage.is_empty() {
-            return format!("{whose} is not lent for storage \"{storage}\"; {command} --storage {storage}");
+            return format!("{identity} is not lent for storage \"{storage}\"; {command} --storage {storage}");
         }
         let (verb, write) = if self.access == Access::Write { ("write", " --write") } else { ("read", "") };
-        let origin =
+        // The grant must also name the cluster in which the object was created.
+        let extra_cluster =
             if origin.is_empty() || origin == cluster { String::new() } else { format!(",{}", quoted(origin)) };
         format!(
-            "{whose} is not lent to namespace \"{namespace}\" to {verb} {uri} with these options; {command}{origin} \
-             --namespace {namespace} --uri {}{write}{}",
+            "{identity} is not lent to namespace \"{namespace}\" to {verb} {uri} with these options; \
+             {command}{extra_cluster} --namespace {namespace} --uri {}{write}{}",
             quoted(&uri.to_string()),
             option_flags(self.options)
         )

@@ -12,9 +12,12 @@ use crate::uri::Uri;
 /// Kubernetes' access modes.
 const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
-/// Warnings for the spec of a Dataset, Storage or BackupRepository.
+/// Returns warnings about settings that are valid but have no effect or a surprising one. `spec` is that of a Dataset,
+/// Storage or BackupRepository.
 pub fn warnings(spec: &Value) -> Vec<String> {
     let mounts = || items(&spec["mounts"]);
+
+    // Warn about options that folders ignore. Shared options count only if every source is a folder.
     let mut keys = BTreeSet::new();
     for folder in mounts().chain([spec]).filter(|location| is_folder(location)) {
         keys.extend(option_names(&folder["options"], &folder["encryptOptions"]));
@@ -25,12 +28,16 @@ pub fn warnings(spec: &Value) -> Vec<String> {
     // Skip names with a dot, because `dialect` already warns about them.
     keys.retain(|key| backends::FILE.option(key).is_none() && *key != UNTRIMMED_PASSWORD && !is_ignored(key));
     let mut warnings: Vec<String> = keys.into_iter().take(MAX_WARNINGS).map(unknown_option).collect();
+
+    // Warn about locations that Fluvial cannot open, and about unknown access modes.
     warnings.extend(mounts().filter_map(|mount| left_to_engines(mount["mountPoint"].as_str()?)).take(MAX_WARNINGS));
     warnings.extend(mounts().chain([spec]).filter_map(|location| refused_option(location, spec)).take(MAX_WARNINGS));
     let modes = items(&spec["accessModes"]).filter_map(Value::as_str).filter(|mode| !ACCESS_MODES.contains(mode));
     warnings.extend(modes.take(MAX_WARNINGS).map(|mode| {
         format!("access mode `{}` is not known and allows nothing: use {}", printable(mode), ACCESS_MODES.join(", "))
     }));
+
+    // Warn if `followLinks` is useless, or if a setting prevents the writable mount that an access mode asks for.
     let following = || mounts().filter(|mount| mount["followLinks"] == true);
     let follows = following().next().is_some();
     if follows && !following().any(is_folder) {
@@ -57,21 +64,27 @@ fn refused_option(location: &Value, spec: &Value) -> Option<String> {
     Some(format!("the location cannot be opened{unless}: {why}"))
 }
 
-/// A warning if a mount point has the scheme of a backend, but not its syntax.
+/// A warning if only an external engine can mount a source, because its mount point has the scheme of one of Fluvial's
+/// backends but another syntax.
 fn left_to_engines(mount_point: &str) -> Option<String> {
-    backends::of_uri(mount_point).filter(|backend| backend.is_shared_with_engines())?;
-    Some(format!("only an external engine can mount this source: {}", Uri::parse(mount_point).err()?))
+    if !backends::of_uri(mount_point)?.is_shared_with_engines() {
+        return None;
+    }
+    let error = Uri::parse(mount_point).err()?;
+    Some(format!("only an external engine can mount this source: {error}"))
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
+/// The names of a location's options: the keys of the map `plain`, and the names in the list `secret`.
 fn option_names<'a>(plain: &'a Value, secret: &'a Value) -> impl Iterator<Item = &'a str> {
     let plain = plain.as_object().into_iter().flatten().map(|(key, _)| key.as_str());
     plain.chain(items(secret).filter_map(|option| option["name"].as_str()))
 }
 
+/// Whether a mount, or the spec of a Storage or repository, names a local folder or a PersistentVolumeClaim.
 fn is_folder(location: &Value) -> bool {
     let uri = location["mountPoint"].as_str().or(location["uri"].as_str());
     uri.is_some_and(|uri| Uri::parse(uri).is_ok_and(|uri| uri.is_local()))

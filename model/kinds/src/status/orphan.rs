@@ -20,7 +20,8 @@ pub fn prefix_of(storage: &str) -> String {
     format!("{PREFIX}{storage}/")
 }
 
-/// Identifies where a copy lies, whichever Storage names that place.
+/// A hash of a copy's server, bucket and path, which is the same whichever Storage names that directory. If the address
+/// is unknown, the copy's own id is hashed.
 pub fn place_id(copy: &DatasetCopy) -> String {
     let place =
         copy.place().map_or_else(|| copy.id(), |place| format!("{} {} {}", place.server, place.bucket, place.path));
@@ -48,8 +49,8 @@ pub struct Orphan {
 }
 
 impl Orphan {
-    /// The copies that take space after the dataset is deleted, by their keys. A copy whose claim shows another owner
-    /// is not the dataset's any more.
+    /// The records for the copies that still take space after the dataset is deleted, by their store keys. Copies that
+    /// are empty, missing or owned by someone else get none.
     pub fn left_by(dataset: &Dataset) -> BTreeMap<String, Self> {
         let record = |copy: &DatasetCopy| {
             let orphan = Self {

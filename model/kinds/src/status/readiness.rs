@@ -25,7 +25,7 @@ use crate::resource::Kind;
 /// kstatus would consider such an object healthy.
 pub const UNOBSERVED: i64 = -1;
 
-/// Whether objects of this kind have the conditions.
+/// Whether objects of this kind have the readiness conditions `Ready`, `Reconciling` and `Stalled`.
 pub fn applies_to(kind: &str) -> bool {
     rules::of(kind).is_some()
 }
@@ -63,7 +63,8 @@ fn is_derived(kind: &str) -> bool {
     [READY, RECONCILING, STALLED].contains(&kind)
 }
 
-/// Adds the conditions and `observedGeneration` to an object's status.
+/// Derives an object's readiness from its other fields, and writes the conditions and `observedGeneration` into its
+/// status. Objects of kinds without readiness stay unchanged.
 pub fn derive(kind: &str, server: Server, object: &mut Value) {
     if !object.is_object() {
         return;
@@ -76,6 +77,8 @@ pub fn derive(kind: &str, server: Server, object: &mut Value) {
             "reason": readiness.reason, "message": readiness.message, "lastTransitionTime": since,
         })
     };
+
+    // Take the existing conditions out of the status, which is created if it is missing.
     let status = &mut object["status"];
     if !status.is_object() {
         *status = json!({});
@@ -86,6 +89,7 @@ pub fn derive(kind: &str, server: Server, object: &mut Value) {
     };
     // Drop the conditions of an earlier derivation, but keep a `Ready` that a controller has stored.
     conditions.retain(|condition| !is_derived(text(&condition["type"])) || (is_stored && condition["type"] == READY));
+    // A finished operation also gets a condition that is named after its final phase.
     if let Some(outcome) = outcome.filter(|outcome| conditions.iter().all(|condition| condition["type"] != *outcome)) {
         conditions.push(condition(&outcome, ConditionStatus::True, &since));
     }

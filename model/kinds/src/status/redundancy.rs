@@ -14,7 +14,7 @@ use crate::uri::Uri;
 /// The maximum number of tags that a risk message names.
 const NAMED_TAGS: usize = 5;
 
-/// How many places hold a dataset, and whether that is enough.
+/// How many copies and sources hold a dataset, and whether that is enough.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Redundancy {
     /// The number of places from which the current version can be read: `copies`, plus the source if it is readable and
@@ -39,6 +39,7 @@ pub struct Recency {
 }
 
 impl DatasetStatus {
+    /// A sort key that orders versions from the past to the present. The current version is always last.
     pub fn recency(&self, version: &Version) -> Recency {
         let last_seen = version.replaced_time.map_or(version.time, |replaced| replaced.max(version.time));
         Recency { is_current: version.number == self.version, last_seen, number: version.number }
@@ -46,22 +47,27 @@ impl DatasetStatus {
 
     /// Why the sources cannot be read, if that is known.
     pub fn source_problem(&self) -> Option<&str> {
-        let failed = || {
+        let failed_scan = || {
             self.conditions.iter().find(|condition| {
                 condition.kind == scanned::CONDITION && condition.reason == scanned::SOURCE_UNREADABLE
             })
         };
-        self.source_outage.as_ref().map(|outage| outage.message.as_str()).or_else(|| Some(&failed()?.message))
+        match &self.source_outage {
+            Some(outage) => Some(outage.message.as_str()),
+            None => failed_scan().map(|condition| condition.message.as_str()),
+        }
     }
 
     /// The path of a lost file of a version, if every copy that has the version is known to have lost one.
     pub fn lost_file_of(&self, version: &Version) -> Option<&String> {
         let holders = self.homes.iter().filter(|copy| copy.has_files_of(version));
         let paths = holders.map(|copy| version.roots().find_map(|root| copy.keeping.damaged.get(root)));
+        // One undamaged copy contributes a `None`, which makes the whole result `None`.
         paths.collect::<Option<Vec<_>>>()?.pop()
     }
 
-    /// Names the restore points of which every copy is known to have lost a file, if there are any.
+    /// A message that lists the restore points which no copy can restore in full, because each has lost a file. `None`
+    /// if there are none.
     pub fn broken_restore_points(&self) -> Option<String> {
         let broken: Vec<_> =
             self.restore_points().filter_map(|version| Some((version.number, self.lost_file_of(version)?))).collect();
@@ -95,14 +101,14 @@ impl Dataset {
         self.has_object_attributes() && (copy.keeping.lacks_attributes || !is_in_bucket)
     }
 
-    /// The dataset's copies, without any that is its source or is being removed. Copies at the same place are listed
-    /// once.
+    /// The dataset's copies, except any that is its source or is being removed. A directory that several Storages name
+    /// is listed once.
     pub fn distinct_copies(&self) -> Vec<&DatasetCopy> {
         let mut homes: Vec<&DatasetCopy> = self.status.iter().flat_map(|status| &status.homes).collect();
         homes.retain(|copy| copy.state != CopyState::Removing && !self.has_source_in(copy));
         let places: Vec<_> = homes.iter().map(|copy| copy.place()).collect();
-        let is_first = |at: usize| places[at].is_none() || !places[..at].contains(&places[at]);
-        homes.into_iter().enumerate().filter(|(at, _)| is_first(*at)).map(|(_, copy)| copy).collect()
+        let is_first = |index: usize| places[index].is_none() || !places[..index].contains(&places[index]);
+        homes.into_iter().enumerate().filter(|(index, _)| is_first(*index)).map(|(_, copy)| copy).collect()
     }
 
     /// The copies that could replace a lost source, each with its version, best first.
@@ -123,19 +129,23 @@ impl Dataset {
         let usable = self.distinct_copies().into_iter().filter(is_usable);
         let mut candidates: Vec<_> = usable.filter_map(|copy| Some((copy, latest(copy)?))).collect();
         candidates.sort_by_key(|(copy, version)| {
+            // A healthy copy is Ready, and no sync pass is updating it.
             let is_sound = copy.state == CopyState::Ready && copy.keeping.pass.is_none();
             std::cmp::Reverse((status.recency(version), is_sound, !self.lacks_attributes_in(copy), copy.kept.len()))
         });
         candidates
     }
 
-    /// Counts the places that hold the current version and the tagged versions, and decides whether the dataset is at
-    /// risk.
+    /// Counts the copies and sources that hold the current version, and decides whether the dataset or any of its tags
+    /// is at risk.
     pub fn redundancy(&self) -> Redundancy {
         let Some(status) = self.status.as_ref().filter(|status| status.root.is_some()) else {
+            // The dataset has no version yet, so only an unmet CopyRule is a risk.
             let wanted = self.status.as_ref().and_then(|status| status.protection.as_ref()?.wanted());
             return Redundancy { wanted, risk: self.status.as_ref().and_then(unmet_rule), ..Redundancy::default() };
         };
+
+        // Count the readable copies of the current version. `places` also includes the source.
         let homes = self.distinct_copies();
         let is_source_sound = !self.sources().is_empty() && status.source_problem().is_none();
         let at_source = status.version_at_sources().map_or(status.version, |version| version.number);
@@ -145,27 +155,11 @@ impl Dataset {
         let copies = count(homes.iter().filter(has_current));
         let places = copies + u32::from(is_source_sound && at_source == status.version);
         let wanted = status.protection.as_ref().and_then(|protection| protection.wanted());
+        let version_in_source = if is_source_sound { Some(at_source) } else { None };
+        let tags_at_risk = self.tags_at_risk(status, &homes, version_in_source, wanted);
 
-        // A copy that has become the source still keeps the earlier versions whose files were set aside in it.
-        let in_source = |version: &Version| {
-            let keeps =
-                |copy: &DatasetCopy| copy.root != version.root && copy.supplies(version) && self.has_source_in(copy);
-            (is_source_sound && at_source == version.number) || status.homes.iter().any(keeps)
-        };
-        // A tagged version is at risk if no place has it, if a rule wants more copies of it, or if there is no rule and
-        // a loss has left it in one place.
-        let is_at_risk = |version: &&Version| {
-            let usable_copies = count(homes.iter().filter(|copy| copy.supplies(version)));
-            let recorded_copies =
-                count(homes.iter().filter(|copy| copy.root == version.root || copy.kept.contains(&version.root)));
-            let places = usable_copies + u32::from(in_source(version));
-            places == 0
-                || (usable_copies < recorded_copies && places == 1 && wanted.is_none())
-                || wanted.is_some_and(|wanted| usable_copies < wanted)
-        };
-        let tagged = status.versions.iter().filter(|version| !version.tags.is_empty());
-        let tags_at_risk: Vec<String> = tagged.filter(is_at_risk).flat_map(|version| version.tags.clone()).collect();
-
+        // With a CopyRule, an unreadable source or an unmet rule is a risk. Without one, losses matter only when at
+        // most one holder is left.
         let source_loss = status.source_problem().map(|why| format!("its source cannot be read ({why})"));
         let losses =
             || source_loss.iter().cloned().chain(homes.iter().filter_map(|copy| loss(copy))).collect::<Vec<_>>();
@@ -184,13 +178,48 @@ impl Dataset {
             reasons.insert(0, format!("{left} of version {} can be read", status.version));
         }
         // With a rule, the rule's own message names the broken restore points, so they are not repeated here.
-        reasons.extend(status.broken_restore_points().filter(|_| wanted.is_none()));
+        if wanted.is_none() {
+            reasons.extend(status.broken_restore_points());
+        }
         if !tags_at_risk.is_empty() {
             let more = if tags_at_risk.len() > NAMED_TAGS { ", …" } else { "" };
             let named = tags_at_risk[..tags_at_risk.len().min(NAMED_TAGS)].join(", ");
             reasons.push(format!("too few copies keep the tags {named}{more}"));
         }
         Redundancy { places, copies, wanted, risk: (!reasons.is_empty()).then(|| reasons.join("; ")), tags_at_risk }
+    }
+
+    /// The tags of the versions that are at risk: no copy or source has them, they have fewer copies than a CopyRule
+    /// wants, or there is no rule and a loss has left only one holder.
+    ///
+    /// `homes` are the distinct copies, and `version_in_source` is the number of the version at the sources, if they
+    /// can be read.
+    fn tags_at_risk(
+        &self,
+        status: &DatasetStatus,
+        homes: &[&DatasetCopy],
+        version_in_source: Option<u64>,
+        wanted: Option<u32>,
+    ) -> Vec<String> {
+        // A copy that has become the source still keeps the earlier versions whose files were set aside in it.
+        let in_source = |version: &Version| {
+            let keeps =
+                |copy: &DatasetCopy| copy.root != version.root && copy.supplies(version) && self.has_source_in(copy);
+            version_in_source == Some(version.number) || status.homes.iter().any(keeps)
+        };
+        let is_at_risk = |version: &&Version| {
+            let usable_copies = count(homes.iter().filter(|copy| copy.supplies(version)));
+            let recorded_copies =
+                count(homes.iter().filter(|copy| copy.root == version.root || copy.kept.contains(&version.root)));
+            let places = usable_copies + u32::from(in_source(version));
+            let is_too_few = match wanted {
+                Some(wanted) => usable_copies < wanted,
+                None => usable_copies < recorded_copies && places == 1,
+            };
+            places == 0 || is_too_few
+        };
+        let tagged = status.versions.iter().filter(|version| !version.tags.is_empty());
+        tagged.filter(is_at_risk).flat_map(|version| version.tags.clone()).collect()
     }
 }
 

@@ -18,7 +18,8 @@ impl DatasetStatus {
         let condition = self.conditions.iter().find(|condition| condition.kind == CONDITION);
         match condition {
             Some(condition) if self.untracked.is_empty() => {
-                // The condition has the reason of the newest copy only.
+                // The condition has only the newest copy's reason, so `take` gives it to the first entry and leaves the
+                // others unset.
                 let mut reason = Reason::from(condition.reason.as_str());
                 let copy = |(uri, note): (&str, &str)| UntrackedCopy {
                     uri: uri.to_owned(),
@@ -31,7 +32,8 @@ impl DatasetStatus {
         }
     }
 
-    /// Puts copies at the front of the list.
+    /// Records newly untracked copies at the front of the list, keeps up to `MAX_EARLIER` older entries, and updates
+    /// the condition that shows the list.
     pub fn add_untracked(&mut self, mut copies: Vec<UntrackedCopy>, now: Timestamp) {
         let Some(reason) = copies.first().map(|copy| copy.reason.to_string()) else { return };
         copies.extend(self.untracked_copies().into_iter().take(MAX_EARLIER));
@@ -47,7 +49,8 @@ impl DatasetStatus {
         set_condition(&mut self.conditions, condition);
     }
 
-    /// Removes an adopted copy from the list. An entry with the reason `InUse` stays listed.
+    /// Removes the copy at `uri` from the untracked copies, because it was adopted, and updates their condition. An
+    /// entry with the reason `InUse` stays, since its directory has another owner.
     pub fn forget_untracked(&mut self, uri: &str) {
         self.untracked = self.untracked_copies();
         self.untracked.retain(|copy| copy.uri != uri || copy.reason == Reason::InUse);

@@ -26,24 +26,28 @@ fn dataset_of<'a>(kind: &str, spec: &'a Value) -> Option<&'a str> {
     fields.iter().find_map(|field| spec.pointer(field)?.as_str()).filter(|name| !name.is_empty())
 }
 
-/// Whether a job's main dataset is in another namespace. [`crate::shared_inputs`] records the uid of such a dataset.
-fn is_shared(operation: &Value, namespace: Option<&str>) -> bool {
+/// Whether `namespace` is set and differs from the operation's own. Datasets of other namespaces are not bound here,
+/// because [`crate::shared_inputs`] records their uids.
+fn is_other_namespace(operation: &Value, namespace: Option<&str>) -> bool {
     namespace.is_some_and(|namespace| !namespace.is_empty() && operation["metadata"]["namespace"] != namespace)
 }
 
-/// The names of the datasets that an operation is bound to. For a flow, these are the names that are known before any
-/// step has run.
+/// The names of the datasets that an operation works on in its own namespace. For a flow, only the names that are known
+/// before any step has run.
 pub fn names(kind: &str, operation: &Value) -> BTreeSet<String> {
     if kind != DataFlow::INFO.kind {
-        let is_own = !is_shared(operation, operation["spec"]["dataset"]["namespace"].as_str());
-        return dataset_of(kind, &operation["spec"]).filter(|_| is_own).map(str::to_owned).into_iter().collect();
+        if is_other_namespace(operation, operation["spec"]["dataset"]["namespace"].as_str()) {
+            return BTreeSet::new();
+        }
+        return dataset_of(kind, &operation["spec"]).map(str::to_owned).into_iter().collect();
     }
     let Ok(flow) = DataFlow::from_value(operation) else { return BTreeSet::new() };
     let lookup = |reference: &str| flow.spec.parameters.get(reference.strip_prefix("parameters.")?).cloned();
+    // A step is skipped if its dataset's name or namespace cannot be filled in from the flow's parameters alone.
     let named = flow.spec.steps.iter().filter_map(|step| {
         let spec = Value::Object(step.spec.0.clone());
         let namespace = spec["dataset"]["namespace"].as_str().unwrap_or_default();
-        if is_shared(operation, Some(&crate::substitution::fill_text(namespace, &lookup).ok()?)) {
+        if is_other_namespace(operation, Some(&crate::substitution::fill_text(namespace, &lookup).ok()?)) {
             return None;
         }
         crate::substitution::fill_text(dataset_of(step.kind.kind().info.kind, &spec)?, &lookup).ok()
@@ -66,8 +70,10 @@ pub struct Binding {
 }
 
 impl Binding {
-    /// Binds one dataset name. `known` is the uid that was recorded for the name so far, and `found` is the dataset
-    /// that has the name now.
+    /// Records the uid of the dataset with this name, and sets `lost` if the dataset that was bound earlier is gone.
+    ///
+    /// `known` is the uid recorded so far, and `found` is the dataset that has the name now. Without either, nothing is
+    /// recorded.
     pub fn add(&mut self, name: &str, known: Option<&str>, found: Option<&Dataset>) {
         let found = found.filter(|dataset| dataset.metadata.deletion_timestamp.is_none());
         let same = found.filter(|dataset| known.is_none_or(|uid| is_same(uid, dataset)));

@@ -50,9 +50,9 @@ fn plurals(group: &str, chosen: impl Fn(&KindInfo) -> bool) -> Vec<&'static str>
     of_group.map(|kind| kind.info.plural).collect()
 }
 
-/// Rules that allow `verbs` on the namespaced kinds of the Fluid and Fluvial API groups. With `writers`, only on the
-/// kinds that have those writers, except Quotas.
-fn of_namespaces(verbs: &[&str], writers: Option<Writers>) -> impl Iterator<Item = PolicyRule> {
+/// Rules that allow `verbs` on the namespaced kinds of Fluid and Fluvial. `None` for `writers` selects all of them;
+/// otherwise only the kinds with those writers, and never Quotas.
+fn namespaced_rules(verbs: &[&str], writers: Option<Writers>) -> impl Iterator<Item = PolicyRule> {
     // A quota limits the namespace's users, so they must not be able to change it.
     let permitted = move |info: &KindInfo| {
         writers.is_none_or(|writers| info.writers == writers && info.plural != Quota::INFO.plural)
@@ -67,7 +67,7 @@ fn of_namespaces(verbs: &[&str], writers: Option<Writers>) -> impl Iterator<Item
 
 /// The rules of the role `view`: reading a namespace's objects, without Secrets and the contents of files.
 fn view() -> Vec<PolicyRule> {
-    let mut rules: Vec<PolicyRule> = of_namespaces(READ, None).collect();
+    let mut rules: Vec<PolicyRule> = namespaced_rules(READ, None).collect();
     rules.push(rule(&["get"], DATA_GROUP, &["datasets/tree", "datasets/diff", "dataprocesses/log"]));
     rules.push(rule(READ, "", &["events"]));
     rules.push(rule(&["get"], "", &["namespaces"]));
@@ -77,7 +77,7 @@ fn view() -> Vec<PolicyRule> {
 /// The rules of the role `edit`: those of `view`, plus writing objects and Secrets, and reading files.
 fn edit() -> Vec<PolicyRule> {
     let mut rules = view();
-    rules.extend(of_namespaces(WRITE, Some(Writers::Users)));
+    rules.extend(namespaced_rules(WRITE, Some(Writers::Users)));
     rules.push(rule(&["get"], DATA_GROUP, &["datasets/file"]));
     rules.push(rule(&["delete"], DATA_GROUP, &["datasets/copies"]));
     for Kind { info, .. } in KINDS.iter().filter(|kind| kind.scale.is_some()) {
@@ -88,6 +88,7 @@ fn edit() -> Vec<PolicyRule> {
     rules
 }
 
+/// The rules of the role `admin`: those of `edit`, plus managing the namespace's roles and bindings.
 fn admin() -> Vec<PolicyRule> {
     let mut rules = edit();
     rules.push(rule(WRITE, RBAC_GROUP, &["roles", "rolebindings"]));
@@ -95,28 +96,29 @@ fn admin() -> Vec<PolicyRule> {
     rules
 }
 
-/// Fluvial's cluster-scoped kinds, except credentials and identity providers, which would give access to their users'
-/// permissions.
-fn of_fleet() -> Vec<&'static str> {
+/// The plural names of Fluvial's cluster-scoped kinds. Users, tokens and identity providers are left out, because
+/// access to them would give access to other users' permissions.
+fn fleet_resources() -> Vec<&'static str> {
     let credentials =
         [IdentityProvider::INFO.plural, JoinToken::INFO.plural, User::INFO.plural, UserToken::INFO.plural];
     plurals(FLUVIAL_GROUP, |info| info.scope == Scope::Cluster && !credentials.contains(&info.plural))
 }
 
 fn fleet_view() -> Vec<PolicyRule> {
-    vec![rule(READ, FLUVIAL_GROUP, &of_fleet()), rule(&["list"], FLUVIAL_GROUP, &["hubs"])]
+    vec![rule(READ, FLUVIAL_GROUP, &fleet_resources()), rule(&["list"], FLUVIAL_GROUP, &["hubs"])]
 }
 
 /// The rules of the role `fluvial:fleet-admin`, which manages the cluster-scoped objects and the join tokens.
 fn fleet_admin() -> Vec<PolicyRule> {
     let mut rules = fleet_view();
-    rules.push(rule(WRITE, FLUVIAL_GROUP, &of_fleet()));
+    rules.push(rule(WRITE, FLUVIAL_GROUP, &fleet_resources()));
     rules.push(rule(&["create"], FLUVIAL_GROUP, &["tokens", "storages/export"]));
     rules.push(rule(&["get", "list", "watch", "delete", "deletecollection"], FLUVIAL_GROUP, &["jointokens"]));
     rules
 }
 
-fn paths(verbs: &[&str], urls: &[&str]) -> PolicyRule {
+/// A rule that allows `verbs` on URL paths that are not resources.
+fn url_rule(verbs: &[&str], urls: &[&str]) -> PolicyRule {
     PolicyRule { verbs: texts(verbs), non_resource_urls: texts(urls), ..PolicyRule::default() }
 }
 
@@ -130,8 +132,8 @@ fn role(name: &str, rules: Vec<PolicyRule>) -> ClusterRole {
 
 /// The default ClusterRoles.
 pub fn roles() -> Vec<ClusterRole> {
-    let everything = vec![rule(&["*"], "*", &["*"]), paths(&["*"], &["*"])];
-    let discovery = paths(&["get"], &["/api", "/api/*", "/apis", "/apis/*", "/openapi", "/openapi/*"]);
+    let everything = vec![rule(&["*"], "*", &["*"]), url_rule(&["*"], &["*"])];
+    let discovery = url_rule(&["get"], &["/api", "/api/*", "/apis", "/apis/*", "/openapi", "/openapi/*"]);
     let basic = vec![
         rule(&["create"], AUTHORIZATION_GROUP, &["selfsubjectaccessreviews", "selfsubjectrulesreviews"]),
         rule(&["create"], AUTHENTICATION_GROUP, &["selfsubjectreviews"]),
@@ -143,7 +145,7 @@ pub fn roles() -> Vec<ClusterRole> {
         role("view", view()),
         role("fluvial:fleet-admin", fleet_admin()),
         role("fluvial:fleet-view", fleet_view()),
-        role("fluvial:metrics", vec![paths(&["get"], &["/metrics"])]),
+        role("fluvial:metrics", vec![url_rule(&["get"], &["/metrics"])]),
         role("system:discovery", vec![discovery]),
         role("system:basic-user", basic),
         // Query results are filtered separately: rows that the caller may not list are omitted.
@@ -181,7 +183,7 @@ pub fn completed(stored: &ClusterRole, wanted: &ClusterRole) -> Option<ClusterRo
         return None;
     }
     let owned: Vec<&PolicyRule> = stored.rules.iter().collect();
-    // Return early if the role already allows everything.
+    // `ungranted` returns `None` if the stored rules already cover all wanted ones, and then so does this function.
     ungranted(&owned, &wanted.rules)?;
     let missing = wanted.rules.iter().filter(|rule| ungranted(&owned, std::slice::from_ref(rule)).is_some());
     let rules = stored.rules.iter().chain(missing).cloned().collect();

@@ -27,7 +27,8 @@ pub struct SharedInputs {
 }
 
 impl SharedInputs {
-    /// An object's record. Without one, no dataset is listed.
+    /// Reads the record from an object's annotation. A missing or invalid annotation yields a record that lists no
+    /// dataset.
     pub fn of(metadata: &ObjectMeta) -> Self {
         metadata.annotations.get(SHARED_INPUTS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
@@ -39,13 +40,14 @@ impl SharedInputs {
     }
 }
 
-/// The resource on which a job's creator needs the verb `get`.
+/// The RBAC resource for reading a dataset's files. A job's creator needs the verb `get` on it to use a dataset of
+/// another namespace.
 pub const fn files<'a>(namespace: &'a str, name: &'a str) -> ActionTarget<'a> {
     ActionTarget::Resource { group: DATA_GROUP, resource: Dataset::INFO.plural, subresource: "file", namespace, name }
 }
 
-/// The namespace and name of each dataset of another namespace that a job, or the jobs of a flow, name. A name that
-/// depends on the result of a step is left out, so such a step does not get its dataset.
+/// The datasets of other namespaces that a job, or the jobs of a flow, read, each as namespace and name. A name that
+/// depends on the result of a step is left out, so that step gets no access.
 pub fn named(kind: &str, object: &Value) -> BTreeSet<(String, String)> {
     let jobs = if kind == DataProcess::INFO.kind {
         DataProcess::from_value(object).into_iter().collect()
@@ -59,7 +61,8 @@ pub fn named(kind: &str, object: &Value) -> BTreeSet<(String, String)> {
     claims.filter_map(owned).collect()
 }
 
-/// The jobs of a flow, with only the fields that name datasets.
+/// Builds a DataProcess for each job step of a flow, with only the fields that name datasets. Steps that cannot be
+/// decoded are skipped.
 fn jobs_of(flow: &DataFlow) -> Vec<DataProcess> {
     // A question mark stands for the result of a step, because no valid name contains one.
     let lookup = |reference: &str| {

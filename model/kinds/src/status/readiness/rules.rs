@@ -71,8 +71,9 @@ pub(super) struct Finding {
     pub(super) readiness: Readiness,
     /// The generation of the spec that the result refers to.
     pub(super) observed: i64,
-    /// The status must not have `observedGeneration`.
+    /// Whether `observedGeneration` must be left out of the status, because no value would be read correctly.
     pub(super) hides_observed: bool,
+    /// When the readiness last changed, as an RFC 3339 time.
     pub(super) since: String,
     /// The final phase of an operation, which is also reported as a condition.
     pub(super) outcome: Option<String>,
@@ -155,8 +156,9 @@ fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
     items(&object["status"]["conditions"]).find(|condition| condition["type"] == kind).unwrap_or(&Value::Null)
 }
 
-/// The rule for kinds whose controller writes `Ready` itself.
-fn own_ready(object: &Value, is_stalled: bool) -> Finding {
+/// Reads the `Ready` condition that the object's controller has written. If that is false, `is_stalled` decides between
+/// stalled and reconciling.
+fn from_stored_ready(object: &Value, is_stalled: bool) -> Finding {
     let ready = condition(object, READY);
     let health = match text(&ready["status"]) {
         "True" => Health::Ready,
@@ -166,14 +168,14 @@ fn own_ready(object: &Value, is_stalled: bool) -> Finding {
     Finding { is_stored: ready.is_object(), ..Finding::of_condition(health, ready) }
 }
 
-/// The rule for kinds whose controller calls `Readiness::record`.
+/// The readiness rule for kinds whose controller stores the conditions itself, with `Readiness::record`.
 fn recorded(_: Server, object: &Value) -> Finding {
-    own_ready(object, condition(object, STALLED)["status"] == "True")
+    from_stored_ready(object, condition(object, STALLED)["status"] == "True")
 }
 
 /// The rule for a BackupRepository. If it is not ready it is stalled, unless it is only locked.
 fn repository(_: Server, object: &Value) -> Finding {
-    own_ready(object, condition(object, READY)["reason"] != "Locked")
+    from_stored_ready(object, condition(object, READY)["reason"] != "Locked")
 }
 
 /// The rule for kinds that take effect as soon as they are stored.
@@ -182,13 +184,15 @@ fn setting(_: Server, object: &Value) -> Finding {
     Finding::new(readiness, &object["metadata"]["generation"], &Value::Null)
 }
 
-/// The rule for a Dataset. On the hub it is ready once a scan of its current spec has produced a version, unless its
-/// first engine has no ready worker or neither the sources nor a copy can be read.
+/// Decides whether a Dataset is ready. In a cluster, its operator has stored the answer.
+///
+/// On the hub it is ready once a scan of its current spec has produced a version. It is not if its first engine has no
+/// ready worker, or if neither the sources nor a copy can be read.
 fn dataset(server: Server, object: &Value) -> Finding {
     let status = &object["status"];
     let generation = number(&object["metadata"]["generation"]);
     if server == Server::Cluster {
-        return own_ready(object, status["phase"] == "Failed");
+        return from_stored_ready(object, status["phase"] == "Failed");
     }
     let scan = condition(object, scanned::CONDITION);
     let has_version = status["root"].is_string();
@@ -214,8 +218,8 @@ fn dataset(server: Server, object: &Value) -> Finding {
         _ => Readiness::new(Health::Reconciling, "Waiting", "its sources are being listed"),
     };
     let observed = if is_current { &status["observedGeneration"] } else { &scan["observedGeneration"] };
-    // If `root` belongs to an earlier generation, omit `observedGeneration`. Naming the new generation would make
-    // clients take `root` for its version, and naming the old generation would make kstatus report no reason.
+    // If `root` belongs to an earlier generation, omit `observedGeneration`. The new generation would make clients take
+    // `root` for the new spec's version, and the old one would make Kubernetes' kstatus library hide the reason.
     let hides_observed = has_version && !is_current;
     Finding { hides_observed, ..Finding::new(readiness, observed, &scan["lastTransitionTime"]) }
 }
@@ -233,8 +237,8 @@ fn runtime(server: Server, object: &Value) -> Finding {
     }
 }
 
-/// The rule for operations. One is ready when it is complete, is a schedule, or is a follower that has synced. It is
-/// stalled when it has failed or was cancelled.
+/// Decides whether an operation is ready. It is if it is complete, recurs, or is a continuous sync that has caught up.
+/// It is stalled if it has failed or was cancelled.
 fn operation(_: Server, object: &Value) -> Finding {
     let status = &object["status"];
     let phase = text_or(&status["phase"], "Pending");
@@ -290,7 +294,8 @@ fn cluster(_: Server, object: &Value) -> Finding {
     Finding::new(Readiness::new(health, state, message), &status["observedGeneration"], &status["stateSince"])
 }
 
-/// The rule for kinds whose status has a phase and a message.
+/// Derives readiness from a status's phase. `ready` and `stalled` list the phases with those meanings, and any other
+/// phase counts as reconciling.
 fn by_phase(status: &Value, ready: &[&str], stalled: &[&str]) -> Readiness {
     let phase = text_or(&status["phase"], "Pending");
     let health = match phase {
@@ -301,11 +306,14 @@ fn by_phase(status: &Value, ready: &[&str], stalled: &[&str]) -> Readiness {
     Readiness::new(health, phase, text_or(&status["message"], phase))
 }
 
+/// The readiness rule for a DatasetMount, which follows from its phase.
 fn mount(_: Server, object: &Value) -> Finding {
     let status = &object["status"];
     Finding::new(by_phase(status, &["Mounted"], &["Failed"]), &status["observedGeneration"], &Value::Null)
 }
 
+/// The readiness rule for a CacheLocation, which follows from its phase. Only the hub writes it, so its generation
+/// always counts as observed.
 fn cache(_: Server, object: &Value) -> Finding {
     let readiness = by_phase(&object["status"], &["Ready", "OnDemand"], &["Failed", "Partial"]);
     Finding::new(readiness, &object["metadata"]["generation"], &Value::Null)
