@@ -33,7 +33,7 @@ pub struct Inputs<'a> {
     /// A mount of one of the Placement's datasets in one of its clusters. The caller may omit it until
     /// `status.expiresAt`.
     pub mount: Option<&'a DatasetMount>,
-    /// Since when this hub has been judging the liveness of clusters.
+    /// When this hub became the leader, and so began to judge whether clusters are alive.
     pub leading_since: Timestamp,
     pub now: Timestamp,
     /// The time that decides what is old enough to be deleted. It is earlier than `now` for a while after a clock jump.
@@ -54,6 +54,9 @@ pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timest
         *status = PlacementStatus { datasets: status.datasets, ..previous.clone() };
         return None;
     }
+
+    // The idle time runs only while something is cached. It restarts after a read, a change of the chosen clusters, or
+    // a rise in the number of datasets.
     let may_idle = status.datasets > 0 && !status.clusters.is_empty();
     let idle_limit = if may_idle { placement.expire_after_idle() } else { None };
     status.idle_since = if idle_limit.is_some() {
@@ -66,6 +69,7 @@ pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timest
     let idle_end = status.idle_since.zip(idle_limit).map(|(at, limit)| after(at, limit.max(MIN_IDLE) + REPORT_DELAY));
     status.expires_at = placement.spec.expires_at.into_iter().chain(idle_end).min();
 
+    // Decide whether the Placement expires now, by its date or by being idle. Return early if neither is due.
     let (has_expired, reason, message) =
         if let Some(date) = placement.spec.expires_at.filter(|date| *date <= deletion_time) {
             (true, "DatePassed", format!("it expired at {date}; change spec.expiresAt to renew it"))
@@ -83,6 +87,8 @@ pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timest
             let due = status.expires_at.map(|at| if at <= now { after(now, REPORT_DELAY) } else { at });
             return due.into_iter().chain(idle_end.map(|_| after(now, REFRESH_INTERVAL))).min();
         };
+
+    // Record the outcome. If an obstacle has prevented the expiry, check again shortly.
     if has_expired {
         status.expired_at = Some(whole_seconds(now));
         status.clusters.clear();
@@ -100,7 +106,7 @@ pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timest
     (!has_expired).then(|| after(now, REPORT_DELAY).min(placement.spec.expires_at.unwrap_or(Timestamp::MAX)))
 }
 
-/// The reason and message of the `Expired` condition while a Placement cannot be taken for idle.
+/// Why a Placement without reported reads does not count as idle, as the reason and message of its `Expired` condition.
 struct Obstacle {
     reason: &'static str,
     message: String,
@@ -134,6 +140,7 @@ fn after(time: Timestamp, duration: SignedDuration) -> Timestamp {
     time.checked_add(duration).unwrap_or(Timestamp::MAX)
 }
 
+/// Drops the fraction of a second from a time.
 fn whole_seconds(time: Timestamp) -> Timestamp {
     Timestamp::from_second(time.as_second()).unwrap_or(time)
 }

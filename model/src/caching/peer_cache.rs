@@ -38,7 +38,7 @@ pub struct Node {
     /// Whether the node applies a source's filter to the directories that it exports.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filters: bool,
-    /// Whether it can list all links of those directories, and report what a copy of them loses.
+    /// Whether the node can list all links in the directories that it exports, and report what a copy of them loses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_links: bool,
 }
@@ -67,7 +67,7 @@ impl WorkerRequirements {
         }
     }
 
-    /// All nodes that satisfy these constraints.
+    /// The requirements that select every node which satisfies the constraints `nodes`, with no limit on their number.
     pub fn on(nodes: Option<&WorkerNodes>) -> Self {
         Self { rule: nodes.map(WorkerNodes::rule), ..Self::default() }
     }
@@ -121,15 +121,18 @@ pub fn workers<'a>(nodes: &'a [Node], uid: &str, requirements: &WorkerRequiremen
     scored.into_iter().take(replicas).map(|(_, node)| node).collect()
 }
 
-/// Assigns nodes to exclusive datasets in uid order: first the nodes that they had `before`, then free ones.
+/// Reserves nodes for the datasets that need nodes of their own, by setting each node's `only` to a dataset's uid.
+/// `before` is the previous list of nodes, and `by_dataset` is keyed by uid.
 pub fn assign_exclusive_nodes(nodes: &mut [Node], before: &[Node], by_dataset: &BTreeMap<String, WorkerRequirements>) {
     let previous_owners: BTreeMap<&str, &str> =
         before.iter().filter_map(|node| Some((node.name.as_str(), node.only.as_deref()?))).collect();
+    // First, each dataset gets back the nodes that it had, so that its cache does not move.
     for uid in previous_owners.values().copied().collect::<BTreeSet<_>>() {
         if let Some(requirements) = by_dataset.get(uid).filter(|requirements| requirements.exclusive) {
             assign_nodes(nodes, uid, requirements, |node| previous_owners.get(node.name.as_str()) == Some(&uid));
         }
     }
+    // Then the datasets take the free nodes that they still need, in uid order.
     for (uid, requirements) in by_dataset.iter().filter(|(_, requirements)| requirements.exclusive) {
         if nodes.iter().all(|node| node.only.is_some()) {
             return;
@@ -154,8 +157,8 @@ fn assign_nodes(nodes: &mut [Node], uid: &str, requirements: &WorkerRequirements
 }
 
 /// Orders nodes by score. Ties are broken by name, so that the order of the list does not matter.
-fn compare_scores((one, a): &(f64, &Node), (other, b): &(f64, &Node)) -> Ordering {
-    one.total_cmp(other).then_with(|| a.name.cmp(&b.name))
+fn compare_scores((score_a, a): &(f64, &Node), (score_b, b): &(f64, &Node)) -> Ordering {
+    score_a.total_cmp(score_b).then_with(|| a.name.cmp(&b.name))
 }
 
 /// A node's weighted rendezvous hashing score for one range of a file. The node with the highest score owns the range.

@@ -34,6 +34,7 @@ impl Decision {
         let (chosen, rejected): (Vec<&String>, Vec<&String>) = self.reasons.keys().partition(is_chosen);
         let named = rejected.iter().chain(&chosen).take(max).map(|name| ((*name).clone(), self.reasons[*name].clone()));
         let mut reported: BTreeMap<String, String> = named.collect();
+        // Rejected clusters were listed first, so the chosen ones got only the entries that were left.
         let omitted_chosen = chosen.len() - max.saturating_sub(rejected.len()).min(chosen.len());
         let omitted_rejected = rejected.len().saturating_sub(max);
         reported.insert(
@@ -73,6 +74,7 @@ pub fn place<'a>(
 ) -> Decision {
     let mut decision = Decision::default();
     let previous: BTreeSet<&str> = previous.iter().map(String::as_str).collect();
+    // Filter out the ineligible clusters, and record why.
     let mut candidates: Vec<&Cluster> = Vec::new();
     for cluster in clusters {
         match filter_reason(choice, cluster, &previous) {
@@ -83,7 +85,8 @@ pub fn place<'a>(
         }
     }
     let desired = choice.count.map_or(candidates.len(), |n| usize::try_from(n).unwrap_or(usize::MAX));
-    // A lost cluster keeps its cache but leaves `candidates`, so that it does not use up one of the desired places.
+    // A cluster that has been Unreachable past the grace period keeps its cache. It is removed from `candidates`, so
+    // that another cluster is chosen in addition.
     if let Some(failover) = &failover {
         candidates.retain(|cluster| {
             let is_lost =
@@ -97,11 +100,13 @@ pub fn place<'a>(
             !is_lost
         });
     }
+
+    // Choose the `desired` best-ranked candidates.
     let spread_label = spread_label(&choice.spread_by);
     let eligible = candidates.len();
-    for (place, (cluster, domain)) in ranked(candidates, spread_label, &previous).into_iter().enumerate() {
+    for (position, (cluster, domain)) in ranked(candidates, spread_label, &previous).into_iter().enumerate() {
         let has_cache = previous.contains(cluster.metadata.name.as_str());
-        if place < desired {
+        if position < desired {
             let reason = chosen_reason(cluster, spread_label, domain);
             decision.keep(cluster, reason);
             continue;
@@ -128,8 +133,8 @@ pub fn place<'a>(
     decision
 }
 
-/// The sort key within a domain: current holders first, then Ready before Suspect, then longest in that state, then by
-/// name.
+/// A cluster's sort key within its failure domain. Clusters that already have the cache come first, then Ready before
+/// Suspect, then the longest in that state. The name breaks ties.
 type Rank<'a> = (bool, ClusterState, Option<Timestamp>, &'a str);
 
 /// A cluster's sort key within its failure domain; the lowest is chosen first. `previous` is the last selection.
@@ -152,6 +157,7 @@ fn ranked<'a>(
         let domain = label.and_then(|label| cluster.labels().get(label)).map_or("", String::as_str);
         domains.entry(domain).or_default().push(cluster);
     }
+    // A min-heap with one entry for each domain: (clusters taken from it, rank of its best remaining cluster, name).
     let mut heads = BinaryHeap::new();
     for (domain, clusters) in &mut domains {
         // Sort the best one last, so that `pop` returns it.
@@ -192,7 +198,8 @@ fn chosen_reason(cluster: &Cluster, label: Option<&str>, domain: &str) -> String
     reason
 }
 
-/// Why a cluster is ineligible, if it is.
+/// Why a cluster cannot be chosen; `None` if it can. An unresponsive cluster stays eligible only if it is in
+/// `previous`, the last selection.
 fn filter_reason(choice: &ClusterChoice, cluster: &Cluster, previous: &BTreeSet<&str>) -> Option<String> {
     exclusion(choice, cluster).or_else(|| match cluster.state() {
         ClusterState::Ready => None,

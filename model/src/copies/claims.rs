@@ -16,10 +16,11 @@ use crate::kinds::{Dataset, DatasetCopy, DatasetStatus, Storage};
 use crate::manifest::short_hash;
 use crate::uri::Uri;
 
-/// A value of `recorded` that matches no hash, and so forces the claim to be written again.
+/// A placeholder for `claim.recorded`, the hash of the claim last written to the Storage. It matches no real hash, and
+/// so forces the claim to be written again.
 const OUTDATED: &str = "outdated";
 
-/// The claim that a copy should have in its Storage, without the counter.
+/// Builds the claim (the ownership record) that a copy should have in its Storage. The counter is left unset.
 pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCopy, registry: &Registry) -> Claim {
     let versions_in_copy =
         status.versions.iter().filter(|version| version.root == copy.root || copy.kept.contains(&version.root));
@@ -28,8 +29,8 @@ pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCo
     });
     let tags: Vec<_> = tags.collect();
     let has_rule = !copy.rule.is_empty() || status.protection.is_some();
-    // Only the claim of a plain mirror, which a command has registered and which has no tags, rule or cutover, names
-    // its source.
+    // The claim names the source only for a plain mirror. That is a mirror without tags, rule or cutover, of a dataset
+    // that a command has registered.
     let is_plain =
         is_registered(&dataset.metadata) && copy.mirror && tags.is_empty() && !has_rule && status.cutover.is_none();
     Claim {
@@ -48,7 +49,8 @@ pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCo
     }
 }
 
-/// Identifies the places of a dataset's sources in every fleet, whatever their machine, filters and keys.
+/// A hash of the locations of a dataset's sources. It is the same in every fleet, because it ignores the machine, the
+/// filters and the credentials.
 fn source_hash(dataset: &Dataset) -> String {
     let name = |source: &Endpoint| {
         let place = match source.place("") {
@@ -67,6 +69,7 @@ fn source_hash(dataset: &Dataset) -> String {
 
 /// A hash of the claim's role, tags and source. When the hash changes, the claim must be written even if no pass runs.
 pub(crate) fn hash(claim: &Claim) -> String {
+    // Without a role or tags only the source matters, and `claim.source` is already a hash or empty.
     if !claim.is_source && claim.tags.is_empty() {
         return claim.source.clone();
     }
@@ -86,6 +89,7 @@ pub(crate) fn token(copy: &DatasetCopy, storage: &Storage, claim: Claim, writer:
     let counter = copy.claim.counter;
     let token = Token {
         claim: Claim { path, counter, writer: writer.unwrap_or_default().to_owned(), ..claim },
+        // For a writer the counter has just been raised, so the value known before is one less.
         known: counter.saturating_sub(writer.is_some().into()),
         take_over: copy.claim.taken_over && writer.is_some(),
         always: false,
@@ -94,7 +98,7 @@ pub(crate) fn token(copy: &DatasetCopy, storage: &Storage, claim: Claim, writer:
     Some((base, token))
 }
 
-/// Raises the counter for a pass that may write `claim`.
+/// Raises the counter of a copy's claim (its ownership record), before a pass that may write `claim` to the Storage.
 pub(crate) fn count_pass(copy: &mut DatasetCopy, claim: &Claim) {
     // The pass may not store the claim: it writes none if it changes no file. So the claim is marked as outdated if its
     // role or tags have changed, or if the copy is from a release without claims.
@@ -126,7 +130,10 @@ pub(crate) fn take_over(copy: &mut DatasetCopy, now: Timestamp) {
     outdate(copy);
 }
 
-/// Records that an agent has found the copy to belong to someone else, or its claim to be ahead of the hub.
+/// Records a conflict over a copy's claim: an agent has found that someone else owns the copy, or that the stored claim
+/// is ahead of the hub.
+///
+/// Unless `has_known_files` is set, the copy also becomes Damaged.
 pub(crate) fn lose(copy: &mut DatasetCopy, message: &str, has_known_files: bool) {
     let message = if copy.mirror { message.to_owned() } else { advise_verification(message) };
     copy.claim.conflict = Some(message);

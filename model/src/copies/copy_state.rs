@@ -29,6 +29,7 @@ pub(crate) fn completed(copy: &mut DatasetCopy, version: &Version, now: Timestam
         set_version(copy, version);
         copy.state = CopyState::Ready;
         copy.verified_time = now;
+        // The files are there, so an earlier finding that they were missing is cleared.
         copy.outage.take_if(|outage| outage.is_missing());
     }
 }
@@ -56,6 +57,7 @@ pub(crate) fn found_intact(copy: &mut DatasetCopy, now: Timestamp) {
     if copy.state != CopyState::Removing {
         copy.state = CopyState::Ready;
         copy.verified_time = now;
+        // The files are there, so an earlier finding that they were missing is cleared.
         copy.outage.take_if(|outage| outage.is_missing());
     }
 }
@@ -67,8 +69,11 @@ pub(crate) fn distrusted(copy: &mut DatasetCopy) {
     }
 }
 
-/// Records that a pass begins to refill a copy whose files were found missing. The files that were set aside are stored
-/// elsewhere, and may be all that remains of a tagged version, so the pass finds out what is left of each kept version.
+/// Records that a pass begins to refill a copy whose files were found missing: the outage is cleared and the copy
+/// becomes Damaged. Any other copy is left unchanged.
+///
+/// The list of kept versions stays. Their set-aside files are stored elsewhere and may be all that remains of a tagged
+/// version, so the pass finds out what is left of each.
 pub(crate) fn refilling(copy: &mut DatasetCopy) {
     if copy.outage.take_if(|outage| outage.is_missing()).is_some() {
         distrusted(copy);

@@ -45,7 +45,8 @@ pub(crate) fn end(status: &mut DatasetStatus) {
     status.source_cluster = ended.previous_cluster;
 }
 
-/// Records that the mirror of the cutover in force is given up as a lost or damaged source.
+/// Records that the dataset abandons the mirror that `cutover` made its source, because that mirror is lost or damaged.
+/// `homes` are the dataset's copies.
 pub(crate) fn give_up_source(homes: &mut [DatasetCopy], cutover: &Cutover) {
     let has_files = |copy: &DatasetCopy| !copy.outage.as_ref().is_some_and(|outage| outage.is_missing());
     for copy in homes.iter_mut().filter(|copy| is_mirror(cutover, copy)) {
@@ -62,6 +63,7 @@ pub(crate) fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, 
     let Some(cutover) = &mut status.cutover else { return };
     let Some(storage) = storages.get(&cutover.storage) else { return };
     let is_recorded = status.homes.iter().any(|copy| is_mirror(cutover, copy));
+    // A Storage that was created before the cutover is the original one, not a new one with the same name.
     let is_same_storage = |created| cutover.time.duration_since(created) > CREATION_TIME_PRECISION;
     if !is_recorded && storage.metadata.creation_timestamp.is_some_and(is_same_storage) {
         // The Storage still exists but the mirror's record is gone, which only a transfer to another dataset causes.

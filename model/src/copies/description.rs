@@ -40,7 +40,7 @@ const OPTIONS: [&str; 11] = [
 const ANNOTATIONS: [&str; 4] = [EVERY, KEEP_VERSIONS, KEEP_VERSIONS_FOR, SOURCE_CLUSTERS];
 /// Labels with this prefix are reserved for the hub, and some of them grant rights.
 const OWN_LABELS: &str = "fluvial.io/";
-/// The folder that stands for a source whose address is withheld. A hash of the address follows.
+/// The prefix of the placeholder URI that replaces a source's private address. A hash of the address follows it.
 const WITHHELD: &str = "file:///.fluvial-withheld/";
 /// The most versions that a description may list. No real history has this many.
 const MAX_VERSIONS: usize = 4000;
@@ -64,8 +64,8 @@ pub struct Description {
     pub lacks_options: bool,
     /// The cluster that has the folders and PersistentVolumeClaims among the sources.
     pub source_cluster: Option<String>,
-    /// The cutover in force, without its Storage's name and credentials. Its mirror is this copy if
-    /// [`DescribedCopy::is_source`] is set.
+    /// The cutover in force, without its Storage's name and credentials. If [`DescribedCopy::is_source`] is set, the
+    /// cutover has made this copy the dataset's source.
     pub cutover: Option<Cutover>,
     /// The cluster that reads the cutover's mirror, if that is a folder.
     pub cutover_cluster: Option<String>,
@@ -137,6 +137,7 @@ pub struct InventoryPage {
 fn without_secrets(mount: &Mount) -> Mount {
     let uri = Uri::parse(&mount.mount_point).ok();
     let mut options = dialect::options(uri.as_ref().map_or("", Uri::scheme), &mount.options);
+    // A value with one of these characters may be a URL that has credentials in its user part, query or fragment.
     options.retain(|key, value| OPTIONS.contains(&key.as_str()) && !value.contains(['@', '?', '#']));
     Mount {
         // A URI that Fluvial can parse has no password or query. The URI of an external engine may have them, and is
@@ -156,7 +157,8 @@ fn without_secrets(mount: &Mount) -> Mount {
     }
 }
 
-/// Replaces the address of a folder or an SSH server, which shows local paths and the name of a user.
+/// Replaces the address of a folder or an SSH server with a hashed placeholder, because the address would reveal local
+/// paths or a user name.
 fn withhold_address(mount: &mut Mount) {
     let address = &mount.mount_point;
     let is_private = Uri::parse(address).is_ok_and(|uri| uri.is_folder() || uri.scheme() == "sftp");
@@ -193,19 +195,22 @@ impl Description {
     ) -> Self {
         let meta = &dataset.metadata;
         let spec = &dataset.spec;
-        let active = dataset.cutover();
+        let active_cutover = dataset.cutover();
         let sources = sources_of(spec);
         let lacks_options = spec.mounts.iter().zip(&sources).any(|(mount, described)| {
             let mount = spec.with_shared_options(mount);
             !mount.encrypt_options.is_empty() || mount.options.len() > described.options.len()
         });
-        let reader = active.map_or(&status.source_cluster, |cutover| &cutover.previous_cluster);
+        // The cluster of the spec's sources is the one in which a source folder was found. Failing that, it is the
+        // cluster that reads the sources, or read them before the cutover.
+        let reader = active_cutover.map_or(&status.source_cluster, |cutover| &cutover.previous_cluster);
         let reader = status.source_folders.first().map(|folder| folder.cluster.clone()).or_else(|| reader.clone());
         let is_described = |version: &&Version| {
             !version.tags.is_empty() || version.root == copy.root || copy.kept.contains(&version.root)
         };
         let has_local_source = spec.readable_mounts().iter().any(|(_, uri)| uri.is_local());
-        let is_cut_over_to_folder = active.is_some_and(|cutover| cutover.source.mount_point.starts_with("file://"));
+        let is_cut_over_to_folder =
+            active_cutover.is_some_and(|cutover| cutover.source.mount_point.starts_with("file://"));
         let mut description = Self {
             time: now,
             namespace: meta.namespace.clone(),
@@ -217,7 +222,7 @@ impl Description {
             sources,
             lacks_options,
             source_cluster: if has_local_source { reader } else { None },
-            cutover: active.cloned(),
+            cutover: active_cutover.cloned(),
             cutover_cluster: if is_cut_over_to_folder { status.source_cluster.clone() } else { None },
             versions: status.versions.iter().filter(is_described).cloned().collect(),
             next_version: status.next_version,
@@ -238,7 +243,7 @@ impl Description {
                 // it starts, so the description would change even with a pass that changes no file.
                 kept: copy.kept.iter().filter(|root| !copy.is_ready_with(root)).cloned().collect(),
                 damaged: copy.keeping.damaged.clone(),
-                is_source: active.is_some_and(|cutover| cutover::is_mirror(cutover, copy)),
+                is_source: active_cutover.is_some_and(|cutover| cutover::is_mirror(cutover, copy)),
                 excluded_as_source: copy.keeping.excluded_as_source.clone(),
                 counter: copy.claim.counter,
             },
@@ -257,6 +262,7 @@ impl Description {
         }
     }
 
+    /// Whether the address of any source has been replaced with a placeholder, to keep it private.
     pub(crate) fn withholds_sources(&self) -> bool {
         self.sources.iter().any(|source| source.mount_point.starts_with(WITHHELD))
     }
@@ -275,17 +281,17 @@ impl Description {
     }
 
     /// A hash that changes when the description must be written again. Scans, and passes that change no file, do not
-    /// affect it.
+    /// affect it. `changed_at` is the claim's counter at the copy's last change.
     pub(crate) fn fingerprint(&self, changed_at: u64) -> String {
         let versions: Vec<_> =
             self.versions.iter().map(|version| (version.number, &version.root, &version.tags)).collect();
         let copy = DescribedCopy { verified_time: Timestamp::UNIX_EPOCH, counter: changed_at, ..self.copy.clone() };
         let settings = (&self.labels, &self.annotations, &self.access_modes, &self.sources, &self.source_cluster);
         let all = serde_json::json!([settings, self.cutover, self.cutover_cluster, self.rollback, versions, copy]);
-        let points =
+        let restore_points =
             self.versions.iter().filter_map(|version| Some((version.number, version.restore_point?.keep_seconds)));
-        let points: String = points.map(|point| format!("{point:?}")).collect();
-        short_hash(&format!("{all}{points}"), 16)
+        let restore_points: String = restore_points.map(|point| format!("{point:?}")).collect();
+        short_hash(&format!("{all}{restore_points}"), 16)
     }
 
     /// The roots of the manifests that are stored with the description, starting with the copy's own.
@@ -308,24 +314,31 @@ impl Description {
     /// # Errors
     /// A message about the first value that no hub would have written.
     pub fn checked(mut self) -> Result<Self, String> {
+        // Check the names of the namespace, the dataset, the clusters and the rule.
         let clusters = self.source_cluster.iter().chain(&self.cutover_cluster);
         let names = [
             ("namespace", NameRule::Dns1123Label, &self.namespace),
             ("dataset name", NameRule::Dns1035Label, &self.name),
         ];
-        let rule = Some(&self.copy.rule).filter(|rule| !rule.is_empty());
-        let others = clusters.map(|name| ("cluster", NameRule::Dns1123Subdomain, name));
-        for (what, rule, name) in
-            names.into_iter().chain(others).chain(rule.map(|name| ("rule", NameRule::Dns1123Subdomain, name)))
+        let copy_rule = Some(&self.copy.rule).filter(|rule| !rule.is_empty());
+        let cluster_names = clusters.map(|name| ("cluster", NameRule::Dns1123Subdomain, name));
+        for (what, rule, name) in names
+            .into_iter()
+            .chain(cluster_names)
+            .chain(copy_rule.map(|name| ("rule", NameRule::Dns1123Subdomain, name)))
         {
             rule.problem(name).map_or(Ok(()), |why| Err(format!("the {what} \"{}\" {why}", printable(name))))?;
         }
+
+        // Check the uids and the number of sources.
         let is_id = |id: &String| id.len() <= 128 && id.chars().all(|c| c.is_ascii_graphic());
         let has_uids = !self.uids.is_empty() && self.uids.iter().all(|uid| !uid.is_empty() && is_id(uid));
         require(has_uids && is_id(&self.copy.operation), || {
             "a uid is missing, or is not up to 128 letters, digits and signs".to_owned()
         })?;
         require(self.sources.len() <= MAX_MOUNTS, || format!("it has more than {MAX_MOUNTS} sources"))?;
+
+        // Drop whatever could grant rights, then check the cutover, the versions and the copy.
         self.remove_privileges();
         if let Some(cutover) = &self.cutover {
             Uri::parse(&cutover.source.mount_point).map_err(|error| format!("the copy of its cutover: {error}"))?;
@@ -373,6 +386,7 @@ impl Description {
             !parsed.is_root() && parsed.as_str() == path && parsed.components().all(|name| name != kept::DIRECTORY)
         });
         require(is_inside, || format!("\"{}\" is not a path that a copy may have", printable(path)))?;
+        // The hub names this directory with a hash of 16 hex digits.
         require(area.len() == 16 && area.bytes().all(|byte| byte.is_ascii_hexdigit()), || {
             format!("\"{}\" is not the name of a directory of kept files", printable(area))
         })?;

@@ -20,8 +20,10 @@ pub fn area(copy: &DatasetCopy, storage: &Storage) -> Option<Uri> {
     (!Uri::parse(&copy.uri).ok()?.contains(&area)).then_some(area)
 }
 
-/// The name of the area's directory. It is derived from the copy's URI, except for an adopted copy, which records the
-/// name because its URI may have been spelt differently before.
+/// The name of the directory in which a copy's replaced files are set aside. It is a hash of the copy's URI and
+/// operation.
+///
+/// An adopted copy records the name instead, because its URI may have been spelt differently before.
 pub(crate) fn area_name(copy: &DatasetCopy) -> String {
     if copy.keeping.area.is_empty() {
         short_hash(&format!("{} {}", copy.uri, copy.operation), 16)
@@ -30,7 +32,8 @@ pub(crate) fn area_name(copy: &DatasetCopy) -> String {
     }
 }
 
-/// Whether `root` is that of a version that this copy must not lose.
+/// Whether this copy must not lose the version with the manifest root `root`, because it is tagged, in use or a restore
+/// point.
 pub(crate) fn is_requested(status: &DatasetStatus, copy: &DatasetCopy, root: &str) -> bool {
     status.versions.iter().any(|version| version.root == root && last_copy::duty(status, copy, version).is_some())
 }
@@ -51,7 +54,8 @@ pub(crate) fn is_wanted(status: &DatasetStatus, copy: &DatasetCopy, root: &str) 
     is_requested(status, copy, root) || (is_latest(status, root) && !copy.is_ready_with(root))
 }
 
-/// The roots of the needed versions in a copy, which would be lost with the copy unless another copy has them.
+/// The manifest roots of a copy's versions that are still needed: those that the copy must keep, and the latest one.
+/// They would be lost with the copy unless another copy has them.
 fn at_stake(status: &DatasetStatus, copy: &DatasetCopy) -> Vec<String> {
     let mut roots = copy.kept.clone();
     add(&mut roots, &copy.root);
@@ -82,12 +86,15 @@ pub(crate) fn record(copy: &mut DatasetCopy, inventory: &Inventory) {
     }
 }
 
-/// Records that the copy which a pass has read as `sources` has lost a file of a version.
+/// Records that a pass could not find the file `path` of version `root` in the copy that it read from. That copy is the
+/// one located at one of `sources`.
 pub(crate) fn note_lost_file_at(status: &mut DatasetStatus, sources: &[Endpoint], root: &str, path: &str) {
     for copy in &mut status.homes {
         if !sources.iter().any(|source| source.place(&copy.cluster) == copy.place()) {
             continue;
         }
+        // If the version is the copy's own and no pass is changing it, the whole copy is Damaged. Otherwise only that
+        // version is marked.
         if copy.root == root && copy.state == CopyState::Ready && copy.keeping.pass.is_none() {
             copy_state::distrusted(copy);
         } else {
@@ -104,6 +111,7 @@ pub(crate) fn retire(status: &mut DatasetStatus, old: &DatasetCopy, new: &Datase
         if copy.id() == old.id() && waiting.is_empty() {
             copy_state::retired(copy);
         } else if copy.id() == old.id() || copy.keeping.replaced_by == Some(old.id()) {
+            // `old` now waits for `new` to take over its versions, and so does any copy that waited for `old`.
             copy.keeping.replaced_by = Some(new.id());
         }
     }

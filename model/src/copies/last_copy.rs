@@ -14,8 +14,8 @@ pub(crate) enum Duty {
     /// A mount, Placement or job has pinned the version, or the dataset is rolled back to it.
     InUse,
     RestorePoint,
-    /// No rule protects the dataset, and the version is that of a damaged copy. No pass could copy the version
-    /// elsewhere, and a later version is not known to be an adequate replacement.
+    /// The version is that of a damaged copy, and no rule protects the dataset. It is kept because no pass could copy
+    /// it elsewhere, and a later version may not be an adequate replacement.
     Unmoved,
 }
 

@@ -20,10 +20,11 @@ use crate::protocol::preconditions::{NearbyPlace, Preconditions};
 use crate::registration;
 use crate::tenancy::folders;
 
-/// The most nearby places that an assignment lists. Any further places are compared by their addresses only.
+/// The most locations that one assignment asks its agent to check for an overlap with the target. Any further ones are
+/// compared by their addresses only.
 pub const MAX_NEARBY_PLACES: usize = 1000;
 
-/// What a place is used for.
+/// What a folder or bucket prefix is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     Source,
@@ -45,8 +46,8 @@ pub struct Occupant {
     pub cluster: String,
     /// The folder's location in its file system, if an agent has reported it.
     pub found_at: Option<Place>,
-    /// The place is known only because a command has synced from or to it, and it keeps no versions. Another such command
-    /// in its namespace may write there.
+    /// Whether another command in the same namespace may overwrite this location. That is so if the hub knows it only
+    /// because a command has synced from or to it, and it keeps no versions.
     pub gives_way: bool,
 }
 
@@ -57,7 +58,8 @@ pub struct Registry {
     pub grants: Arc<Grants>,
     /// For each namespace name, the uid of the last deleted namespace that had it.
     pub deleted_namespaces: Arc<BTreeMap<String, String>>,
-    /// The repositories, and those places of other datasets that are near the targets being checked.
+    /// The backup repositories, and the sources and copies of other datasets that might overlap the targets being
+    /// checked.
     pub occupants: Vec<Occupant>,
 }
 
@@ -72,6 +74,8 @@ pub fn sources(dataset: &Dataset) -> Vec<Occupant> {
     let occupant = |endpoint: Endpoint| {
         let uri = endpoint.uri.to_string();
         let folder = status.iter().flat_map(|status| &status.source_folders).find(|folder| folder.uri == uri);
+        // Determine which cluster has the source. It stays `None` if the source may be in any cluster, as a network
+        // folder may.
         let (cluster, folder) = match dataset.cutover() {
             Some(_) => (status.and_then(|status| status.source_cluster.as_deref()), None),
             None if folder.is_some_and(|folder| folder.is_network) => (None, folder),
@@ -92,13 +96,14 @@ pub fn sources(dataset: &Dataset) -> Vec<Occupant> {
     mount_endpoints(dataset).into_iter().filter(|source| !source.uri.is_read_only()).map(occupant).collect()
 }
 
-/// Whether a command may overwrite the dataset's places, because the dataset was only registered by another command and
-/// has no cutover.
+/// Whether a command may overwrite the dataset's sources and copies. It may if the dataset was only registered by
+/// another command and has no cutover.
 fn gives_way(dataset: &Dataset) -> bool {
     is_registered(&dataset.metadata) && dataset.cutover().is_none()
 }
 
-/// A dataset's sources and copies.
+/// A dataset's sources and copies, as occupants that a write must not overlap. A copy whose Storage is not in
+/// `storages` is left out.
 pub fn of_dataset(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Occupant> {
     let copy = |dataset_copy: &DatasetCopy| {
         Some(Occupant {
@@ -150,7 +155,8 @@ impl Occupant {
         }
     }
 
-    /// Whether this source's filter excludes all of `target`, so that the target is not part of the source.
+    /// Whether this source's filter excludes all of `target`, so that the target is not part of the source. `place` is
+    /// the source's own location.
     fn excludes(&self, place: &Place, target: &Place) -> bool {
         if !place.contains_path(target) {
             return false;
@@ -163,9 +169,10 @@ impl Occupant {
     }
 }
 
-/// Whether a copy is a mirror that has completed a pass and is not missing. Any source that overlaps such a mirror was
-/// created later, because the first pass would have been refused otherwise. The mirror is therefore still synced, for
-/// the datasets that read it.
+/// Whether a copy is a mirror that has completed a pass and is not missing.
+///
+/// Such a mirror is still synced even if a dataset's source overlaps it. That source must have been created later, to
+/// read the mirror, because the first pass would have been refused otherwise.
 pub fn is_established_mirror(copy: &DatasetCopy) -> bool {
     copy.mirror && !copy.root.is_empty() && !copy.outage.as_ref().is_some_and(|outage| outage.is_missing())
 }
@@ -205,7 +212,7 @@ pub fn note_mirrored_source(dataset: &Dataset, status: &mut DatasetStatus, nearb
     set_condition(&mut status.conditions, condition);
 }
 
-/// A place that is about to be changed.
+/// A folder or bucket prefix that is about to be written to or deleted from.
 #[derive(Debug, Clone, Copy)]
 pub struct Target<'a> {
     pub endpoint: &'a Endpoint,
@@ -236,6 +243,8 @@ pub fn preconditions<'a>(
             continue;
         };
         let owner = || occupant.describe(target);
+        // Refuse a certain overlap, and skip an impossible one. Otherwise choose what the agent compares with the
+        // target: an endpoint to open, a known location, or both.
         let (endpoint, place) = match (target_place.overlap(&place), target_place.kind) {
             _ if target_place.kind != place.kind || occupant.excludes(&place, &target_place) => continue,
             (Overlap::Yes, _) => {
@@ -255,6 +264,7 @@ pub fn preconditions<'a>(
         };
         nearby_places.push((occupant.role, NearbyPlace { owner: owner(), endpoint, place }));
     }
+    // Sources sort first and copies last, so copies are the first to be dropped at the limit.
     nearby_places.sort_by_key(|(role, _)| *role);
     let nearby_places: Vec<_> = nearby_places.into_iter().map(|(_, nearby)| nearby).take(MAX_NEARBY_PLACES).collect();
     let advice = if nearby_places.is_empty() { "" } else { target.advice };

@@ -67,7 +67,7 @@ pub struct Filter<'a> {
     pub cluster: Option<&'a str>,
 }
 
-/// How copies are to be removed. See [`Removal`] for the fields.
+/// The options of a request to remove copies. They are stored in the fields of [`Removal`] with the same names.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RemovalOptions {
     pub check_only: bool,
@@ -123,6 +123,7 @@ pub fn remove(
     now: Timestamp,
 ) -> Result<Vec<DatasetCopy>, Refusal> {
     let Some(mut status) = dataset.status.clone() else { return Ok(Vec::new()) };
+    // Select the copies. A default filter means all copies but the source.
     let is_all = filter == Filter::default();
     let is_chosen = |copy: &&DatasetCopy| if is_all { !dataset.has_source_in(copy) } else { filter.matches(copy) };
     let chosen: Vec<DatasetCopy> = status.homes.iter().filter(is_chosen).cloned().collect();
@@ -141,11 +142,13 @@ pub fn remove(
     if !is_all {
         check_versions(dataset, &status, &leaving)?;
     }
+
+    // Find out how much of the earlier request's checks still counts: its approval, or verifications since it.
     let copies: Vec<String> = leaving.iter().map(DatasetCopy::id).collect();
     let is_same_request =
         |earlier: &&Removal| (&earlier.copies, earlier.is_all, earlier.allow_loss) == (&copies, is_all, allow_loss);
     let is_recent = |time: Timestamp| now.duration_since(time) <= VERIFICATION_VALIDITY;
-    let is_fresh =
+    let is_recent_and_after_request =
         |time: Timestamp| earlier.as_ref().is_some_and(|earlier| time > earlier.requested_time) && is_recent(time);
     let is_approved = earlier.as_deref().filter(is_same_request).is_some_and(|earlier| {
         earlier.approved_time.is_some_and(is_recent) && unverified(dataset, &status, &leaving, earlier).is_none()
@@ -159,7 +162,9 @@ pub fn remove(
         // A request that is repeated must not restart a long scan.
         status.removal = Some(Box::new(Removal { check_only: check_only && pending.check_only, ..pending.clone() }));
     } else {
-        let fresh = status.homes.iter().filter(|copy| copy.keeping.verified_time.is_some_and(is_fresh));
+        // Start a new request, which lists the copies that already count as verified.
+        let fresh =
+            status.homes.iter().filter(|copy| copy.keeping.verified_time.is_some_and(is_recent_and_after_request));
         let mut verified: Vec<String> = fresh.map(DatasetCopy::id).collect();
         // A user may verify several copies one after another, and repeat the request in between. So the verifications
         // for the previous request still count.
@@ -168,7 +173,8 @@ pub fn remove(
             .filter(|removal| is_same_request(removal) && !removal.verify.is_empty() && !verified.is_empty());
         verified.extend(continued.iter().flat_map(|earlier| earlier.verified.clone()));
         // The sources need no scan if a copy that stays has just been verified, because that copy can replace them.
-        let is_verified = |copy: &DatasetCopy| is_fresh(copy.verified_time) || verified.contains(&copy.id());
+        let is_verified =
+            |copy: &DatasetCopy| is_recent_and_after_request(copy.verified_time) || verified.contains(&copy.id());
         let needs_scan = !is_all && !substitutes(&status, &leaving).any(is_verified);
         let scan = if needs_scan { status.scan.request() } else { 0 };
         let removal = Removal {
@@ -209,6 +215,9 @@ pub(crate) fn check_removal(
     if !is_answered && is_scanning && !is_late {
         return None;
     }
+
+    // Find the first problem, or return the request if there is none. `replacements` is set only if verifying a copy
+    // that stays would solve the problem, and then lists the copies that qualify.
     let leaving: Vec<DatasetCopy> =
         status.homes.iter().filter(|copy| removal.copies.contains(&copy.id())).cloned().collect();
     let is_disconnected = |copy: &&DatasetCopy| {
@@ -235,6 +244,8 @@ pub(crate) fn check_removal(
             Err(refusal) => (refusal, None),
         }
     };
+
+    // Record the refusal, with advice on which copy to verify.
     removal.verify =
         replacements.iter().flat_map(|homes: &Vec<&DatasetCopy>| homes).map(|copy| copy.storage.clone()).collect();
     removal.refusal = Some(match (removal.verify.first(), replacements) {
@@ -251,12 +262,15 @@ pub(crate) fn check_removal(
     None
 }
 
-/// Names the versions that only the `leaving` copies have, as their own or as restore points.
+/// Checks whether removing the `leaving` copies would lose their own versions or restore points. Returns the names of
+/// the lost versions if the request allows the loss.
+///
+/// Returns `None` if nothing is lost, or if the request gives up all copies.
 ///
 /// # Errors
 /// If the request does not allow their loss.
 fn check_loss(status: &DatasetStatus, leaving: &[DatasetCopy], removal: &Removal) -> Result<Option<String>, String> {
-    let is_leaving = |version: &Version, copy: &DatasetCopy| {
+    let is_version_of = |version: &Version, copy: &DatasetCopy| {
         copy.has_files_of(version) && (version.restore_point.is_some() || version.has_root(&copy.root))
     };
     let stays = |version: &Version| {
@@ -264,12 +278,13 @@ fn check_loss(status: &DatasetStatus, leaving: &[DatasetCopy], removal: &Removal
         staying.any(|copy| copy.supplies(version) || (copy.outage.is_none() && version.has_root(&copy.root)))
             || status.version_at_sources() == Some(version)
     };
-    let is_lost = |version: &&Version| leaving.iter().any(|copy| is_leaving(version, copy)) && !stays(version);
+    let is_lost = |version: &&Version| leaving.iter().any(|copy| is_version_of(version, copy)) && !stays(version);
     let lost: Vec<&Version> = status.versions.iter().rev().filter(is_lost).collect();
     if removal.is_all || lost.is_empty() {
         return Ok(None);
     }
     let names = kept::describe(status, &Vec::from_iter(lost.iter().map(|version| version.root.clone())));
+    // If the request does not say, a loss is allowed unless it includes a restore point.
     if removal.allow_loss.unwrap_or_else(|| lost.iter().all(|version| version.restore_point.is_none())) {
         return Ok(Some(names));
     }
@@ -293,7 +308,8 @@ pub(crate) fn approve_removal(status: &mut DatasetStatus, now: Timestamp) {
     }
 }
 
-/// Why the sources cannot be relied on to have the files of the copies that are to be removed.
+/// Why the sources cannot be relied on to have the files of the copies that are to be removed; `None` if they can.
+/// `is_answered` says whether the scan for this removal has ended in time.
 fn source_problem(
     dataset: &Dataset,
     status: &DatasetStatus,
@@ -351,8 +367,8 @@ fn check_versions(dataset: &Dataset, status: &DatasetStatus, leaving: &[DatasetC
     }
 }
 
-/// The first version at stake for which none of the remaining copies was verified for this request. `None` for a
-/// request that gives up all copies.
+/// Finds a version that must be kept, is in a `leaving` copy, and has no remaining copy that was verified for this
+/// request. `None` if there is none, or if the request gives up all copies.
 fn unverified<'a>(
     dataset: &'a Dataset,
     status: &'a DatasetStatus,
@@ -394,6 +410,7 @@ fn substitutes<'a>(status: &'a DatasetStatus, leaving: &'a [DatasetCopy]) -> imp
     staying.filter(|copy| status.is_current(copy) || leaving.iter().all(|other| other.root == copy.root))
 }
 
+/// Puts the `leaving` copies into the state Removing, so that agents delete their files.
 fn mark_for_removal(status: &mut DatasetStatus, leaving: &[DatasetCopy]) {
     status.homes.iter_mut().filter(|copy| leaving.contains(copy)).for_each(copy_state::retired);
 }
@@ -404,6 +421,8 @@ fn mark_for_removal(status: &mut DatasetStatus, leaving: &[DatasetCopy]) {
 /// # Errors
 /// See [`Refusal`]; nothing is changed then.
 pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
+    // The recipient must be another dataset with the same sources. It must be idle, have no copies, and not be
+    // registered by a member cluster.
     let can_receive = from.spec.locations() == to.spec.locations()
         && to.metadata.name != from.metadata.name
         && to.metadata.deletion_timestamp.is_none()
@@ -422,6 +441,9 @@ pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
     if let Some((kind, names)) = status.operation_ref.iter().next() {
         return Err(Refusal::InUse(format!("{kind} {names}")));
     }
+
+    // Give the whole status to `to`, which keeps only its own engines. A pending removal and the state of the rules are
+    // dropped.
     let is_current = status.observed_generation == from.metadata.generation;
     let observed_generation = if is_current { to.metadata.generation } else { 0 };
     let engines = to.status.take().unwrap_or_default().engines;

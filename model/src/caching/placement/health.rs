@@ -13,7 +13,7 @@ use crate::readiness::{Health, Readiness};
 /// For this long after its creation, a Placement is not stalled by missing objects, because the same chart may still
 /// create them.
 const GRACE: SignedDuration = SignedDuration::from_secs(5);
-/// How many missing objects are named.
+/// The most datasets or clusters that one list in a status message names.
 const MAX_NAMED: usize = 10;
 
 /// The inputs for judging a Placement's readiness, besides its caches.
@@ -44,21 +44,24 @@ pub fn is_new(placement: &Placement, now: Timestamp) -> bool {
     placement.metadata.creation_timestamp.is_some_and(|created| now.duration_since(created).abs() < GRACE)
 }
 
-/// Why a Placement is not ready, whatever its caches hold.
+/// Why a Placement is not ready, regardless of what its caches hold: it has expired, names missing objects, or has too
+/// few responding clusters. `None` if none of these applies.
 pub fn obstacle(inputs: &Inputs<'_>) -> Option<Readiness> {
     let Inputs { placement, status, decision, clusters, missing_datasets, now } = *inputs;
-    let needs_user = if is_new(placement, now) { Health::Reconciling } else { Health::Stalled };
+    let health_if_user_must_act = if is_new(placement, now) { Health::Reconciling } else { Health::Stalled };
     if let Some(time) = status.expired_at {
         return Some(Readiness::new(Health::Stalled, "Expired", format!("it expired at {time}")));
     }
     let datasets = missing_datasets.iter().take(MAX_NAMED).map(|name| format!("no dataset {name}"));
     let missing: Vec<String> = missing_clusters(placement, clusters).map(|(_, why)| why).chain(datasets).collect();
     if !missing.is_empty() {
-        return Some(Readiness::new(needs_user, "NotFound", missing.join("; ")));
+        return Some(Readiness::new(health_if_user_must_act, "NotFound", missing.join("; ")));
     }
     if status.datasets == 0 {
-        return Some(Readiness::new(needs_user, "NoDatasets", "no dataset matches the selector"));
+        return Some(Readiness::new(health_if_user_must_act, "NoDatasets", "no dataset matches the selector"));
     }
+
+    // With enough clusters chosen, it only remains to check that they respond.
     let choice = &placement.spec.clusters;
     let is_chosen = |name: &String| decision.clusters.binary_search(name).is_ok();
     let has_enough = match choice.count {
@@ -69,20 +72,26 @@ pub fn obstacle(inputs: &Inputs<'_>) -> Option<Readiness> {
     if has_enough {
         return silent_clusters(decision, clusters);
     }
+
+    // Too few clusters are chosen, so report why the others were refused.
     let is_wanted = |name: &String| !is_chosen(name) && (choice.names.is_empty() || choice.names.contains(name));
     let refused = || decision.reasons.iter().filter(|(name, _)| is_wanted(name));
     // A cluster that is rejected only because it is not Ready is waited for, since its agent may be about to connect.
     let is_awaited = |name: &String| {
-        let is_only_away = |cluster: &Cluster| super::exclusion(choice, cluster).is_none();
-        clusters.get(name).is_some_and(|cluster| cluster.state() != ClusterState::Ready && is_only_away(cluster))
+        let is_otherwise_eligible = |cluster: &Cluster| super::exclusion(choice, cluster).is_none();
+        clusters
+            .get(name)
+            .is_some_and(|cluster| cluster.state() != ClusterState::Ready && is_otherwise_eligible(cluster))
     };
-    let health = if refused().any(|(name, _)| is_awaited(name)) { Health::Reconciling } else { needs_user };
+    let health =
+        if refused().any(|(name, _)| is_awaited(name)) { Health::Reconciling } else { health_if_user_must_act };
     let chosen = format!("too few clusters, {} chosen", decision.clusters.len());
     let reasons = refused().take(MAX_NAMED).map(|(name, why)| format!("{name}: {why}"));
     Some(Readiness::new(health, "TooFewClusters", [chosen].into_iter().chain(reasons).collect::<Vec<_>>().join("; ")))
 }
 
-/// Names the chosen clusters whose agents have stopped responding. Their last reports no longer prove anything.
+/// A not-ready verdict that names the chosen clusters whose agents have stopped responding, so that their last reports
+/// prove nothing. `None` if no chosen cluster is Unreachable.
 fn silent_clusters(decision: &Decision, clusters: &BTreeMap<String, Cluster>) -> Option<Readiness> {
     let is_silent =
         |name: &&String| clusters.get(*name).is_some_and(|cluster| cluster.state() == ClusterState::Unreachable);
@@ -94,7 +103,8 @@ fn silent_clusters(decision: &Decision, clusters: &BTreeMap<String, Cluster>) ->
     Some(Readiness::new(Health::Reconciling, "ClusterUnreachable", message))
 }
 
-/// Whether a cache that holds a whole dataset in this phase satisfies the Placement, whatever else its status says.
+/// Whether `phase` alone shows that a cache of the whole dataset satisfies the Placement. Always false if the Placement
+/// asks for a specific version.
 pub fn is_satisfied_by(placement: &Placement, phase: CachePhase) -> bool {
     placement.spec.version.is_empty() && phase >= needed_phase(placement)
 }
@@ -112,6 +122,8 @@ pub fn cache_problem(
     status: Option<CacheLocationStatus>,
 ) -> Option<Readiness> {
     let status = status.and_then(|status| status.for_placement(placement)).unwrap_or_default();
+    // A problem with the PersistentVolumeClaim is reported immediately if it is stalled, and otherwise only once the
+    // cache has reached the needed phase.
     if let Some(problem) = status.claim_problem(placement)
         && (problem.stalled || CachePhase::parse(&status.phase) >= Some(needed_phase(placement)))
     {

@@ -35,7 +35,7 @@ pub enum Refusal {
     Busy(String),
 }
 
-/// The roots that must be searched for the path.
+/// The roots of the manifests that must be searched for the path to erase: those of all versions and all copies.
 pub fn roots(status: &DatasetStatus) -> Vec<Root> {
     let versions = status.versions.iter().filter(|version| !version.lacks_manifest).map(|version| &version.root);
     let mut roots: Vec<&String> = versions.chain(status.homes.iter().map(|copy| &copy.root)).collect();
@@ -44,8 +44,11 @@ pub fn roots(status: &DatasetStatus) -> Vec<Root> {
     roots.into_iter().filter_map(|root| root.parse().ok()).collect()
 }
 
-/// Replaces manifests by those in `rewritten`, which has an entry for each of the [`roots`] that has the path. All
-/// copies are cleaned even if it is empty, because a Storage may have come back from a snapshot since an earlier erasure.
+/// Erases `path` from the dataset's history, by replacing manifests with those in `rewritten`. That map has a manifest
+/// without the path for each of the [`roots`] that has the path.
+///
+/// All copies are marked for cleanup even if `rewritten` is empty, because a Storage may have been restored from a
+/// snapshot since an earlier erasure.
 ///
 /// # Errors
 /// See [`Refusal`]; nothing is changed then.
@@ -103,8 +106,9 @@ fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<
         return Err(Refusal::AtSource);
     }
     for copy in status.homes.iter().filter(|copy| copy.state != CopyState::Removing) {
-        let is_described = copy.claim.description.as_ref().is_some_and(|description| description.writing.is_some());
-        if copy.keeping.pass.is_some() || copy.keeping.maintenance.is_some() || is_described {
+        let is_being_described =
+            copy.claim.description.as_ref().is_some_and(|description| description.writing.is_some());
+        if copy.keeping.pass.is_some() || copy.keeping.maintenance.is_some() || is_being_described {
             return Err(Refusal::Busy(copy.storage.clone()));
         } else if rewritten.contains_key(&copy.root) {
             return Err(Refusal::InCopy(copy.storage.clone()));
@@ -115,7 +119,7 @@ fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<
     Ok(())
 }
 
-/// Makes a copy keep the manifest `new` in place of `old`.
+/// Updates a copy's record of its kept versions after the erasure of `path` has turned the manifest `old` into `new`.
 fn replace_root(copy: &mut DatasetCopy, path: &RelativePath, old: &String, new: &str) {
     copy.keeping.lacking.remove(old);
     // A damaged version records only one of its lost files. If that file is being erased, the damage is cleared; the
@@ -132,7 +136,8 @@ fn replace_root(copy: &mut DatasetCopy, path: &RelativePath, old: &String, new: 
     }
 }
 
-/// Gives `version` the tags, the restore point and the periods of `other`, which has the same files.
+/// Merges `other`, which has the same files, into `version`: its tags, its restore point and the periods in which it
+/// was current. `current` is the number of the dataset's current version.
 fn merge(version: &mut Version, other: Version, current: u64) {
     // Rebuild the version's start, gaps and end from the union of the periods in which either of the two was current.
     let mut periods: Vec<_> = version.periods(version.number == current).chain(other.periods(false)).collect();
@@ -146,8 +151,9 @@ fn merge(version: &mut Version, other: Version, current: u64) {
         }
         end = end.max(*period.end());
     }
-    version.replaced_time = Some(end).filter(|_| version.number != current);
+    version.replaced_time = (version.number != current).then_some(end);
     version.tags.extend(other.tags);
+    // Of two restore points, the one that expires later stays.
     let points = version.restore_point.into_iter().chain(other.restore_point);
     version.restore_point = points.max_by_key(|point| point.expiry().unwrap_or(Timestamp::MAX));
 }

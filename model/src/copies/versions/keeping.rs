@@ -21,7 +21,8 @@ pub enum Keeping {
     NotKept(String),
 }
 
-/// Whether a version's files are kept if the version is tagged.
+/// Whether some copy would preserve a tagged version's files when the sources change. If none would, the result says
+/// what is awaited or what the user can do. `version` need not be tagged yet.
 pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     const NO_COPY: &str = "no Storage has a copy of it";
     let Some(status) = &dataset.status else { return Keeping::NotKept(NO_COPY.to_owned()) };
@@ -46,6 +47,9 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     {
         return Keeping::Pending(format!("the copy in {} is being searched for its files", copy.storage));
     }
+
+    // An answer about an existing copy takes precedence. Without one, the advice depends on whether an operation or a
+    // rule is copying the dataset, and on where the files still exist.
     let rules = status.protection.iter().flat_map(|protection| &protection.rules);
     let working_rule =
         rules.filter(|state| !state.rule.is_empty() && !state.stalled).map(|state| format!("rule {}", state.rule));
@@ -76,19 +80,20 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
 pub(crate) fn may_have_files_of(status: &DatasetStatus, copy: &DatasetCopy, version: &Version) -> bool {
     let has_grown =
         |own: &Version| own.number > version.number && own.files >= version.files && own.bytes >= version.bytes;
+    // The roots that the copy had when earlier searches found files of `version` lacking.
     let compared = copy.keeping.lacking.get(&version.root).map_or(&[][..], Vec::as_slice);
+    let has_search_left = compared.len() < COMPARISONS && !compared.contains(&copy.root);
+    let can_copy_keep_files = !copy.keeping.fills_storage && copy.outage.is_none() && copy.claim.conflict.is_none();
+    let is_version_searchable = || !version.lacks_manifest && (version.digested || !is_held(status, version));
     status.version_of(&copy.root).is_some_and(has_grown)
         && !copy.has_files_of(version)
-        && !version.lacks_manifest
-        && (version.digested || !is_held(status, version))
-        && !copy.keeping.fills_storage
-        && copy.outage.is_none()
-        && copy.claim.conflict.is_none()
-        && compared.len() < COMPARISONS
-        && !compared.contains(&copy.root)
+        && is_version_searchable()
+        && can_copy_keep_files
+        && has_search_left
 }
 
-/// Like [`keeping`], for one copy. `None` if the copy has nothing of the version.
+/// Whether one copy would preserve the files of `version` when the sources change, and if not, why. `None` if the copy
+/// has nothing of the version or is being removed.
 pub(crate) fn keeping_in(dataset: &Dataset, copy: &DatasetCopy, version: &Version) -> Option<Keeping> {
     let root = &version.root;
     let storage = &copy.storage;
@@ -96,6 +101,7 @@ pub(crate) fn keeping_in(dataset: &Dataset, copy: &DatasetCopy, version: &Versio
         return None;
     }
     let elsewhere = || format!("run `fluvial migrate {} --to STORAGE` before it changes", argument(dataset, version));
+    // Each branch yields a reason for `NotKept`, except the two that return another answer.
     Some(Keeping::NotKept(if let Some(path) = copy.keeping.damaged.get(root) {
         format!(
             "the copy in {storage} lacks files of it, such as {path:?}: only another copy or a backup can bring them back"

@@ -8,7 +8,7 @@ use crate::kinds::{DataProcess, Dataset, DatasetStatus, OperationPhase};
 /// The maximum number of jobs that a version records as its producers.
 const MAX_PRODUCERS: usize = 16;
 
-/// The record of a job that has started.
+/// Builds the record that names a job as the producer of a version. `None` if the job has not started.
 pub fn producer(process: &DataProcess) -> Option<Producer> {
     let meta = &process.metadata;
     let status = process.status.as_ref()?;
@@ -23,7 +23,8 @@ pub fn producer(process: &DataProcess) -> Option<Producer> {
     })
 }
 
-/// Records that a job has written a version. The later versions must then be compared again.
+/// Records that a job has written version `number`. Later versions may inherit files from that job, so their lineage is
+/// cleared to be computed again.
 pub fn add_producer(status: &mut DatasetStatus, number: u64, producer: &Producer) {
     for version in &mut status.versions {
         if version.number == number && version.made_by.len() < MAX_PRODUCERS {
@@ -49,6 +50,7 @@ fn in_namespace(ids: &mut [VersionId], namespace: &str) {
     ids.iter_mut().filter(|id| id.namespace.is_empty()).for_each(|id| namespace.clone_into(&mut id.namespace));
 }
 
+/// All versions that a job's run refers to: its inputs, its outputs, and the later versions that inherit its files.
 fn versions_of(run: &mut Run) -> impl Iterator<Item = &mut VersionId> {
     run.job.inputs.iter_mut().chain(&mut run.outputs).chain(&mut run.inherited_by)
 }
@@ -123,9 +125,13 @@ pub fn versions_in(lineage: &mut Lineage) -> impl Iterator<Item = &mut VersionId
 /// Selects the versions that a job has read, or those that it has written.
 type Side = fn(&Run) -> Vec<&VersionId>;
 
-/// Finds jobs by a breadth-first search from a version. A job is entered through its `near` versions, and the search
-/// continues from its `far` versions.
+/// Finds the jobs that are connected to a version of the dataset `uid`, or to any of its versions if `version` is
+/// `None`.
+///
+/// The search is breadth-first. It enters a job through its `near` versions and continues from its `far` versions, so
+/// inputs and outputs in that order lead downstream.
 fn reachable(runs: &[Run], uid: &str, version: Option<u64>, near: Side, far: Side) -> Vec<Run> {
+    // For each (dataset uid, version number), the indices of the runs that have it on their `near` side.
     let mut edges: BTreeMap<(&str, u64), Vec<usize>> = BTreeMap::new();
     for (at, run) in runs.iter().enumerate() {
         near(run).into_iter().for_each(|id| edges.entry((&id.uid, id.version)).or_default().push(at));

@@ -48,6 +48,7 @@ pub fn event(before: &DataProcess, after: &DataProcess, now: Timestamp) -> Optio
     }))
 }
 
+/// Makes a JSON object an OpenLineage facet, by adding its producer and the URL of the schema called `name`.
 fn facet(name: &str, mut fields: Value) -> Value {
     fields["_producer"] = json!(PRODUCER);
     fields["_schemaURL"] = json!(format!("{SPECIFICATION}/facets/1-0-1/{name}.json#/$defs/{name}"));

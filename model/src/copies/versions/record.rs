@@ -44,15 +44,18 @@ pub fn start_history(status: &mut DatasetStatus, now: Timestamp) {
     });
 }
 
-/// The version that has the manifest's content.
+/// Finds the version in the history that has the same content as the reported manifest.
+///
+/// A manifest without digests is matched mainly by its *listing*, the root hash computed without any digest. One with
+/// digests is matched by its root, or else to a similar version whose digests are not known yet.
 fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version> {
     let report::Version { root, totals, digested } = found.manifest;
     if !digested && found.cause == Cause::Sync {
         // The manifest of a server-side copy has no digests. `share_root` has already matched its root to a version.
         return status.version_of(root);
     } else if !digested {
-        // A scan's root is normally a listing. But a scan adds the digests of files whose change would not show in size
-        // and time, and the resulting root matches no listing. It is then looked up among the versions' roots.
+        // A scan's root normally has no digests, and so equals a version's listing. But a scan adds the digests of
+        // files whose change would not show in size and time. Such a root is looked up among the versions' roots.
         return status.version_listed_as(root).or_else(|| status.version_of(root));
     }
     let similar = match found.listed_as {
@@ -63,6 +66,7 @@ fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version>
         }
         None => None,
     };
+    // A similar version counts only if it has no digests, no other root and no copy that could contradict the manifest.
     status
         .version_of(root)
         .or(similar.filter(|version| !version.digested && version.aliases.is_empty() && !is_held(status, version)))
@@ -73,10 +77,10 @@ fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version>
 pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
     start_history(status, found.time);
     let report::Version { root, totals, digested } = found.manifest;
-    let is_named = status.versions.iter().any(|version| version.has_root(root));
+    let is_root_known = status.versions.iter().any(|version| version.has_root(root));
     let number = find(status, found).map(|version| version.number);
     if let Some(version) = status.versions.iter_mut().find(|version| Some(version.number) == number) {
-        if !is_named {
+        if !is_root_known {
             version.aliases.push(root.clone());
         }
         // If the hubs lack the manifest of the version's main root, this root takes its place and that one becomes an alias.
@@ -87,7 +91,8 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
         }
         return version.number;
     }
-    // New contents with the listing of an earlier version mean that a file has changed but kept its size and time.
+    // The content is new. If an earlier version has the same listing (the root without digests), a file has changed but
+    // kept its size and time.
     if status.version_listed_as(found.listed_as.unwrap_or(root)).is_some() {
         record_rewrite(status);
     }
@@ -139,8 +144,8 @@ pub fn record_rewrite(status: &mut DatasetStatus) {
     status.rewrites = Some(status.rewrites.map_or(1, |count| count.wrapping_add(1)));
 }
 
-/// Like [`add_alias`]. In addition, a manifest with all digests becomes the version's main root, by which the version
-/// is read.
+/// Records a manifest in the history as [`add_alias`] does, and returns its version's number. If the manifest has all
+/// digests, it also becomes the version's main root, by which the version is read.
 pub fn record(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
     let number = add_alias(status, found);
     // Drop the digests that a scan carried over from the previous version. They are valid only for the files that this
@@ -175,10 +180,12 @@ pub fn make_current(status: &mut DatasetStatus, found: &Found<'_>) {
     }
 }
 
-/// Makes a version of the history the current one.
+/// Makes version `number` the current one: copies its root and totals to the status, and marks the previous version as
+/// replaced at `now`.
 pub(crate) fn switch_to(status: &mut DatasetStatus, number: u64, now: Timestamp) {
     for version in &mut status.versions {
         if version.number == number {
+            // If the dataset returns to an earlier version, record the period in which that version was not current.
             let from = version.replaced_time.take().unwrap_or(version.time);
             if number != status.version && from < now {
                 version.add_gap(Gap { from, until: now });

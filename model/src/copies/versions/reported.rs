@@ -18,7 +18,7 @@ use crate::uri::redacted;
 
 /// The most inputs of a run, and the most outputs.
 pub const MAX_PLACES: usize = 1000;
-/// The most inputs that the record of a run names, among the datasets and among the other places.
+/// The most inputs that the record of a run names. The limit applies separately to datasets and to other locations.
 pub const MAX_INPUTS: usize = 64;
 /// The most runs that wait for the scan of one dataset.
 const MAX_WAITING: usize = 32;
@@ -57,7 +57,7 @@ struct EventDataset {
     facets: Value,
 }
 
-/// What a run has read or written.
+/// An input or output of a run: a Fluvial dataset, or any other location.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Place {
     /// A dataset that is named as `fluvial://NAMESPACE`, perhaps with a version.
@@ -100,7 +100,8 @@ impl std::fmt::Display for Place {
     }
 }
 
-/// The URIs of the sources and copies that would contain a location, in each spelling of its scheme.
+/// All URIs under which a source or copy could contain `location`: the location and each of its parent directories, in
+/// every spelling of the scheme.
 pub fn containing_uris(location: &str) -> Vec<String> {
     let Some((scheme, rest)) = location.split_once("://") else { return Vec::new() };
     // Hadoop has further names for these stores.
@@ -110,7 +111,7 @@ pub fn containing_uris(location: &str) -> Vec<String> {
         scheme => scheme,
     };
     let Some(backend) = backends::find(scheme) else { return Vec::new() };
-    // Spark escapes a space in a path, and Airflow does not.
+    // Spark escapes a space in a path and Airflow does not, so the path is tried both as given and decoded.
     let paths = BTreeSet::from([rest, &percent_decode_str(rest).decode_utf8_lossy()].map(without_dots));
     let prefixes = paths.iter().flat_map(|path| path.match_indices('/').map(|(at, _)| &path[..at]).chain([&**path]));
     let schemes = || backend.aliases.iter().chain([&backend.scheme]);
@@ -124,6 +125,7 @@ fn without_dots(path: &str) -> String {
     for name in path.split('/') {
         match name {
             "." => {}
+            // Go up one level, but never remove the first component, which is the bucket or the root.
             ".." => names.truncate(names.len().saturating_sub(1).max(1)),
             name => names.push(name),
         }
@@ -146,7 +148,8 @@ impl Event {
         self.run.as_ref().map(|run| run.run_id.as_str())
     }
 
-    /// Whether the run has failed, if this event ends it.
+    /// Whether this event ends the run with a failure (`Some(true)`) or a success (`Some(false)`). `None` if it does
+    /// not end the run.
     pub fn has_failed(&self) -> Option<bool> {
         match self.event_type.as_deref()?.to_ascii_uppercase().as_str() {
             "COMPLETE" => Some(false),
@@ -194,7 +197,7 @@ impl Event {
     }
 }
 
-/// The version that a run which began at `time` has found in a dataset, if the history has it.
+/// The version that a run read if it began at `time`. `None` if the history does not have that version.
 pub fn version_at(status: &DatasetStatus, time: Timestamp) -> Option<&Version> {
     status.resolve_listing(&time.to_string(), time).ok()
 }
@@ -207,13 +210,12 @@ pub fn record(
     number: Option<u64>,
     request_scan: fn(&mut DatasetStatus) -> u64,
 ) -> Result<(), String> {
+    // The last event of a run may arrive twice, so do nothing if the run is already recorded or waiting.
     let is_same = |other: &Producer| other.reported && other.uid == run.uid && other.creator == run.creator;
-    let named = status.versions.iter().filter(|version| number.is_none_or(|number| number == version.number));
-    if named
-        .flat_map(|version| &version.made_by)
-        .chain(status.reported_runs.iter().map(|reported| &reported.run))
-        .any(is_same)
-    {
+    let versions = status.versions.iter().filter(|version| number.is_none_or(|number| number == version.number));
+    let recorded = versions.flat_map(|version| &version.made_by);
+    let waiting = status.reported_runs.iter().map(|reported| &reported.run);
+    if recorded.chain(waiting).any(is_same) {
         return Ok(());
     }
     match number {
@@ -229,7 +231,8 @@ pub fn record(
     Ok(())
 }
 
-/// Records the waiting runs whose output has been scanned. A run that has changed nothing has made no version.
+/// Records each run whose awaited scan has finished as a producer of the version now at the sources. A run that started
+/// from that same version changed nothing, and is dropped.
 pub fn record_scanned(status: &mut DatasetStatus) {
     let Some(number) = status.version_at_sources().map(|version| version.number) else { return };
     let listed = status.scan.listed_changes;

@@ -61,6 +61,7 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
         ..VersionInfo::default()
     };
     let number = version.number;
+    // List the Storages that keep the files. If there are none, only a tagged version gets a warning.
     match keeping(dataset, version) {
         Keeping::Kept(storages) => info.kept_in = storages,
         _ if version.tags.is_empty() => {}
@@ -78,6 +79,7 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
             next.number
         ));
     }
+    // List the Storages that have the version, but whose claim (the ownership record) does not show its tags yet.
     if !version.tags.is_empty()
         && let Some(status) = status
     {
@@ -111,6 +113,7 @@ pub fn tag(status: &mut DatasetStatus, tag: &str, reference: Option<&str>, force
     match tagged(status, tag) {
         Some(other) if other == number => return Ok(number),
         Some(other) if !force => return Err(Refusal::TagTaken { tag: tag.to_owned(), number: other }),
+        // With `force`, the tag is moved from the other version.
         Some(_) => _ = untag(status, tag)?,
         None if status.resolve(tag).is_ok() || tag.parse::<Root>().is_ok() => {
             return invalid("would be taken for a version's root: choose another name");
@@ -133,10 +136,11 @@ fn tagged(status: &DatasetStatus, tag: &str) -> Option<u64> {
     Some(status.versions.iter().find(|version| version.tags.iter().any(|own| own == tag))?.number)
 }
 
-/// Checks that a tag can be removed or moved without losing its version. `stays_at` is the version that gets the tag.
+/// Checks that a tag can be removed or moved without losing its version. If the tag is moved, `stays_at` is the number
+/// of the version that gets it.
 ///
 /// # Errors
-/// If the version's last copy is in a cache, and would go with the tag.
+/// If only a cache has the version, and only this tag keeps it there.
 pub fn check_loss(status: &DatasetStatus, tag: &str, stays_at: Option<u64>) -> Result<(), Refusal> {
     let is_lost = |version: &&Version| {
         let is_placed = status.placed_versions.values().any(|number| *number == version.number);

@@ -17,7 +17,7 @@ const COUNT: usize = 10;
 /// When restore points are thinned, all gaps shorter than this count as equal.
 const RESOLUTION: SignedDuration = SignedDuration::from_mins(2);
 
-/// What the rules of a dataset ask for.
+/// What a dataset's CopyRules ask for: the version to protect, and how many seconds earlier restore points are kept.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Policy {
     /// The number of the version that the copies are to have.
@@ -48,8 +48,8 @@ pub(crate) fn record(status: &mut DatasetStatus, policy: Option<Policy>, now: Ti
     cover_gaps(status);
 }
 
-/// Counts each restore point's retention time from the time of the next one at the earliest. A user who goes back to a
-/// moment between the two needs the earlier point.
+/// Extends each restore point, so that its retention time starts no earlier than the time of the next point's version.
+/// A user who goes back to a moment between the two needs the earlier point.
 fn cover_gaps(status: &mut DatasetStatus) {
     let times: Vec<Timestamp> = status.restore_points().map(|version| version.time).collect();
     for version in &mut status.versions {
@@ -67,11 +67,13 @@ pub(crate) fn expire(status: &mut DatasetStatus, now: Timestamp) {
     }
 }
 
-/// Like [`expire`], for a dataset that no rule has scanned regularly. Its source may have been lost unnoticed, so a
-/// restore point goes only when a scan after the end of its time has succeeded. Returns whether such a scan is needed.
+/// Drops expired restore points of a dataset that no rule scans regularly. Returns whether a scan is needed to drop
+/// more.
+///
+/// The source may have been lost unnoticed, so a point is dropped only if a scan has succeeded after its expiry.
 pub(crate) fn expire_after_scan(status: &mut DatasetStatus, now: Timestamp) -> bool {
     let is_listed = status.is_scanned() && status.source_problem().is_none();
-    if let Some(scanned) = status.scanned_time.filter(|_| is_listed) {
+    if is_listed && let Some(scanned) = status.scanned_time {
         expire(status, now.min(scanned));
     }
     is_listed && next_expiry(status).is_some_and(|expiry| expiry <= now)
@@ -82,8 +84,10 @@ pub(crate) fn next_expiry(status: &DatasetStatus) -> Option<Timestamp> {
     status.restore_points().filter_map(|version| version.restore_point?.expiry()).min()
 }
 
-/// The restore point after `version`, if a file in it has other bytes but the same size and time. Programs that edit a
-/// file change its time, so the source's disk may be at fault.
+/// Returns the restore point after `version` if, between the two, a file's bytes changed while its size and time did
+/// not.
+///
+/// Programs that edit a file change its time, so the source's disk may be at fault.
 pub(crate) fn silently_changed_in<'a>(status: &'a DatasetStatus, version: &Version) -> Option<&'a Version> {
     let since = version.restore_point?.protected_time;
     let protected_time = |other: &Version| other.restore_point.map(|point| point.protected_time);
@@ -91,7 +95,8 @@ pub(crate) fn silently_changed_in<'a>(status: &'a DatasetStatus, version: &Versi
     later.min_by_key(|other| protected_time(other)).filter(|next| next.rewrites > version.rewrites)
 }
 
-/// A restore point that is no longer the accepted version, so that its retention time is running.
+/// A restore point that a later version has superseded, so that its retention time is running. `from` and `until` bound
+/// the period in which the copies had this version.
 #[derive(Clone, Copy)]
 struct Earlier {
     number: u64,
@@ -118,8 +123,9 @@ pub(crate) fn thin(status: &mut DatasetStatus, now: Timestamp) {
     // The oldest version need not be first in `points`, because the dataset may have returned to it later.
     let first = status.restore_points().min_by_key(|version| version.time).map(|version| version.number);
     while points.len() > COUNT {
-        // Of equally valuable points the newest is dropped. Damage spreads over time, so a user will want the first
-        // versions of a burst.
+        // Drop the least valuable point that has a neighbour on both sides. A point just before a silent change of
+        // bytes is dropped last. Of equal points the newest is dropped, because damage spreads over time and a user
+        // will want the first versions of a burst.
         let inner = points.windows(3).rev().filter(|neighbours| Some(neighbours[1].number) != first);
         let inner = inner.map(|neighbours| (neighbours[1], worth(neighbours[0], neighbours[1], neighbours[2], now)));
         let least = inner.min_by(|(one, one_worth), (other, other_worth)| {
@@ -141,6 +147,7 @@ pub(crate) fn thin(status: &mut DatasetStatus, now: Timestamp) {
 /// value.
 fn worth(before: Earlier, point: Earlier, after: Earlier, now: Timestamp) -> f64 {
     let keep = point.keep.max(SignedDuration::from_secs(1));
+    // Shorter gaps count as equal. With a short retention time, the resolution shrinks to a 60th of it.
     let resolution = RESOLUTION.min(keep / 60);
     let gap = after.from.duration_since(before.until).max(resolution);
     // The upper bound on the age spaces the oldest points evenly, so that a point nearly `keep` old remains when the

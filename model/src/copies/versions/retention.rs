@@ -21,8 +21,8 @@ fn removable(status: &DatasetStatus) -> impl Iterator<Item = &Version> {
     let kept = status.kept_versions().chain(status.restore_points());
     let mut needed: BTreeSet<u64> = kept.chain(in_copies).chain(latest).map(|version| version.number).collect();
     if status.versions.iter().any(|version| !version.made_by.is_empty()) {
-        // A job is recorded in the version that it wrote. Those earlier versions must stay too, or the needed versions
-        // would lose their lineage.
+        // A needed version may have files that a job wrote in an earlier version. The job is recorded only in that
+        // earlier version, which must therefore stay too.
         let heirs = status.versions.iter().filter(|version| needed.contains(&version.number));
         let ancestors: Vec<u64> = heirs.flat_map(|version| unchanged_files::ancestors(status, version)).collect();
         needed.extend(ancestors);
@@ -30,10 +30,12 @@ fn removable(status: &DatasetStatus) -> impl Iterator<Item = &Version> {
     status.versions.iter().filter(move |version| !needed.contains(&version.number))
 }
 
+/// When a version was last the current one. For a version that was never replaced, this is when it was recorded.
 fn last_current(version: &Version) -> Timestamp {
     version.replaced_time.unwrap_or(version.time)
 }
 
+/// When a version becomes too old for the history, by the dataset's own age limit or else the default one.
 fn expiry(metadata: &ObjectMeta, version: &Version) -> Timestamp {
     last_current(version).checked_add(keep_versions_for(metadata).unwrap_or(DEFAULT_AGE)).unwrap_or(Timestamp::MAX)
 }
@@ -53,9 +55,11 @@ pub fn apply(metadata: &ObjectMeta, status: &mut DatasetStatus, now: Timestamp) 
     let untagged = status.versions.iter().filter(|version| version.tags.is_empty()).count();
     let excess = (untagged - expired.len()).saturating_sub(count);
     if excess > 0 {
-        let day = |version: &Version| version.time.as_second().div_euclid(86_400);
+        let day = |version: &Version| version.time.as_second().div_euclid(24 * 60 * 60);
         let last_of_day: BTreeMap<i64, u64> =
             status.versions.iter().map(|version| (day(version), version.number)).collect();
+        // Sort into removal order: oldest first, except that among the older versions (`false` sorts first) a job's
+        // result or a day's last version moves to the back.
         others.sort_by_key(|version| last_current(version));
         let older = others.len().saturating_sub(count / 2);
         others[..older]

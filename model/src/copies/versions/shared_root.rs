@@ -22,7 +22,8 @@ pub(crate) struct Pass<'a> {
 /// other copies to match.
 pub(crate) fn share_root(status: &mut DatasetStatus, found: &Found<'_>, pass: Pass<'_>) -> report::Version {
     let manifest = found.manifest;
-    let same = pass.source_root.and_then(|root| status.version_of(root)).or_else(|| {
+    // Find the version that was copied: by the root that the pass was asked for, or else by the manifest.
+    let copied = pass.source_root.and_then(|root| status.version_of(root)).or_else(|| {
         let listed = status.version_listed_as(found.listed_as?);
         // If the pass has rewritten a file without changing its size and time, an equal listing may belong to the old
         // contents. The listed version then counts only if it has no digests and no copy has it: such a version comes
@@ -33,11 +34,17 @@ pub(crate) fn share_root(status: &mut DatasetStatus, found: &Found<'_>, pass: Pa
         let is_bare = found.listed_as == Some(manifest.root.as_str());
         if is_bare { listed } else { status.version_of(&manifest.root).or(listed) }
     });
-    let Some(version) = same.filter(|version| version.root != manifest.root) else { return manifest.clone() };
+
+    // The manifest is recorded unchanged if no root needs to be reconciled with it. That is also so if it has all
+    // digests, unless a copy holds the version under a root that lacks some.
+    let Some(version) = copied.filter(|version| version.root != manifest.root) else { return manifest.clone() };
     let is_held = is_held(status, version);
     if manifest.digested && (version.digested || !is_held) {
         return manifest.clone();
     }
+
+    // The copy takes the version's old root if the new one is no better, names another version, or would break a copy
+    // that depends on the old one.
     let number = version.number;
     let old = version.root.clone();
     let depends_on_old = |copy: &DatasetCopy| {

@@ -17,7 +17,7 @@ use crate::manifest::{Aspect, BlockHash, Change, Entry, ReadError, RelativePath,
 /// a dataset to which a job adds files every hour would keep all of its versions.
 const MAX_INHERITED: usize = 32;
 
-/// Whether [`compare`] has anything to decide.
+/// Whether any version awaits a comparison of manifests by [`compare`], either for its lineage or against the sources.
 pub fn is_due(status: &DatasetStatus) -> bool {
     status.versions.iter().any(|version| awaits_inheritance(status, version) || awaits_sources(status, version))
 }
@@ -30,11 +30,13 @@ fn awaits_inheritance(status: &DatasetStatus, version: &Version) -> bool {
 /// Whether a tagged version has yet to be compared with the version that the sources have now. Once the sources have
 /// lost one of its files, it is not compared again.
 fn awaits_sources(status: &DatasetStatus, version: &Version) -> bool {
-    let is_open = |scanned: &Version| {
+    let needs_comparison = |scanned: &Version| {
         version.compared_with.is_none_or(|comparison| comparison.has_all_files && comparison.version != scanned.number)
     };
     !version.tags.is_empty()
-        && status.version_at_sources().is_some_and(|current| current.number != version.number && is_open(current))
+        && status
+            .version_at_sources()
+            .is_some_and(|current| current.number != version.number && needs_comparison(current))
 }
 
 /// The versions before this one that jobs have written, the newest first.
@@ -47,14 +49,14 @@ fn makers_before<'a>(status: &'a DatasetStatus, version: &Version) -> impl Itera
 /// earlier comparison. A job that the last compared version did not inherit is left out, even if its files have come
 /// back since.
 fn candidates<'a>(status: &'a DatasetStatus, version: &Version) -> (Vec<&'a Version>, bool) {
-    let decided = status.versions.iter().rfind(|earlier| earlier.number < version.number && earlier.inherits.is_some());
-    let is_alive = |made: &&Version| {
-        decided
-            .is_none_or(|comparison| made.number >= comparison.number || comparison.inherited().contains(&made.number))
+    let last_compared =
+        status.versions.iter().rfind(|earlier| earlier.number < version.number && earlier.inherits.is_some());
+    let may_be_inherited = |made: &&Version| {
+        last_compared.is_none_or(|last| made.number >= last.number || last.inherited().contains(&made.number))
     };
-    let is_truncated =
-        decided.and_then(|comparison| comparison.inherits.as_ref()).is_some_and(|inherits| inherits.truncated);
-    (makers_before(status, version).filter(is_alive).take(MAX_INHERITED + 1).collect(), is_truncated)
+    let is_truncated = last_compared.and_then(|last| last.inherits.as_ref()).is_some_and(|inherits| inherits.truncated);
+    // One more than the limit is returned, so that the caller can tell when the limit is exceeded.
+    (makers_before(status, version).filter(may_be_inherited).take(MAX_INHERITED + 1).collect(), is_truncated)
 }
 
 /// The version from which the jobs that wrote `made` started, or the nearest earlier one. `None` if there is no such
@@ -96,8 +98,10 @@ pub fn compare(status: &mut DatasetStatus, get: &impl Fn(&BlockHash) -> Option<B
     }
 }
 
-/// Copies the decisions that [`compare`] has made for an earlier state of the dataset, unless that state's versions have
-/// changed since. Returns whether the status has changed.
+/// Copies the results of [`compare`] from `compared`, an earlier state of the dataset, into `status`. Stops at the
+/// first version whose files or jobs have changed since.
+///
+/// Returns whether `status` has changed.
 pub fn apply(status: &mut DatasetStatus, compared: &DatasetStatus) -> bool {
     let mut has_changed = false;
     for version in &mut status.versions {
@@ -112,11 +116,12 @@ pub fn apply(status: &mut DatasetStatus, compared: &DatasetStatus) -> bool {
     has_changed
 }
 
+/// The root of a version's manifest. `None` if the hubs lack that manifest, or the root is malformed.
 fn root(version: &Version) -> Option<Root> {
     version.root.parse().ok().filter(|_| !version.lacks_manifest)
 }
 
-/// The earlier versions whose jobs have written a file that `version` still has.
+/// Computes a version's lineage: the earlier versions in which a job wrote a file that `version` still has.
 fn inheritance(
     status: &DatasetStatus,
     version: &Version,
@@ -181,7 +186,8 @@ fn has_all_files(
     Ok(true)
 }
 
-/// The next file of the first tree whose contents the second lacks at that path.
+/// Advances through the differences between two trees to the next file that the second tree has removed or changed in
+/// content. Returns its path, or `None` at the end.
 fn next_lost(
     differences: &mut Differences,
     get: &impl Fn(&BlockHash) -> Option<Bytes>,
