@@ -96,8 +96,8 @@ pub fn uri_of(storage: &Storage, found: &FoundCopy) -> Option<Uri> {
 enum Relation {
     /// The dataset is new, or has no copies and no kept versions, so the description replaces its history.
     Replaces,
-    /// The description is newer than all those from which the dataset was adopted. The value is the time of the newest
-    /// of those.
+    /// The description is newer than every description that the dataset has adopted so far. The value is the time of
+    /// the newest adopted one.
     Newer(Timestamp),
     /// The dataset was already adopted from a description that is at least as new.
     Older,
@@ -110,6 +110,8 @@ enum Relation {
 pub fn adopt(inputs: &Inputs<'_>, found: &FoundCopy) -> (Adoption, Option<Dataset>) {
     let uri = uri_of(inputs.storage, found).map(|uri| uri.to_string());
     let mut homes = inputs.existing.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
+    // A copy that the hub already records is left alone, unless the Storage knows more: the record has no version yet
+    // while the description is readable, or the copy has changed since the hub's snapshot.
     if let Some(copy) = homes.find(|copy| copy.is_in(inputs.storage) && Some(&copy.uri) == uri.as_ref())
         && (!copy.root.is_empty() || found.contents.is_err())
         && !is_ahead(inputs, copy, found)
@@ -134,9 +136,11 @@ fn is_ahead(inputs: &Inputs<'_>, dataset_copy: &DatasetCopy, found: &FoundCopy) 
         && inputs.existing.is_some_and(|dataset| uids.first() == Some(&dataset.metadata.uid))
 }
 
-/// Takes over the versions and tags of a copy that is ahead of a restored hub, so that they can be read. The claim is
-/// left unchanged, so nothing is written to the copy until a user adopts it. Returns `None` if the copy shows a cutover
-/// that the hub does not know, which is also left to the user.
+/// Imports the versions and tags of a copy that was written after the snapshot from which this hub was restored, so
+/// that they can be read. Returns the updated dataset.
+///
+/// The conflict over the copy's claim stays, so nothing is written to the copy until a user adopts it. Returns `None`
+/// if there is nothing to import, the import fails, or the copy shows a cutover that the hub does not know.
 pub fn catch_up(inputs: &Inputs<'_>, found: &FoundCopy) -> Option<Dataset> {
     let uri = uri_of(inputs.storage, found)?.to_string();
     let existing = inputs.existing?;
@@ -160,6 +164,7 @@ pub fn catch_up(inputs: &Inputs<'_>, found: &FoundCopy) -> Option<Dataset> {
 
 /// Adopts a copy that the hub does not know, or knows only in an earlier state. An error says why it is skipped.
 fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Dataset), String> {
+    // Validate the description, and update it from the claim if that is newer.
     let contents = found.contents.as_ref().map_err(Clone::clone)?;
     let mut description =
         contents.description.clone().checked().map_err(|why| format!("its description is not valid: {why}"))?;
@@ -171,12 +176,14 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     if let Some(claim) = found.claim.as_ref().filter(|claim| claim.counter > description.copy.counter) {
         follow_claim(&mut description, claim, &uri, &mut notes);
     }
+
+    // Find or recreate the dataset, and determine how the description relates to it.
     let mut dataset = inputs.existing.cloned().unwrap_or_else(|| new_dataset(&description));
     let mut status = dataset.status.take().unwrap_or_default();
     // A copy whose Storage was deleted stays in the status until the dataset is reconciled.
     status.homes.retain(|copy| copy.storage != inputs.storage.metadata.name || copy.is_in(inputs.storage));
-    // The hub's outdated record of this very copy is replaced. Only a copy that is new to the hub has its place
-    // checked.
+    // If the hub has an outdated record of this same copy, that record is replaced. Only a copy that is new to the hub
+    // is checked for overlaps.
     let known_index = status.homes.iter().position(|copy| copy.uri == uri.to_string() && is_ahead(inputs, copy, found));
     let relation = match known_index.map(|at| status.homes.remove(at)) {
         Some(_) => Relation::Newer(description.time),
@@ -186,17 +193,14 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
         check_place(inputs, &status, &description, &uri)?;
     }
 
+    // Add the copy, its versions and its cutover to the status.
     let mut copy = new_copy_record(inputs, &description, contents, found.claim.as_ref(), &uri, &mut notes);
     if relation == Relation::Replaces {
         reset(&dataset, &mut status, &description);
     }
-    history::merge(
-        &mut status,
-        &description,
-        relation != Relation::Original,
-        matches!(relation, Relation::Newer(_)),
-        &mut notes,
-    );
+    let is_from_lost_hub = relation != Relation::Original;
+    let is_newer = matches!(relation, Relation::Newer(_));
+    history::merge(&mut status, &description, is_from_lost_hub, is_newer, &mut notes);
     history::renew_restore_points(&mut status, &description, inputs.now);
     take_cutover(inputs, &dataset, &mut status, &description, relation, &mut copy, &mut notes);
     status.homes.push(copy.clone());
@@ -220,6 +224,7 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     status.forget_untracked(&copy.uri);
     dataset_controller::derive_phase_and_sizes(&mut status, dataset.metadata.generation);
 
+    // Summarize the result for the user.
     let tags = status
         .versions
         .iter()
@@ -366,6 +371,8 @@ fn new_copy_record(
     };
     dataset_copy.keeping.area.clone_from(&copy.area);
     dataset_copy.keeping.excluded_as_source.clone_from(&copy.excluded_as_source);
+
+    // A kept version is damaged if the description says so, or if the agent has found one of its files missing.
     let lacking = contents.inventory.versions.iter().filter_map(|(root, path)| Some((root.clone(), path.clone()?)));
     dataset_copy.keeping.damaged =
         copy.damaged.clone().into_iter().chain(lacking).filter(|(root, _)| copy.kept.contains(root)).collect();
@@ -399,6 +406,8 @@ fn new_copy_record(
         // maintenance task remove them.
         dataset_copy.keeping.written_for.push(dataset_copy.root.clone());
     }
+
+    // Remember which description was adopted, and make this fleet the copy's owner.
     let adopted = DescriptionStatus { adopted_from: Some(description.time), ..DescriptionStatus::default() };
     dataset_copy.claim.description = Some(Box::new(adopted));
     claims::take_over(&mut dataset_copy, now);
@@ -415,6 +424,7 @@ fn reset(dataset: &Dataset, status: &mut DatasetStatus, description: &Descriptio
     status.rollback = description.rollback.clone();
     status.versions.clear();
     status.placed_versions.clear();
+    // Unless the dataset already knows which cluster has its source folders, take that from the description.
     if status.source_cluster.is_some() {
         return;
     }

@@ -76,7 +76,8 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     copies::removals::carry_out(inputs, &mut next);
     copies::descriptions::plan(inputs, &mut next);
     scanning::contents::plan(inputs, &mut next);
-    // Plan the readers. Caches and mounts need the pins, and the pins need the routes.
+    // Plan the caches and mounts. They depend on the pins (the specific versions that users ask for), and the pins
+    // depend on the routes (where each cluster reads from).
     let routes = caching::routes::Routes::new(inputs, &next);
     caching::complete_caches::find_last_copies(inputs, &routes, &mut next);
     caching::complete_caches::confirm_sources(inputs, &routes, &mut next);
@@ -93,13 +94,14 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     old_agents::explain(inputs, &mut next);
     // Old versions are dropped only now, after the pins have marked those that are in use.
     versions::retention::apply(&inputs.dataset.metadata, &mut next.status, inputs.deletion_time);
-    summary(inputs, &mut next.status, &next.cache_locations);
+    fill_derived_fields(inputs, &mut next.status, &next.cache_locations);
     next
 }
 
 /// Fills in the derived fields of the status: the sites of the sources, the unfinished operations, the phase, the sizes
 /// and the cache totals.
-fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLocation]) {
+fn fill_derived_fields(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLocation]) {
+    // An engine that holds objects itself has no sources to scan, so the totals come from its reports.
     if caching::runtimes::holds_objects(status) {
         status.files = status.engines.iter().filter_map(|engine| engine.objects).sum();
         status.total_bytes =

@@ -8,18 +8,19 @@ use crate::kinds::{Cluster, Dataset, Site, Storage};
 use crate::protocol::desired::Endpoint;
 use crate::routing::sites;
 
-/// What was lost.
+/// The cluster or the cloud that was lost, by name.
 #[derive(Debug, Clone, Copy)]
 pub enum Place<'a> {
     Cluster(&'a str),
     Cloud(&'a str),
 }
 
-/// Finds the datasets that have a source in one place.
+/// Finds the datasets that have a source in one lost cluster or cloud.
 pub struct Search<'a> {
     place: Place<'a>,
     clusters: &'a BTreeMap<String, Cluster>,
-    /// The servers that Storages name, with their sites. A provider's default endpoint is in no particular place.
+    /// The servers that Storages name, each with its site (cluster, cloud and region). A provider's default endpoint is
+    /// left out, because it has no particular site.
     servers: Vec<(Endpoint, Site)>,
 }
 
@@ -36,7 +37,8 @@ impl<'a> Search<'a> {
         Self { place, clusters, servers: storages.iter().filter_map(server).collect() }
     }
 
-    /// The plan for a dataset, if it has a source in the place. `to` limits the new source to one Storage.
+    /// If a dataset has a source in the lost cluster or cloud, returns the dataset with the best copy to replace that
+    /// source, if any. `to` restricts the replacement to one Storage.
     ///
     /// A folder, or an unreadable source whose cluster is unknown, counts as being in the cluster that last listed it.
     pub fn plan(&self, dataset: &Dataset, to: Option<&str>) -> Option<LostSource> {

@@ -108,8 +108,10 @@ fn decoded(key: &str, at: impl Fn() -> String) -> Result<String, NotificationErr
     String::from_utf8(bytes).map_err(|_| bad())
 }
 
-/// The paths that the changed objects have in the dataset. Notifications omit the endpoint, so equal bucket names in
-/// two stores cause an unnecessary scan.
+/// The paths that the changed objects have in the dataset.
+///
+/// Objects are matched by bucket name alone, because notifications omit the endpoint. A bucket of the same name in
+/// another store therefore causes a needless scan.
 pub fn changed_paths(dataset: &Dataset, changed: &[ChangedObject]) -> Vec<String> {
     let mut paths = Vec::new();
     for mount in dataset.sources().iter() {
@@ -118,7 +120,8 @@ pub fn changed_paths(dataset: &Dataset, changed: &[ChangedObject]) -> Vec<String
     paths
 }
 
-/// Like [`changed_paths`], for one source that appears at the path `top` in the dataset.
+/// The paths in the dataset of those changed objects that lie in one S3 source. The source appears at the path `top` in
+/// the dataset.
 pub fn paths_in(source: &Uri, top: &str, changed: &[ChangedObject]) -> Vec<String> {
     let prefix = source.path().trim_matches('/');
     let path = |ChangedObject { key, .. }: &ChangedObject| {

@@ -57,6 +57,8 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
         copies::update_without_rule(inputs, status);
         return Actions::default();
     }
+
+    // Record the results of ended operations, and choose the Storages for each rule and drain.
     let mut state = State::new(inputs, Dataset { status: Some(std::mem::take(status)), ..inputs.dataset.clone() });
     let requests = Request::all(&state);
     tasks::collect(&mut state);
@@ -69,15 +71,18 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     }
     let choices: Vec<Choice> = requests.iter().map(|request| choice::choose(&mut state, request)).collect();
 
+    // Start the operations that the copies need, judge each rule, and remove the copies that are no longer needed.
     let copies = copies::plan(&mut state, &requests, &choices);
     schedule_scan(&mut state, &requests, has_new_rule);
     let is_complete = requests.iter().zip(&choices).all(|(request, choice)| choice.is_enough(request))
         && copies.iter().all(|copy| copy.is_complete);
-    let rule_states = requests.iter().zip(choices).map(|(request, choice)| judge(&state, request, choice, &copies));
+    let rule_states =
+        requests.iter().zip(choices).map(|(request, choice)| rule_state(&state, request, choice, &copies));
     state.protection.rules = rule_states.collect();
     surplus::plan(&mut state, is_complete);
     stalls::confirm(&mut state);
 
+    // Write the status back. The protection status is dropped once nothing is requested, blocked or running.
     let is_active = !requests.is_empty()
         || state.protection.drain_problem.is_some()
         || state.protection.tasks.iter().any(|task| task.running);
@@ -88,8 +93,9 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
 }
 
 /// Computes the status of one rule: its Storages, and why the rule is not met, if it is not.
-fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopyProgress]) -> RuleState {
+fn rule_state(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopyProgress]) -> RuleState {
     let status = state.status();
+    // Collect the problems with the rule's Storages and copies.
     let mut unmet = Vec::from_iter(choice.shortage(request).map(Unmet::stalled));
     if status.root.is_none() {
         unmet.push(match status.source_problem() {
@@ -101,6 +107,7 @@ fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopyPro
         let copies_of_rule = copies.iter().filter(|copy| choice.storages.contains(&copy.storage));
         unmet.extend(copies_of_rule.filter_map(|copy| copy.unmet.clone()));
     }
+    // If the copies are in order, a rule that follows the sources is still unmet while they may be ahead of the copies.
     if unmet.is_empty() && request.follows() {
         let accepted = state.protection.version;
         let current = status.version;
@@ -145,6 +152,7 @@ fn schedule_scan(state: &mut State<'_>, requests: &[Request], has_new_rule: bool
     let status = state.status();
     let last = status.scan.full_scan_time.or(status.scanned_time);
     let following = || requests.iter().filter(|request| request.follows());
+    // Scans are scheduled only if a rule follows the sources, the sources are available, and they were scanned before.
     let is_polled =
         following().next().is_some() && !state.dataset.sources().is_empty() && status.source_outage.is_none();
     let last = match last {
@@ -161,10 +169,12 @@ fn schedule_scan(state: &mut State<'_>, requests: &[Request], has_new_rule: bool
         let unchanged_for =
             status.current_version().map_or(SignedDuration::ZERO, |version| last.duration_since(version.time));
         let scan_duration = due.map_or(SignedDuration::ZERO, |due| last.duration_since(due));
-        // The default pause grows with the time for which the sources have been unchanged, and with the time that the
-        // last scan took.
-        let adaptive =
-            (unchanged_for / 20).max(scan_duration.saturating_mul(5)).clamp(MIN_PAUSE, MAX_PAUSE).max(share(&inputs));
+        // The default pause is a twentieth of the time for which the sources have been unchanged, or five times the
+        // duration of the last scan if that is more.
+        let adaptive = (unchanged_for / 20)
+            .max(scan_duration.saturating_mul(5))
+            .clamp(MIN_PAUSE, MAX_PAUSE)
+            .max(scan_pause(&inputs));
         let pause = following().map(|request| request.spec.interval().unwrap_or(adaptive)).min().unwrap_or(adaptive);
         // With many datasets, the first pause is counted from now. Otherwise all sources that were last scanned long
         // ago would be scanned at the same time.
@@ -174,19 +184,23 @@ fn schedule_scan(state: &mut State<'_>, requests: &[Request], has_new_rule: bool
     if is_listing {
         state.protection.scan_time = None;
     } else if has_new_rule && inputs.protected <= FEW_DATASETS && state.protection.version > 0 {
+        // In a small fleet, a new rule has the sources scanned immediately, and is not met until that scan ends.
         let status = state.status_mut();
         crate::routing::availability::request_scan(status);
         state.protection.awaited_scan = state.status().scan.scans_requested;
     }
 }
 
-/// The pause between scans that keeps all rules within [`SCANS_A_SECOND`]. It varies with the dataset's uid, so that
-/// datasets are not all scanned at the same time.
-fn share(inputs: &Inputs<'_>) -> SignedDuration {
+/// The shortest default pause between two scans of this dataset, chosen so that all rules together stay within
+/// [`SCANS_A_SECOND`].
+///
+/// It is 0.5 to 1.5 times the time needed to scan every protected dataset once. The factor depends on the dataset's
+/// uid, so that datasets are not all scanned at the same time.
+fn scan_pause(inputs: &Inputs<'_>) -> SignedDuration {
     let hash = Digest::of(inputs.dataset.metadata.uid.as_bytes());
     let spread = i64::from(u16::from_le_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]));
-    let round = i64::try_from(inputs.protected / SCANS_A_SECOND).unwrap_or_default();
-    SignedDuration::from_secs(round / 2 + round * spread / i64::from(u16::MAX))
+    let round_seconds = i64::try_from(inputs.protected / SCANS_A_SECOND).unwrap_or_default();
+    SignedDuration::from_secs(round_seconds / 2 + round_seconds * spread / i64::from(u16::MAX))
 }
 
 /// When a dataset has to be reconciled for its protection, if nothing happens until then.
@@ -196,7 +210,8 @@ pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
     let may_expire = status.is_scanned() && status.source_problem().is_none() && !status.scan.has_open_request();
     match &status.protection {
         Some(protection) => protection.next_time,
-        None => restore_points::next_expiry(status).filter(|_| may_expire),
+        None if may_expire => restore_points::next_expiry(status),
+        None => None,
     }
 }
 

@@ -38,11 +38,12 @@ impl<'a> Watchers<'a> {
         self.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::WATCHES))
     }
 
-    /// The cluster that lists the sources, if it can watch them.
+    /// The cluster that watches the sources, which is the one that scanned them. `None` if the spec has changed since
+    /// that scan, an engine serves the sources, or the agent is too old to watch.
     fn reader(&self) -> Option<String> {
-        let is_plain = self.known.observed_generation == self.dataset.metadata.generation
+        let is_scanned_directly = self.known.observed_generation == self.dataset.metadata.generation
             && !self.known.engines.iter().any(|engine| engine.source);
-        self.known.source_cluster.clone().filter(|cluster| is_plain && self.can_watch(cluster))
+        self.known.source_cluster.clone().filter(|cluster| is_scanned_directly && self.can_watch(cluster))
     }
 
     /// The watch on the sources that `is_wanted` selects. `None` if it selects none.
@@ -61,7 +62,7 @@ impl<'a> Watchers<'a> {
         self.of_sources("queues", WatchTask::Queues, Endpoint::has_queue)
     }
 
-    /// The copies that the last pass has updated; `None` if one of them is gone.
+    /// The mirrors that a follower (a sync that keeps running) updates. `None` if one of them is gone.
     pub(crate) fn mirrors(&self, follower: &DataMigrate, status: &'a DataMigrateStatus) -> Option<Vec<Mirror<'a>>> {
         let mirror = |name: &str, plan: Option<&'a MigratePlan>| {
             let (storage, plan) = self.storages.get(name).zip(plan)?;
@@ -80,6 +81,7 @@ impl<'a> Watchers<'a> {
             let count_before = mirrors.len();
             let in_storage = homes.clone().filter(|copy| copy.is_in(storage));
             mirrors.extend(in_storage.map(|copy| Mirror { copy, storage, executor: &copy.cluster }));
+            // A target without a mirror is expected only if a cutover has made that mirror the source.
             if mirrors.len() == count_before && self.dataset.cutover().is_none_or(|cutover| cutover.storage != name) {
                 return None;
             }

@@ -19,7 +19,7 @@ pub const CHUNK_BYTES: usize = 1 << 20;
 /// How many calls of one upload may be under way at the same time.
 pub const CHUNKS_IN_FLIGHT: usize = 4;
 
-/// What the hub asks of an agent.
+/// A file operation that the hub asks an agent to carry out on a path of a source or a Storage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     /// The dataset that has the endpoint as a source. `None` if the endpoint is in a Storage.
@@ -89,7 +89,7 @@ pub struct Listed {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum Kind {
-    /// The `tag` changes with the contents.
+    /// A regular file. Its `tag` is an opaque value that changes with its contents.
     File {
         size: u64,
         mtime: Option<jiff::Timestamp>,
@@ -130,7 +130,8 @@ impl Sources {
         Ok(Self { hidden: targets.endpoints.iter().flat_map(Endpoint::hidden_paths).collect(), targets })
     }
 
-    /// Whether the path is hidden because it, or a directory above it, belongs to other people who share the mirror.
+    /// Whether writers must not see this path. After a cutover the source is a mirror, in which other people's files
+    /// and directories are hidden.
     pub fn hides(&self, path: &RelativePath) -> bool {
         self.hidden.iter().any(|hidden| path.strip_prefix(hidden).is_some())
     }
@@ -149,12 +150,14 @@ impl Sources {
         self.placed().find_map(|(endpoint, at)| Some((endpoint, path.strip_prefix(&at)?)))
     }
 
-    /// The entries of a directory that exists only because sources are below it.
+    /// The names in the directory `path` that lead to the mount point of a source. For example, a source at `a/b` gives
+    /// the root the entry `a`.
     pub fn names_below(&self, path: &RelativePath) -> BTreeSet<String> {
         self.placed().filter_map(|(_, at)| Some(at.strip_prefix(path)?.components().next()?.to_owned())).collect()
     }
 
-    /// Like [`Self::locate`], for a path that must be writable, such as that of a new directory.
+    /// The source that contains a path of the dataset, and the path relative to that source, provided that the path may
+    /// be written.
     ///
     /// # Errors
     /// Why the path is read-only.
@@ -172,7 +175,8 @@ impl Sources {
         }
     }
 
-    /// Like [`Self::writable`], for an entry that is to be replaced, removed or moved.
+    /// The source and the relative path of an entry that is to be replaced, removed or moved. The entry must be
+    /// writable, and must neither be a source's top directory nor contain hidden files.
     ///
     /// # Errors
     /// Why the entry must not be changed.
@@ -188,7 +192,8 @@ impl Sources {
     }
 }
 
-/// Whether a mount is the one writer that `ReadWriteOnce` allows.
+/// Whether a mount of this dataset is mounted read-write and has not failed, and so counts as the one writer that
+/// `ReadWriteOnce` allows.
 pub fn is_writer(mount: &DatasetMount, dataset: &Dataset) -> bool {
     mount.spec.dataset == dataset.metadata.name
         && mount
@@ -197,7 +202,7 @@ pub fn is_writer(mount: &DatasetMount, dataset: &Dataset) -> bool {
             .is_some_and(|status| status.mode == "read-write" && status.phase != DatasetMountPhase::Failed)
 }
 
-/// Whether a cluster's agent can carry out calls now.
+/// Whether a cluster is Ready, and its agent supports writing files without a mount.
 pub fn can_write(cluster: &Cluster) -> bool {
     cluster.state() == ClusterState::Ready && features::supports(cluster, features::DIRECT_WRITES)
 }
@@ -214,6 +219,7 @@ impl Call {
 pub fn stand_in<'a>(dataset: &Dataset, clusters: &'a [Cluster]) -> Option<&'a Cluster> {
     let own = route::own_sources(dataset, &Default::default()).pop()?;
     let able = clusters.iter().filter(|cluster| can_write(cluster) && own.reached_by(&cluster.metadata.name));
+    // Prefer a cluster that lends the cloud identity for writing, and then one that lends it for reading.
     able.min_by_key(|cluster| {
         [Access::Write, Access::Read].map(|access| lending::refusal_in(cluster, &own.endpoints, access).is_some())
     })

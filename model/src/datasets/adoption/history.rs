@@ -11,8 +11,8 @@ use crate::copies::versions::requests::new_tag_problem;
 use crate::kinds::DatasetStatus;
 use crate::kinds::dataset::history::Version;
 
-/// How many version numbers are skipped, because the lost hub may have assigned them after it wrote its last
-/// description.
+/// How many version numbers are skipped after an adoption. The hub that wrote the description may have assigned further
+/// numbers afterwards, and those must not be reused.
 const NUMBER_JUMP: u64 = 1000;
 
 /// Adds the tags that are in a newer claim but not in the description. Tags of versions that the description lacks are
@@ -38,26 +38,30 @@ pub(super) fn add_claimed_tags(description: &mut Description, claim: &Claim, not
     }
 }
 
-/// Adds the described versions and their tags to the dataset's history. `is_lost` means that another hub assigned the
-/// description's version numbers. `is_newer` means that the description is more recent than the dataset's history.
+/// Adds the described versions and their tags to the dataset's history.
+///
+/// `is_from_lost_hub` means that another hub assigned the description's version numbers. `is_newer` means that the
+/// description is more recent than the dataset's history.
 pub(super) fn merge(
     status: &mut DatasetStatus,
     description: &Description,
-    is_lost: bool,
+    is_from_lost_hub: bool,
     is_newer: bool,
     notes: &mut Vec<String>,
 ) {
     let roots_in_copy = description.roots();
+    // A newer description, or the first one, contributes all its versions. Any other adds only those in its copy.
     let takes_all = is_newer || status.versions.is_empty();
-    if is_lost {
+    if is_from_lost_hub {
         let last = description.versions.last().map_or(0, |version| version.number).max(description.next_version);
         status.next_version = status.next_version.max(last + NUMBER_JUMP);
     }
     for described in description.versions.iter().filter(|version| takes_all || roots_in_copy.contains(&version.root)) {
-        let number = enter(status, described, roots_in_copy.contains(&described.root), is_newer);
+        let number = add_or_update_version(status, described, roots_in_copy.contains(&described.root), is_newer);
         if number != described.number {
             notes.push(format!("its version {} is version {number} here", described.number));
         }
+        // A tag that is already in use moves to this version only if the description is newer.
         for tag in &described.tags {
             if is_newer || !status.versions.iter().any(|version| version.tags.contains(tag)) {
                 for version in &mut status.versions {
@@ -71,9 +75,12 @@ pub(super) fn merge(
     }
 }
 
-/// Adds a version to the history, without its tags, unless the history already has it. Returns the version's number in
-/// the history.
-fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is_newer: bool) -> u64 {
+/// Adds a described version to the history without its tags, or updates the entry that already exists. Returns the
+/// version's number in the history.
+///
+/// `has_manifest` says whether the copy stores the version's manifest. `is_newer` says whether the description is more
+/// recent than the history.
+fn add_or_update_version(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is_newer: bool) -> u64 {
     let is_same =
         |version: &Version| version.number == described.number && described.roots().any(|root| version.has_root(root));
     let by_root = status.versions.iter().position(|version| version.has_root(&described.root));
@@ -94,6 +101,8 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
         }
         return existing.number;
     }
+
+    // The version is new. It keeps its described number, unless another version has that number.
     let next = status.versions.last().map_or(1, |last| last.number + 1).max(status.next_version);
     let number = if status.version_numbered(described.number).is_some() { next } else { described.number };
     let aliases = described.aliases.iter().filter(|alias| status.version_of(alias).is_none()).cloned().collect();

@@ -25,7 +25,8 @@ pub fn record_change(status: &mut DatasetStatus) -> bool {
     is_new || had_paths
 }
 
-/// Records a change of these paths in the dataset. Returns `false` if a scan that will cover them is already pending.
+/// Records that these paths have changed at the dataset's sources. Returns whether the status has changed, which it has
+/// not if a pending scan already covers them.
 pub fn record_paths(status: &mut DatasetStatus, paths: &[String]) -> bool {
     let is_new = status.scan.count_change();
     let number = status.scan.source_changes;
@@ -33,6 +34,7 @@ pub fn record_paths(status: &mut DatasetStatus, paths: &[String]) -> bool {
     if is_new {
         changes.push(ReportedChange { number, ..ReportedChange::default() });
     }
+    // A pending change without an entry already stands for all paths.
     let Some(change) = changes.last_mut().filter(|change| change.number == number) else { return false };
     let recorded = || change.prefixes.iter().map(String::as_str);
     let mut uncovered = paths.iter().filter(|path| !recorded().any(|prefix| path.starts_with(prefix))).peekable();
@@ -50,6 +52,8 @@ pub fn record_paths(status: &mut DatasetStatus, paths: &[String]) -> bool {
     }
     change.prefixes = prefixes;
     change.updates += 1;
+
+    // Forget the oldest changes, to keep the status small.
     while changes.len() > KEPT_CHANGES
         || changes.iter().map(|change| bytes(&change.prefixes)).sum::<usize>() > KEPT_BYTES
     {

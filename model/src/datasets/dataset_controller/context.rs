@@ -43,7 +43,7 @@ pub struct Inputs<'a> {
     pub jobs: &'a [JobInput<'a>],
     /// The runtimes on the hub that have the dataset's name, in order of precedence.
     pub runtimes: &'a [&'a Runtime],
-    /// The fleet's identity, the grants, and the places near the copies that are to be removed.
+    /// The fleet's identity, the namespaces' grants, and the locations that may overlap a copy that is to be removed.
     pub registry: &'a Registry,
     pub now: Timestamp,
     /// The time that decides what is old enough to be deleted. It is earlier than `now` for a while after a clock jump.
@@ -51,6 +51,7 @@ pub struct Inputs<'a> {
 }
 
 impl<'a> Inputs<'a> {
+    /// The clusters, folders and Storages that the dataset's namespace is allowed to use.
     pub(super) fn scope(&self) -> Scope<'a> {
         Scope::of(&self.registry.grants, &self.dataset.metadata)
     }

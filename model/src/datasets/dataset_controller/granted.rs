@@ -28,8 +28,8 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
     {
         return;
     }
-    // The refusal of each cluster's cache or engine. Assignments are ordered by id, so a cache or an engine is checked
-    // before the mounts that read it.
+    // `unserved` collects, by cluster, why a cache or engine was refused. Assignments are ordered by id, so a cache or
+    // an engine is checked before the mounts that read it.
     let mut unserved: BTreeMap<String, String> = BTreeMap::new();
     let mut relay_refusals = refused_relays(inputs, next);
     for (cluster, WorkById(mut work)) in std::mem::take(&mut next.assignments) {
@@ -40,12 +40,14 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
         let mut boundary =
             Boundary::of(grants, inputs.clusters, mount.map_or(&inputs.dataset.metadata, |mount| &mount.metadata));
         let write_refusal = confine(inputs, &boundary, &cluster, &mut work);
+        // In a cluster that the namespace is not granted, a cache or engine may run only for an administrator.
         if matches!(work, Work::Cache(_) | Work::Engine(_))
             && !grants.allows_cluster(boundary.scope.namespace, &cluster)
         {
             boundary.scope.trusted = Some(serves_administrator(inputs, next, &cluster));
         }
         let relay_refusal = if matches!(work, Work::Cache(_)) { relay_refusals.remove(&cluster) } else { None };
+        // Keep the assignment, or show its refusal in the status. A mount is also refused if its cluster's cache was.
         match boundary
             .refusal(&cluster, &work)
             .or(write_refusal)
@@ -121,10 +123,10 @@ fn refused_relays(inputs: &Inputs<'_>, next: &Plan) -> BTreeMap<String, String> 
     next.assignments.iter().filter_map(refusal).collect()
 }
 
-/// Limits the paths that users have named in an assignment. Returns the refusal if the work is a writable mount or
-/// engine, and the namespace may not write to the dataset.
+/// Restricts the folders in an assignment to those that the namespace is granted. Returns a refusal if the work is a
+/// writable mount or engine, and the namespace may not write to the dataset.
 fn confine(inputs: &Inputs<'_>, boundary: &Boundary<'_>, cluster: &str, work: &mut Work) -> Option<String> {
-    let unwritable = boundary.scope.write_refusal(inputs.dataset);
+    let write_refusal = boundary.scope.write_refusal(inputs.dataset);
     if matches!(
         work,
         Work::Scan(_) | Work::Contents(_) | Work::Watch(_) | Work::Cache(_) | Work::Mount(_) | Work::Serve(_)
@@ -135,9 +137,11 @@ fn confine(inputs: &Inputs<'_>, boundary: &Boundary<'_>, cluster: &str, work: &m
         Work::Mount(mount) => {
             mount.folder_access = boundary.folder_access(cluster);
             let writes_to_source = mount.write_targets.iter().any(|target| !target.uri.is_engine());
-            if writes_to_source { unwritable } else { None }
+            if writes_to_source { write_refusal } else { None }
         }
         Work::Engine(engine) => {
+            // Locations that only the engine reads are restricted by the rights of whoever configured the runtime. The
+            // others are restricted like the dataset's sources.
             let (own, native): (Vec<_>, Vec<_>) = engine
                 .mounts
                 .iter_mut()
@@ -146,10 +150,10 @@ fn confine(inputs: &Inputs<'_>, boundary: &Boundary<'_>, cluster: &str, work: &m
             let author = if has_users_runtime(inputs) { boundary.of_user() } else { *boundary };
             own.into_iter().for_each(|endpoint| author.confine(cluster, endpoint));
             boundary.confine_sources(inputs.dataset, cluster, native);
-            if engine.writable { unwritable } else { None }
+            if engine.writable { write_refusal } else { None }
         }
         Work::Cache(cache) => {
-            if unwritable.is_some() {
+            if write_refusal.is_some() {
                 cache.write_targets.clear();
             }
             None
@@ -164,8 +168,8 @@ fn has_users_runtime(inputs: &Inputs<'_>) -> bool {
     inputs.runtimes.iter().any(|runtime| !runtime.is_trusted) && grants::is_exempt(&inputs.dataset.metadata)
 }
 
-/// Whether an administrator's mount, Placement or runtime asks for the dataset in this cluster, which the namespace is
-/// not granted.
+/// Whether an administrator's mount, Placement or runtime asks for the dataset in this cluster. The dataset may then be
+/// cached there even though its namespace is not granted the cluster.
 fn serves_administrator(inputs: &Inputs<'_>, next: &Plan, cluster: &String) -> bool {
     let is_mounted = |mount: &&DatasetMount| mount.spec.cluster == *cluster && grants::is_exempt(&mount.metadata);
     inputs.mounts.iter().any(is_mounted)

@@ -33,8 +33,8 @@ pub fn is_active(operation: &DataMigrate) -> bool {
         && operation.metadata.deletion_timestamp.is_none()
 }
 
-/// Whether a cutover needs a hold because the dataset may have writers. A mount can still be writing after the dataset
-/// was made read-only.
+/// Whether a cutover must first pause the dataset's writers, because it may have some. A mount can still be writing
+/// after the dataset was made read-only.
 pub(crate) fn is_needed(dataset: &Dataset, mounts: &[&DatasetMount]) -> bool {
     writes::access(&dataset.spec.access_modes) != WriteAccess::None || mounts.iter().copied().any(is_writing)
 }
@@ -50,7 +50,8 @@ pub fn has_volumes(cluster: &Cluster, report: Option<&Report>) -> bool {
         || matches!(report, Some(Report::Cache(cache)) if !cache.written.is_empty())
 }
 
-/// Records in the dataset's write hold which writers have not confirmed it yet.
+/// Records in `status.write_hold`, a cutover's request to pause all writes, which writers have not paused yet. Once
+/// none is left, sets the time of confirmation.
 pub(super) fn confirm(inputs: &Inputs<'_>, next: &mut Plan) {
     let Some(hold) = &mut next.status.write_hold else { return };
     let mut waiting = Vec::new();
@@ -96,7 +97,8 @@ pub(super) fn confirm(inputs: &Inputs<'_>, next: &mut Plan) {
     hold.waiting_for = waiting;
 }
 
-/// Why a running mount would stop working if the dataset changed from `before` to `after`.
+/// Why a running mount would stop working if the dataset changed from `before` to `after`. `None` if it would keep
+/// working, or is not running.
 pub(crate) fn breakage(
     mount: &DatasetMount,
     before: &Dataset,
@@ -104,13 +106,14 @@ pub(crate) fn breakage(
     clusters: &BTreeMap<String, Cluster>,
     storages: &BTreeMap<String, Storage>,
 ) -> Option<String> {
-    mount
-        .status
-        .as_ref()
-        .filter(|status| matches!(status.phase, DatasetMountPhase::Mounted | DatasetMountPhase::Mounting))?;
+    let phase = mount.status.as_ref()?.phase;
+    if !matches!(phase, DatasetMountPhase::Mounted | DatasetMountPhase::Mounting) {
+        return None;
+    }
     let status = after.status.as_ref()?;
     let cluster = &mount.spec.cluster;
     let endpoints = route::mount_endpoints(after);
+    // A mount that writes directly to the sources must be able to write to the new ones. Any other only needs to read.
     if status.engine_in(cluster).is_none()
         && !mount.spec.read_only
         && writes::access(&after.spec.access_modes) != WriteAccess::None
@@ -121,6 +124,7 @@ pub(crate) fn breakage(
         if is_read_only(after) && !is_read_only(before) {
             return Some("one of the sources sets readOnly, so the whole copy would be read-only".to_owned());
         }
+        // Files in a folder have owners, so a job's mount cannot move from or to a folder.
         let has_owners =
             route::mount_endpoints(before).iter().chain(&endpoints).any(|endpoint| endpoint.uri.is_folder());
         return (has_owners && Path::new(&mount.spec.directory).starts_with(JOB_MOUNTS))
@@ -129,7 +133,8 @@ pub(crate) fn breakage(
     unreadable(cluster, after, clusters, storages)
 }
 
-/// Like [`breakage`], for the pod volumes of a cluster.
+/// Why the pod volumes of a cluster would stop working if the dataset changed from `before` to `after`. `None` if they
+/// would keep working.
 pub(crate) fn volume_breakage(
     cluster: &str,
     before: &Dataset,

@@ -10,6 +10,7 @@ use crate::tenancy::lending::{self, Access};
 /// Marks the caches and mounts that lack the identity as failed, and unassigns the mounts. A cache stays assigned,
 /// because its assignment is how an agent whose pods still read the cache learns that the identity was withdrawn.
 pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
+    // Fail each cache that cannot read its sources. Collect its mounts, and the mounts that cannot use their targets.
     let mut refused_mounts = Vec::new();
     for (cluster, WorkById(work)) in &next.assignments {
         let refusal = |endpoints, access| {

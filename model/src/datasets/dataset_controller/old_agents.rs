@@ -20,7 +20,8 @@ pub(super) fn try_last(inputs: &Inputs<'_>, scanners: &mut [String]) {
     let sources = route::mount_endpoints(inputs.dataset);
     let is_known = inputs.dataset.status.as_ref().is_some_and(|status| status.source_cluster.is_some());
     let needed = features::needed_to_read(&sources);
-    if !(needed.is_empty() || (is_known && sources.iter().any(|source| source.uri.is_local()))) {
+    let is_tied_to_cluster = is_known && sources.iter().any(|source| source.uri.is_local());
+    if !needed.is_empty() && !is_tied_to_cluster {
         scanners.sort_by_cached_key(|cluster| too_old(inputs, cluster, &needed).is_some());
     }
 }

@@ -33,8 +33,13 @@ const FULL_SCAN_INTERVAL: SignedDuration = SignedDuration::from_hours(24);
 const SCAN_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 
 /// The request ID of the scan that is due now; `None` if none is due.
+///
+/// The ID joins the time of the last scan, the rescan annotation and the number of requested scans, so each new scan
+/// has a new one.
 pub fn request(dataset: &Dataset, now: Timestamp) -> Option<String> {
-    due(dataset).filter(|due| *due <= now)?;
+    if due(dataset)? > now {
+        return None;
+    }
     let since = dataset.status.as_ref().and_then(|status| status.scanned_time);
     let since = since.map(|time| time.to_string()).unwrap_or_default();
     let by_operations = dataset.status.as_ref().map(|status| status.scan.scans_requested).filter(|count| *count > 0);
@@ -72,6 +77,8 @@ fn full_scan_due(dataset: &Dataset) -> Option<Timestamp> {
     if lacks_current_version || is_asked_for || requested(dataset) != status.scan.rescan_handled {
         return IMMEDIATELY;
     }
+
+    // Otherwise the scan is due after the shortest interval that applies, or when a CopyRule has scheduled it.
     let last = status.scan.full_scan_time.or(status.scanned_time)?;
     let intervals =
         [every(&dataset.metadata), poll_interval(status), status.scan.full_scan_time.map(|_| FULL_SCAN_INTERVAL)];
@@ -113,7 +120,8 @@ pub(super) fn is_requested_by_user(dataset: &Dataset) -> bool {
     dataset.status.as_ref().is_some_and(|status| is_requested_by_user_of(dataset, status))
 }
 
-/// Like [`is_requested_by_user`], for a status that is being planned.
+/// Whether a user has asked for a scan that has not finished yet, judged by `status` instead of the dataset's stored
+/// status.
 pub(super) fn is_requested_by_user_of(dataset: &Dataset, status: &DatasetStatus) -> bool {
     let request = requested(dataset);
     status.scan.rescan_handled != request && ![BY_LOAD, BY_HUB_RESTORE].iter().any(|prefix| request.starts_with(prefix))
@@ -144,8 +152,8 @@ fn scan_due_for_change(status: &DatasetStatus) -> Option<Timestamp> {
     }
 }
 
-/// Like [`record_change`], but the scan does not wait for the usual pause between scans. Returns the value that
-/// `listed_changes` will have once a scan covers the change.
+/// Records a change anywhere at the sources, and requests a scan without the usual pause between scans. Returns the
+/// value that `listed_changes` will have once a scan covers the change.
 pub fn request_soon(status: &mut DatasetStatus) -> u64 {
     record_change(status);
     if !status.scan.is_running() {
@@ -199,8 +207,8 @@ pub fn scan_first(
     None
 }
 
-/// A remark for an operation's status: which version it has taken from a copy, and when the sources last had that
-/// version.
+/// A remark for an operation's status that says which version it uses, and when the sources last had that version.
+/// `problem` is the reason why the sources could not be listed, if any.
 pub(crate) fn version_remark(status: &DatasetStatus, problem: Option<&str>) -> String {
     let root: String = status.root.iter().flat_map(|root| root.chars().take(12)).collect();
     let time = version_time(status);
@@ -263,16 +271,20 @@ pub fn pending_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>
     Some(format!("waiting until {scanner} has listed the changes to the dataset's sources"))
 }
 
-/// The message for a pass that waits for a running scan. If the pass went ahead, the scan's older listing would be
-/// recorded after the pass's newer one.
+/// Returns a waiting message if a sync's pass must wait for a running scan, and `None` if it may start.
+///
+/// If the pass went ahead, the scan's older listing would be recorded after the pass's newer one.
 pub(crate) fn running_scan(dataset: &Dataset, clusters: &BTreeMap<String, Cluster>, now: Timestamp) -> Option<String> {
     let status = dataset.status.as_ref().filter(|status| status.is_scanned() && status.scan.is_running())?;
     let scanner = request(dataset, now).and(scanner(status, clusters).ok())?;
     Some(format!("waiting until {scanner} has listed the dataset's sources"))
 }
 
-/// Whether it is a fault to find no files at the sources. The mount point of an unmounted volume is an empty directory,
-/// and recording that as a version would replace good copies and backups.
+/// Whether it is a fault to find no files at the sources. That is so for a read-only dataset with a local source that
+/// had files before.
+///
+/// The mount point of an unmounted volume is an empty directory, and recording that as a version would replace good
+/// copies and backups.
 pub fn expects_files(dataset: &Dataset) -> bool {
     let has_files =
         |status: &DatasetStatus| status.files > 0 && status.observed_generation == dataset.metadata.generation;
@@ -281,7 +293,8 @@ pub fn expects_files(dataset: &Dataset) -> bool {
         && mount_endpoints(dataset).iter().any(|source| source.uri.is_local())
 }
 
-/// Why the running scan was started.
+/// Why the running scan was started. A reported change is attributed to a notification if the dataset is read-only, and
+/// otherwise to a write through a mount.
 pub(super) fn cause(dataset: &Dataset) -> Cause {
     if !dataset.status.as_ref().is_some_and(|status| status.scan.has_pending_change()) {
         Cause::Scan

@@ -5,9 +5,12 @@ use super::context::State;
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{CopyState, DatasetCopy};
 
-/// Chooses and records the accepted version. It is the latest version in a chosen copy, in a copy that a rule made, or
-/// in a copy that is being drained. A version that is only at the sources or in other copies does not count, because no
-/// sync of a rule has checked it for signs of damage (see `alarm`). Returns `None` if no copy can supply a version.
+/// Chooses and records the *accepted version*, which all copies of a rule are synced to. Returns `None` if no copy can
+/// supply a version.
+///
+/// It is the latest version in a `chosen` Storage's mirror, in a copy that a rule made, or in a copy that is being
+/// drained. A version that is only at the sources or in other copies does not count, because no sync of a rule has
+/// checked it for signs of damage (see `alarm`).
 pub(super) fn update(state: &mut State<'_>, chosen: &[String]) -> Option<Version> {
     let accepted = choose(state, chosen)?;
     if accepted.number != state.protection.version {
@@ -21,7 +24,10 @@ pub(super) fn update(state: &mut State<'_>, chosen: &[String]) -> Option<Version
     Some(accepted)
 }
 
-/// Picks the most recent readable version among those that may be accepted; see `update` for which these are.
+/// Picks the version that all copies are to have: the most recent readable candidate.
+///
+/// Candidates are the versions of the chosen, rule-made and draining copies that are Ready, the version accepted so
+/// far, and the target of a rollback.
 fn choose(state: &State<'_>, chosen: &[String]) -> Option<Version> {
     let status = state.status();
     let is_of_rule_or_drain = |copy: &&DatasetCopy| !copy.rule.is_empty() || state.is_draining(copy);

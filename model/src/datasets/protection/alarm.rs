@@ -25,8 +25,11 @@ pub(super) fn has_refused(task: &CopyTask) -> bool {
     [Reason::TooManyDeletions, Reason::TooManyReplacements, Reason::SourceEmpty].contains(&task.reason)
 }
 
-/// Records the baseline against which later passes are compared. Call it before `version` becomes the accepted version.
+/// Records the previous version and the recent peak file count, against which the damage alarm measures later changes.
+/// Call it before `version` becomes the version that the copies are synced to.
 pub(super) fn note_new_version(state: &mut State<'_>, chosen: &[String], version: &Version) {
+    // The previous version is remembered only if the new one arrived automatically, through a rule's sync or a
+    // follower.
     let is_unattended = state.has_read_source || chosen.iter().any(|storage| state.is_followed(storage));
     let now = state.inputs.now;
     let protection = &mut state.protection;
@@ -49,13 +52,13 @@ pub(super) fn limit(state: &State<'_>, storage: &str, need: Need, operation: &mu
     let protection = &state.protection;
     let copy = state.mirror(storage);
     let spec = &mut operation.spec;
-    let half = |files: u64| (files > 0).then(|| (files / 2).max(FEW_FILES));
+    let half_or_few = |files: u64| (files > 0).then(|| (files / 2).max(FEW_FILES));
     let files = copy.map_or(0, |copy| copy.files);
     match need {
-        // The limit is based on the accepted version, so it also applies to a new copy while all other copies are
-        // unreachable.
+        // The sync reads the sources. Its limit is based on the version that the other copies have, so it also applies
+        // to a new copy while all of those are unreachable.
         Need::Source => {
-            spec.max_replace = half(protection.files).or(half(files));
+            spec.max_replace = half_or_few(protection.files).or(half_or_few(files));
             let removed = protection.peak.map_or(0, |peak| peak.files.saturating_sub(files));
             if files > 0 && removed > 0 {
                 operation.metadata.annotations.insert(RECENTLY_REMOVED.to_owned(), removed.to_string());
@@ -65,9 +68,9 @@ pub(super) fn limit(state: &State<'_>, storage: &str, need: Need, operation: &mu
             spec.max_delete = Some(UNLIMITED);
             let previous = state.status().version_numbered(protection.previous);
             if previous.zip(copy).is_some_and(|(previous, copy)| previous.has_root(&copy.root)) {
-                // The limit is checked again, because the pass that fetched the version may have copied more changes
-                // than the scan before it had seen.
-                spec.max_replace = half(files);
+                // This copy takes the same step as the one that read the sources, so the limit applies here too. That
+                // first pass may have copied more changes than the scan before it had seen.
+                spec.max_replace = half_or_few(files);
             } else {
                 spec.allow_empty = true;
             }
@@ -82,12 +85,14 @@ pub(super) fn describe(state: &State<'_>, task: &CopyTask) -> String {
     let status = state.status();
     let storage = &task.storage;
     let name = &meta.name;
+    // Drop the advice after the semicolon, because the two commands replace it.
     let (fact, _) = task.message.split_once("; ").unwrap_or((&task.message, ""));
     let mirror = state.mirror(storage);
     let files = state.protection.peak.map_or(0, |peak| peak.files).max(mirror.map_or(0, |copy| copy.files));
     let allow_empty = if status.files == 0 || task.reason == Reason::SourceEmpty { " --allow-empty" } else { "" };
     let accept = format!("fluvial sync {name} {} --max-delete {files}{allow_empty}", state.target_options(storage));
 
+    // Build the command that goes back to the version which the copies still have.
     let good_version =
         mirror.and_then(|copy| status.version_of(&copy.root)).or(status.version_numbered(state.protection.version));
     let number = good_version.map_or(0, |version| version.number);

@@ -31,8 +31,8 @@ const NAMED: usize = 5;
 /// Why a rule has not chosen a Storage.
 pub(super) enum Rejection {
     NotSelected,
-    /// One entry for all selected Storages that the namespace is not granted, because it may not see their names. The
-    /// text is advice for the user.
+    /// The rule selects Storages that the namespace is not granted. They share this one entry, because the namespace
+    /// may not see their names. The text is advice for the user.
     OthersNotGranted(String),
     Unfit(String),
 }
@@ -118,20 +118,20 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
         candidates.extract_if(.., |candidate| earlier.contains(candidate.name())).collect();
     previously_chosen.sort_by_key(|candidate| (candidate.storage.outage().is_some(), !candidate.has_copy));
     let mut chosen: Vec<Candidate<'_>> = Vec::new();
-    let fits = |chosen: &[Candidate<'_>], candidate: &Candidate<'_>| {
+    let is_domain_free = |chosen: &[Candidate<'_>], candidate: &Candidate<'_>| {
         chosen.iter().all(|other| other.domain != candidate.domain)
     };
     for candidate in previously_chosen {
-        if chosen.len() < wanted && fits(&chosen, &candidate) {
+        if chosen.len() < wanted && is_domain_free(&chosen, &candidate) {
             chosen.push(candidate)
         } else {
             candidates.push(candidate)
         }
     }
-    // Fill the remaining places with the best candidates that can take a copy now.
+    // While too few are chosen, add the best candidate that can take a copy now.
     while chosen.len() < wanted
         && let Some(index) =
-            candidates.iter().position(|candidate| candidate.obstacle.is_none() && fits(&chosen, candidate))
+            candidates.iter().position(|candidate| candidate.obstacle.is_none() && is_domain_free(&chosen, candidate))
     {
         chosen.push(candidates.remove(index));
     }
@@ -143,7 +143,7 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
         let incumbent = chosen.remove(index);
         let deadline = replace_time(state, request, &incumbent);
         let is_due = deadline.is_some_and(|deadline| state.has_passed(deadline));
-        let is_fit = |candidate: &Candidate<'_>| candidate.obstacle.is_none() && fits(&chosen, candidate);
+        let is_fit = |candidate: &Candidate<'_>| candidate.obstacle.is_none() && is_domain_free(&chosen, candidate);
         let substitute =
             candidates.iter().position(|candidate| is_fit(candidate) && (candidate.is_settled || !incumbent.has_copy));
         if is_due && let Some(substitute_index) = substitute {
@@ -179,7 +179,12 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
     Choice { storages, reasons, outages }
 }
 
-/// When a chosen Storage is replaced if its outage or its failures continue. `None` if no replacement is planned.
+/// The time from which a chosen Storage may be replaced, if its outage or its failures continue. `None` if no
+/// replacement is planned.
+///
+/// A Storage without a copy is replaceable immediately after an outage or one failure. One with a copy is replaceable
+/// after the rule's `replaceAfter` time, or after `MAX_FAULTS` failures. Outages count only while the hub reaches
+/// most Storages.
 fn replace_time(state: &State<'_>, request: &Request, incumbent: &Candidate<'_>) -> Option<Timestamp> {
     let faults = state.task(incumbent.name()).filter(|task| is_faulty(task)).map_or(0, |task| task.failures);
     match incumbent.storage.outage() {
@@ -205,7 +210,8 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
     for (name, storage) in inputs.storages {
         let is_named = request.spec.storages.names.contains(name);
         if let Some(why) = scope.copy_refusal(storage, is_named) {
-            // A Storage is named only if the namespace knows of it already, because it may belong to another team.
+            // The Storage is not granted. Its name is revealed only if the namespace knows of it already, because it
+            // may belong to another team.
             if is_named || state.mirror(name).is_some() || inputs.grants.allows_storage(scope.namespace, name) {
                 reasons.insert(name.clone(), Rejection::Unfit(why));
             } else if request.spec.storages.includes(&storage.metadata) {
@@ -217,6 +223,7 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
             }
             continue;
         }
+        // A Storage becomes a candidate if the rule does not exclude it and its failure domain is known.
         let domain = match spread_by {
             "" => Some(name.clone()),
             _ => domain(state, spread_by, &sites.of_target(storage, &storage.spec.cluster), Some(storage)),
@@ -245,6 +252,8 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
         }
     }
 
+    // Rank the candidates: outside the sources' failure domains first, then by their existing copies, then those
+    // without a recent outage, the cheapest, and the emptiest.
     let beside_source = source_domains(state, spread_by, &sites, &allowed);
     let rank = |candidate: &Candidate<'_>| {
         let spec = &candidate.storage.spec;
@@ -252,11 +261,18 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
         // A rule prefers Storages that already have a copy. A drain avoids them, so that the number of copies stays the
         // same.
         let has_any = state.status().homes.iter().any(|copy| copy.storage == *candidate.name());
-        let reuse = if request.follows() { !candidate.has_copy } else { has_any };
+        let is_disfavoured = if request.follows() { !candidate.has_copy } else { has_any };
         // Non-negative floats sort in the same order as their bit patterns.
         let price = spec.price_per_gb_month.map_or(u64::MAX, |price| price.abs().to_bits());
         let room = spec.capacity_bytes.map_or(u64::MAX, |capacity| capacity.saturating_sub(used));
-        (beside_source.contains(&candidate.domain), reuse, !candidate.is_settled, price, std::cmp::Reverse(room), used)
+        (
+            beside_source.contains(&candidate.domain),
+            is_disfavoured,
+            !candidate.is_settled,
+            price,
+            std::cmp::Reverse(room),
+            used,
+        )
     };
     allowed.sort_by_cached_key(rank);
     (allowed, reasons)
@@ -307,7 +323,7 @@ fn domain(state: &State<'_>, spread_by: &str, site: &Site, storage: Option<&Stor
     }
 }
 
-/// Why a Storage may not hold one of the rule's copies, even if it holds one now.
+/// Why a Storage may not hold one of the rule's copies, even if it holds one now. `None` if it may.
 fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<Rejection> {
     let name = &storage.metadata.name;
     if let Some(path) = request.spec.storages.paths.get(name)
@@ -335,6 +351,7 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
         Some(copy) if copy.keeping.fills_storage => "its copy takes up all of it, so it can keep no tagged version",
         Some(copy) if let Some(Hold::Conflict(why)) = Hold::of(copy) => return Some(Rejection::Unfit(why)),
         None if state.named_path(name).is_none() => {
+            // A Storage without a mirror is allowed. Any mirror here was restored to a version, so rules skip it.
             let restored = state.mirrors(name).next()?;
             return Some(Rejection::Unfit(format!(
                 "its copy was synced to a named version, and stays at it until you run `fluvial sync {} {} --wait`",
@@ -347,9 +364,11 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
     Some(Rejection::Unfit(why.to_owned()))
 }
 
-/// Whether a rule must leave a Storage alone because the hub created it for a folder or URI in a command. Nobody has
-/// offered such a Storage for other data, and it may be a public bucket. It is allowed only if the rule asks for it, or
-/// if the dataset's rules already use it.
+/// Whether a rule must leave a Storage alone because it is *registered*: the hub created it for a folder or URI in a
+/// command.
+///
+/// Nobody has offered such a Storage for other data, and it may be a public bucket. It is allowed only if the rule asks
+/// for it, or if the dataset's rules already use it.
 fn is_reserved(state: &State<'_>, request: &Request, storage: &Storage) -> bool {
     let name = &storage.metadata.name;
     let is_used = state.protection.rules.iter().any(|known| known.storages.contains(name))

@@ -161,7 +161,7 @@ pub(super) struct NamedPath<'a> {
 /// The dataset and its protection status, with the edits that this reconcile has made so far.
 pub(super) struct State<'a> {
     pub(super) inputs: Inputs<'a>,
-    /// The dataset always has a status here. Its `protection` field is moved to the field below.
+    /// The dataset, which always has a status here. That status's `protection` is moved out to `Self::protection`.
     pub(super) dataset: Dataset,
     pub(super) protection: Protection,
     pub(super) actions: Actions,
@@ -188,7 +188,8 @@ impl<'a> State<'a> {
         self.dataset.status.get_or_insert_default()
     }
 
-    /// The directory that the rules name in a Storage. They share one copy there, so the oldest rule decides.
+    /// The directory that the dataset's CopyRules specify for its copy in a Storage, if any. All rules share one copy
+    /// there, so the oldest rule that specifies a path decides.
     pub(super) fn named_path(&self, storage: &str) -> Option<NamedPath<'a>> {
         let naming = self.inputs.rules.iter().copied().filter(|rule| rule.spec.storages.paths.contains_key(storage));
         let rule = naming.min_by_key(|rule| rule.metadata.creation_timestamp.unwrap_or(Timestamp::MAX))?;
@@ -225,10 +226,12 @@ impl<'a> State<'a> {
         self.named_path(storage).map(|named| named.path.to_owned()).or_else(|| self.path_of(self.mirror(storage)?))
     }
 
-    /// The options with which a user's command names the rules' copy in a Storage.
+    /// The command-line options that select the rules' copy in a Storage. `--path` is left out if that copy is the only
+    /// mirror there.
     pub(super) fn target_options(&self, storage: &str) -> String {
         let is_the_only_one = self.mirror(storage).is_some() && self.mirrors(storage).count() == 1;
-        self.options_for(storage, self.path(storage).filter(|_| !is_the_only_one))
+        let path = if is_the_only_one { None } else { self.path(storage) };
+        self.options_for(storage, path)
     }
 
     /// The options with which a user's command names the dataset's namespace, a Storage and a directory in it.
@@ -249,7 +252,7 @@ impl<'a> State<'a> {
         self.inputs.storages.get(&copy.storage).is_some_and(|storage| storage.spec.draining)
     }
 
-    /// Whether a copy is outside the namespace's grants.
+    /// Whether a copy is in a Storage that the dataset's namespace is not allowed to use.
     pub(super) fn is_outside(&self, copy: &DatasetCopy) -> bool {
         let scope = Scope::of(self.inputs.grants, &self.dataset.metadata);
         self.inputs.storages.get(&copy.storage).is_some_and(|storage| scope.copy_refusal(storage, false).is_some())
@@ -283,11 +286,13 @@ impl<'a> State<'a> {
         all.filter(|operation| !operation.phase().is_final() && !operation.spec.common.dry_run)
     }
 
-    /// Whether a user's follower writes to the rules' copy in a Storage.
+    /// Whether a user's follower (a sync that keeps running) writes to the copy that the rules maintain in a Storage.
     pub(super) fn is_followed(&self, storage: &str) -> bool {
         let followers = self.active_operations().filter(|operation| operation.spec.follow.is_some());
         let mut targets =
             followers.flat_map(|follower| follower.spec.to.storage.iter().chain(&follower.spec.to.storages));
+        // Whether a follower's target path is another directory than the rules' copy. An empty path means the default
+        // one.
         let is_elsewhere = |path: &str| match path {
             "" => self.named_path(storage).is_some() && self.mirror(storage).is_none(),
             path => self.path(storage).is_some_and(|own| own != path.trim_matches('/')),
@@ -295,12 +300,13 @@ impl<'a> State<'a> {
         targets.any(|target| target.name == storage && !is_elsewhere(&target.path))
     }
 
-    /// Whether a user's follower writes to any mirror of the dataset in a Storage.
+    /// Whether a user's follower (a sync that keeps running) writes to any mirror of the dataset in a Storage.
     pub(super) fn has_follower(&self, storage: &str) -> bool {
         self.active_operations()
             .any(|operation| operation.spec.follow.is_some() && operation.targets().any(|target| target == storage))
     }
 
+    /// The record of the operations that rules have started on the dataset's copy in a Storage.
     pub(super) fn task(&self, storage: &str) -> Option<&CopyTask> {
         self.protection.tasks.iter().find(|task| task.storage == storage)
     }

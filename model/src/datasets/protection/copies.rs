@@ -12,7 +12,7 @@ use crate::kinds::DatasetStatus;
 use crate::reason::Reason;
 use crate::routing::availability;
 
-/// A verification may always take this long before it is overdue.
+/// The shortest time that a due verification is given to finish before it counts as overdue.
 const MIN_VERIFICATION_TIME: SignedDuration = SignedDuration::from_mins(5);
 
 /// The state of the copy in a chosen Storage.
@@ -27,6 +27,7 @@ pub(super) struct CopyProgress {
 /// Updates the accepted version and the restore points, starts the operation that each chosen copy needs next, and
 /// returns the state of each of these copies.
 pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choice]) -> Vec<CopyProgress> {
+    // Determine the version that all copies must have, and what each chosen copy lacks.
     let mut chosen: Vec<String> = choices.iter().flat_map(|choice| choice.storages.clone()).collect();
     chosen.sort();
     chosen.dedup();
@@ -38,6 +39,7 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
     let sync_state = |storage: &String| needs::sync_state(state, storage, accepted.as_ref(), &kept, protected_since);
     let sync_states: Vec<SyncState> = chosen.iter().map(sync_state).collect();
 
+    // If the sources are ahead of the copies, choose the copies that are synced from the sources.
     let status = state.status();
     let wants_changes = requests.iter().any(Request::follows) || sync_states.contains(&SyncState::AwaitsSources);
     let is_behind = accepted.as_ref().is_none_or(|version| version.number != status.version && wants_changes);
@@ -48,6 +50,7 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
     };
     let bytes = accepted.map_or(status.total_bytes, |version| version.bytes);
 
+    // Start each copy's next operation and report its state. `describe` raises the alarm again if it still applies.
     state.protection.alarm = None;
     let mut copies = Vec::new();
     for (index, (storage, sync_state)) in chosen.iter().zip(sync_states).enumerate() {
@@ -97,6 +100,7 @@ fn update_restore_points(state: &mut State<'_>, requests: &[Request]) {
     }
     restore_points::thin(status, inputs.now);
     if let Some(expiry) = restore_points::next_expiry(status) {
+        // Called only to schedule a reconcile for that time.
         state.has_passed(expiry);
     }
 }
@@ -125,8 +129,8 @@ fn verify_every(rules: &[&Request]) -> Option<SignedDuration> {
     rules.iter().filter(|rule| rule.follows()).map(|rule| rule.spec.verify_every()).min()
 }
 
-/// Why a copy whose verification is due no longer counts as protection: the verification cannot read the copy, or has
-/// not ended within another interval.
+/// Reports a copy's due verification as a problem if it cannot read the copy, or has not ended within a second
+/// verification interval. `None` otherwise.
 fn overdue_verification(state: &mut State<'_>, storage: &str, rules: &[&Request]) -> Option<Unmet> {
     if let Some(task) = state.task(storage).filter(|task| task.failures > 0 && task.reason == Reason::NotChecked) {
         let failure = tasks::describe_failure(state, task);

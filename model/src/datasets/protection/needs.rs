@@ -49,6 +49,8 @@ pub(super) fn sync_state(
     if copy.is_some_and(|copy| copy.state == CopyState::Damaged && copy.claim.conflict.is_none()) && !has_failed {
         return SyncState::Needs(Need::Verification);
     }
+
+    // Find the kept versions that the copy lacks.
     let lacks =
         |version: &&Version| version.number != accepted.number && !copy.is_some_and(|copy| copy.supplies(version));
     let mut lacking: Vec<&Version> = kept.iter().filter(lacks).collect();
@@ -62,7 +64,8 @@ pub(super) fn sync_state(
             return SyncState::Needs(Need::Version(version.number));
         }
     }
-    // A copy that is older than the rule may have lost files unnoticed. So it counts only after a pass has checked it.
+    // A copy that is older than the rule may have lost files unnoticed. If the sources can refill it, it counts as up
+    // to date only after a pass has checked it.
     let is_unwatched = |copy: &DatasetCopy| {
         copy.rule.is_empty() && copy.keeping.protected_time.is_none() && Some(copy.verified_time) < protected_since
     };
@@ -98,9 +101,10 @@ fn is_ahead(state: &State<'_>, copy: &DatasetCopy, target: &Version) -> bool {
     has_later || (has_moved_on && !is_wanted_back)
 }
 
-/// The indexes in `chosen` of the copies that may be synced from the sources now. Normally this is one copy, and only
-/// while no other copy is still catching up with the accepted version. The other copies then stay complete even if the
-/// sync fails.
+/// The indexes in `chosen` of the copies that may be synced from the sources now.
+///
+/// Normally this is one copy, and only while no other copy is still catching up with the accepted version. The other
+/// copies then stay complete even if the sync fails.
 pub(super) fn readers(
     state: &State<'_>,
     chosen: &[String],
@@ -113,16 +117,18 @@ pub(super) fn readers(
     let is_reading = |index: &&usize| task(**index).is_some_and(|task| task.reads_source && !tasks::is_faulty(task));
     // If a copy's sync from the sources refused a change as likely damage, the copy stops reading the sources as soon
     // as another copy can supply the accepted version.
-    let has_better = |index: &usize| {
+    let should_stop_reading = |index: &usize| {
         matches!(sync_states[*index], SyncState::Needs(Need::Version(_)))
             && task(*index).is_some_and(alarm::has_refused)
     };
-    if let Some(&reader) = reachable.iter().filter(|index| !has_better(index)).find(is_reading) {
+    // A copy that already reads the sources goes on doing so.
+    if let Some(&reader) = reachable.iter().filter(|index| !should_stop_reading(index)).find(is_reading) {
         // If a few unreadable files keep the first version from completing, all copies read the sources. Otherwise the
         // other Storages would get nothing.
         let has_bad_files = !has_accepted && task(reader).is_some_and(|task| task.reason == Reason::Incomplete);
         return if has_bad_files { reachable } else { vec![reader] };
     }
+    // Wait until the other copies have caught up, unless their operations are failing.
     if reachable.iter().any(|index| matches!(sync_states[*index], SyncState::Needs(_)) && !is_failing(*index)) {
         return Vec::new();
     }
@@ -143,7 +149,8 @@ pub(super) fn readers(
     Vec::from_iter(reachable.iter().copied().filter(is_free).min_by_key(rank))
 }
 
-/// Whether a copy in this Storage has no content types, metadata and tags to pass on to the other copies.
+/// Whether a copy in this Storage would lose the content types, metadata and tags of the dataset's objects, because the
+/// Storage is not an object store.
 fn loses_attributes(state: &State<'_>, storage: &str) -> bool {
     let uri = state.inputs.storages.get(storage).and_then(|storage| Uri::parse(&storage.spec.uri).ok());
     state.dataset.has_object_attributes() && !uri.is_some_and(|uri| uri.is_object_store())

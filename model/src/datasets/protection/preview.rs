@@ -13,9 +13,10 @@ use crate::routing::route;
 use crate::routing::sites::Sites;
 use crate::transfer::Payload;
 
-/// The Storages that `rule` would choose. A transfer is priced as if all files came from the best place that has them
-/// now.
+/// Previews what `rule` would do with a dataset now: the copies that it would make and their cost, the copies that it
+/// would remove, and the restore points that would expire.
 pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Link>) -> DatasetPlan {
+    // Choose the Storages as if the rule were already stored, replacing any rule of the same name.
     let others = inputs.rules.iter().copied().filter(|other| other.metadata.name != rule.metadata.name);
     let rules: Vec<&CopyRule> = others.chain([rule]).collect();
     let inputs = &Inputs { rules: &rules, ..*inputs };
@@ -26,12 +27,16 @@ pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Li
     let prices = Prices { sites, links, verify: MigrateVerify::default() };
     let storages = choice.storages.iter().filter_map(|name| inputs.storages.get(name));
     let status = state.status();
+
+    // Find the rule's existing copies that no rule would choose any more.
     let name = &request.name;
     let of_others =
         state.protection.rules.iter().filter(|other| other.rule != *name).flat_map(|state| state.storages.clone());
     let chosen: Vec<String> = of_others.chain(choice.storages.clone()).collect();
     let copies = state.dataset.distinct_copies().into_iter();
     let surplus = copies.filter(|copy| surplus::is_given_up_by(&state, copy, name, &chosen));
+
+    // Recompute when each restore point would expire under the rule's retention time.
     let keep_seconds = request.spec.keep_seconds();
     let points = status.restore_points().filter_map(|version| version.restore_point);
     let expiries: Vec<_> = points.filter_map(|point| RestorePoint { keep_seconds, ..point }.expiry()).collect();

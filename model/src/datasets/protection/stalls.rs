@@ -11,7 +11,8 @@ use crate::kinds::dataset::Blocked;
 /// How long an obstacle must last before a rule or a drain counts as stalled.
 const GRACE: SignedDuration = SignedDuration::from_secs(5);
 
-/// Clears the stalls that this reconcile has found, unless their obstacle has already lasted for [`GRACE`].
+/// Withdraws the `stalled` flag of each rule and drain whose obstacle has not yet lasted for [`GRACE`], because such an
+/// obstacle may pass by itself.
 pub(super) fn confirm(state: &mut State<'_>) {
     let earlier = std::mem::take(&mut state.protection.blocked);
     let mut rules = std::mem::take(&mut state.protection.rules);
@@ -31,7 +32,10 @@ pub(super) fn confirm(state: &mut State<'_>) {
     }
 }
 
-/// Records that a rule or a drain is blocked, and returns whether it has been for long enough.
+/// Records that a rule or a drain is blocked, and returns whether it has been for `GRACE`.
+///
+/// `observed` identifies the rule or the drained Storage at its present generation. `earlier` has the records of the
+/// previous reconcile, and `storage` is empty for a rule.
 fn has_lasted(state: &mut State<'_>, earlier: &[Blocked], observed: String, storage: &str) -> bool {
     let now = state.inputs.now;
     let time = earlier.iter().find(|seen| seen.observed == observed).map_or(now, |seen| seen.time.min(now));

@@ -15,6 +15,7 @@ const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 /// Marks each surplus copy for removal once it is safely replaced. `is_complete` means that all rules have enough
 /// Storages, and that the copies there have all versions that can be read.
 pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
+    // A copy is surplus if its Storage is being drained, or if the rule that made it no longer needs it.
     let rules = &state.protection.rules;
     let chosen: Vec<String> = rules.iter().flat_map(|rule| rule.storages.clone()).collect();
     let is_surplus = |copy: &&DatasetCopy| {
@@ -22,6 +23,8 @@ pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
         copy.state != CopyState::Removing && (state.is_draining(copy) || is_given_up)
     };
     let ids: Vec<String> = state.status().homes.iter().filter(is_surplus).map(DatasetCopy::id).collect();
+
+    // Retire each surplus copy that nothing blocks. While the rules are unmet, their most serious problem blocks all.
     let unmet =
         rules.iter().filter_map(|rule| Some(Unmet { message: rule.problem.clone()?, needs_user: rule.stalled }));
     let unmet = unmet.max_by_key(|unmet| unmet.needs_user).unwrap_or_else(|| Unmet::for_now("copying"));
@@ -42,6 +45,8 @@ pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
             Some(_) => {}
         }
     }
+
+    // A drain is also stalled if a copy that was already retired cannot be removed.
     let is_leaving = |copy: &DatasetCopy| copy.state == CopyState::Removing && state.is_draining(copy);
     let status = state.status();
     if status.homes.iter().any(is_leaving)
@@ -52,7 +57,8 @@ pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
     }
 }
 
-/// Records the copies at named paths as the user's own, so that they stay when the rule is given other places.
+/// Marks each copy at a path that a rule specifies as the user's own, by clearing its `rule`. Such a copy is then not
+/// removed when the rule later chooses other Storages or paths.
 pub(super) fn spare_named_copies(state: &mut State<'_>) {
     let is_named = |copy: &&DatasetCopy| state.named_path(&copy.storage).is_some_and(|named| named.uri == copy.uri);
     let ids: Vec<String> = state.status().homes.iter().filter(is_named).map(DatasetCopy::id).collect();
@@ -95,8 +101,8 @@ fn obstacle(state: &State<'_>, copy: &DatasetCopy) -> Option<String> {
     Hold::of(copy).map(Hold::into_message)
 }
 
-/// Why the copies in the chosen Storages cannot replace a surplus copy yet. Starts a verification of the newest of them
-/// if it was not verified recently.
+/// Why the copies in the chosen Storages cannot replace a surplus copy yet; `None` if it may be removed. Starts a
+/// verification of the newest of them if it was not verified recently.
 fn not_replaced(state: &mut State<'_>, copy: &DatasetCopy, chosen: &[String]) -> Option<Unmet> {
     let status = state.status();
     let now = state.inputs.now;
@@ -118,6 +124,7 @@ fn not_replaced(state: &mut State<'_>, copy: &DatasetCopy, chosen: &[String]) ->
         );
         return Some(Unmet::stalled(why));
     }
+    // The replacement must have been verified recently, and after this copy became surplus.
     let verified = newest.keeping.verified_time.filter(|time| Some(*time) >= copy.keeping.surplus_time);
     if verified.is_none_or(|time| now.duration_since(time).abs() > VERIFICATION_VALIDITY) {
         let storage = newest.storage.clone();

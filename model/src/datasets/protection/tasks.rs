@@ -74,7 +74,8 @@ pub(super) fn explain_failure(state: &State<'_>, task: &CopyTask) -> String {
     )
 }
 
-/// Says why a task has failed, and whether a user must act.
+/// Describes why a rule's last operation on a Storage has failed. A user must act if the failure keeps recurring, is
+/// caused by the Storage, or is a lack of room.
 pub(super) fn describe_failure(state: &State<'_>, task: &CopyTask) -> Unmet {
     let mut message = format!("{}: {}", task.storage, explain_failure(state, task));
     let lacks_room = [Reason::NoSpace, Reason::OverQuota].contains(&task.reason);
@@ -98,7 +99,8 @@ fn fail(task: &mut CopyTask, reason: Reason, message: &str, version: u64, now: T
     task.message = message.to_owned();
 }
 
-/// Records the results of the operations that have ended.
+/// Updates each running task whose DataMigrate has ended: a success resets its failures, and anything else counts as a
+/// failure.
 pub(super) fn collect(state: &mut State<'_>) {
     let now = state.inputs.now;
     let version = state.status().version;
@@ -129,7 +131,8 @@ pub(super) fn collect(state: &mut State<'_>) {
         task.running = false;
     }
     for task in tasks.iter_mut().filter(|task| !task.running && task.reason == Reason::NotOwner) {
-        // The claim is no longer in conflict, so a user has taken the copy over since the failure.
+        // The task failed because someone else owned the copy. If that conflict is gone, a user has taken the copy
+        // over, so the failure no longer counts.
         if state.mirror(&task.storage).is_some_and(|copy| !copy.root.is_empty() && copy.claim.conflict.is_none()) {
             forget_failures(task);
         }
@@ -175,7 +178,8 @@ pub(super) fn start(state: &mut State<'_>, storage: &str, rule: &str, need: Need
     if task.running || is_occupied(state, storage, need) || is_backing_off(state, &task, need) {
         return;
     }
-    // Operations that succeed and still leave the copy incomplete must not follow each other for ever.
+    // Stop an endless series of operations that succeed but leave the copy incomplete. Two runs are allowed for each
+    // kept version and a few more; then the task fails with the longest backoff.
     let status = state.status();
     let now = state.inputs.now;
     let versions = status.kept_versions().count() + status.restore_points().count();
@@ -272,7 +276,7 @@ fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgen
 
 /// Passes a rule's options on to one of its operations. Every field is named, so that a new one cannot be forgotten.
 fn apply_options(rule: &CopyRuleSpec, target: Option<&Storage>, spec: &mut DataMigrateSpec) {
-    // The ignored fields decide where and when the rule copies, and not how.
+    // The fields that are bound to `_` decide where and when the rule copies, so they do not affect an operation.
     let CopyRuleSpec {
         server_side,
         through,
@@ -308,6 +312,7 @@ pub fn started(status: &mut DatasetStatus, start: &Start) -> String {
     task.running = true;
     task.retry_time = None;
     task.reads_source = spec.mode == MigrateMode::Sync && spec.version.is_empty();
+    // A retry after a failure does not count as a new run.
     task.runs += u32::from(task.failures == 0);
     std::mem::replace(&mut task.operation, start.operation.metadata.name.clone())
 }

@@ -24,20 +24,26 @@ pub struct Share {
 }
 
 impl Share {
-    /// The share of a cache that existed before the Quota was created or before this hub became the leader.
+    /// Estimates a cache's share from its report: the size of its prefetched versions, or the bytes on its fullest node
+    /// if that is more.
+    ///
+    /// It is used for a cache that existed before the Quota was created or before this hub became the leader.
     pub fn of(report: &CacheReport) -> Self {
         let filled =
             std::iter::once(report).chain(&report.versions).filter(|cached| cached.phase != CachePhase::OnDemand);
-        Self { bytes: filled.map(|cached| cached.total_bytes).sum::<u64>().max(held(report)), ..Self::default() }
+        Self {
+            bytes: filled.map(|cached| cached.total_bytes).sum::<u64>().max(fullest_node_bytes(report)),
+            ..Self::default()
+        }
     }
 }
 
-/// The bytes on the fullest node.
-fn held(report: &CacheReport) -> u64 {
+/// The number of the dataset's bytes that are cached on the fullest node.
+fn fullest_node_bytes(report: &CacheReport) -> u64 {
     report.nodes.iter().map(|node| node.media.iter().map(|medium| medium.cached_bytes).sum()).max().unwrap_or(0)
 }
 
-/// The shares of a dataset, by cluster.
+/// The bytes of the namespace's cache quota that are reserved for a dataset, by cluster.
 pub type Shares = BTreeMap<String, Share>;
 
 /// What the shares of one dataset depend on.
@@ -54,6 +60,7 @@ pub struct Inputs<'a> {
 
 /// Limits the caches in a plan to their shares of the quota, and returns the new shares.
 pub fn limit(inputs: &Inputs<'_>, plan: &mut Plan) -> Shares {
+    // Only native caches count against the quota.
     let mut assignments: Vec<_> = std::mem::take(&mut plan.assignments).into_iter().collect();
     let mut caches = BTreeMap::new();
     for (cluster, WorkById(work)) in &mut assignments {
@@ -64,6 +71,8 @@ pub fn limit(inputs: &Inputs<'_>, plan: &mut Plan) -> Shares {
             _ => {}
         }
     }
+
+    // Release the shares of the caches that have ended, then resize the others one by one.
     let ended = inputs.previous.iter().filter(|(cluster, _)| !caches.contains_key(*cluster));
     let mut reserved = inputs.reserved.saturating_sub(ended.map(|(_, share)| share.bytes).sum());
     let mut shares = Shares::new();
@@ -98,6 +107,7 @@ fn resize(
     share: &mut Share,
 ) -> Result<(), u64> {
     let report = inputs.reports.get(cluster).copied();
+    // Add up the size of all assigned versions (`total_bytes`), and of the part that is prefetched (`needed`).
     let size = |root: &str| status.version_of(root).map_or(status.total_bytes, |version| version.bytes);
     let mut total_bytes = size(&work.root);
     let mut needed = match (work.on_demand, work.paths.is_empty()) {
@@ -113,10 +123,16 @@ fn resize(
         needed += if version.on_demand { 0 } else { size(&version.root) };
         has_readers |= version.on_demand;
     }
+
+    // A cache never loses bytes that it was already granted. Prefetching gets all that it needs or nothing more, while
+    // on-demand readers take whatever is available.
     let available = inputs.limit.bytes.saturating_sub(others).max(share.bytes);
     let for_placements = if needed <= available { needed } else { share.bytes };
-    let for_readers =
-        if has_readers { work.quota_bytes.unwrap_or(total_bytes) } else { report.map_or(0, held).min(share.bytes) };
+    let for_readers = if has_readers {
+        work.quota_bytes.unwrap_or(total_bytes)
+    } else {
+        report.map_or(0, fullest_node_bytes).min(share.bytes)
+    };
     let wanted = for_placements.max(for_readers).min(total_bytes);
     share.bytes = wanted.min(available);
     share.is_short = wanted.max(needed) > available;
@@ -126,7 +142,8 @@ fn resize(
     if needed <= available { Ok(()) } else { Err(needed) }
 }
 
-/// The size of the placed paths, if it has been reported.
+/// The size in bytes of the paths that the cache prefetches, if its agent has reported it for this version and these
+/// paths. The size is remembered in `share`.
 fn measure(work: &CacheWork, report: Option<&CacheReport>, share: &mut Share) -> Option<u64> {
     let key = [work.root.clone(), work.paths_digest()];
     share.measured.take_if(|(measured, _)| *measured != key);

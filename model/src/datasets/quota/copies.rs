@@ -7,8 +7,9 @@ use super::limit::Limit;
 use crate::display::human_bytes;
 use crate::protocol::desired::Allowance;
 
-/// If the quota allows, an allowance leaves room for the source to grow by this much, or by an eighth if that is more,
-/// so that small changes need no new allowance.
+/// The extra bytes that a pass is allowed beyond the size of its source, so that small growth needs no new allowance.
+///
+/// A large source gets an eighth of its size instead, and a nearly full quota grants less.
 const HEADROOM: u64 = 64 << 20;
 
 /// The bytes that a namespace uses in Storages.
@@ -34,8 +35,10 @@ pub struct Request {
     pub keeps_versions: bool,
 }
 
-/// Computes the allowance for a request. A request that fits only if other operations leave their reservations unused
-/// is neither granted nor refused, so its agent waits.
+/// Computes how many bytes a copy may have in its Storage under the namespace's quota.
+///
+/// A request that fits only if other operations leave their reservations unused is neither granted nor refused, so its
+/// agent waits.
 pub fn allow(usage: &Usage<'_>, request: Request) -> Allowance {
     let Request { before, after, is_listed, keeps_versions } = request;
     // If a namespace is over its quota and the replaced files stay for kept versions, the excess is deducted from the
@@ -45,6 +48,7 @@ pub fn allow(usage: &Usage<'_>, request: Request) -> Allowance {
     let growth = after.saturating_sub(credited);
     let free = usage.limit.bytes.saturating_sub(usage.stored);
     if let Some(spare) = free.saturating_sub(usage.reserved).checked_sub(growth) {
+        // The request fits. Add headroom for growth, but at most an eighth of the quota that would be left.
         let reserved = growth + (after / 8).max(HEADROOM).min(spare / 8);
         return Allowance { bytes: credited.saturating_add(reserved), reserved, refusal: None };
     }

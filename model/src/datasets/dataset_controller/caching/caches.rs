@@ -25,7 +25,8 @@ use crate::protocol::report::{CachePhase, CacheReport, CacheVerification, Report
 use crate::registration;
 use crate::routing::route;
 
-/// A longer request for a verification is ignored, because every report would repeat it.
+/// The longest value of the annotation that requests a cache verification. A longer one is ignored, because every
+/// report would repeat it.
 const MAX_REQUEST_BYTES: usize = 128;
 
 /// Plans a cache in every cluster that a Placement selected, that mounts the dataset, or whose own runtime serves it.
@@ -44,9 +45,8 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         } else {
             Default::default()
         };
-        // Find the version to serve as the current one, which is an older version if the cluster cannot get the current
-        // one. The lookup is also made for a cache that only pins the current version, but that cache ignores an older
-        // substitute and a failed lookup.
+        // Find the version to serve as the current one. If the cluster cannot get the current version, an older one is
+        // substituted. A cache that merely pins the current version ignores both a substitute and a failed lookup.
         let needs_current = desired.follows || desired.versions.contains_key(&next.status.version);
         let objects = if needs_current { objects_version(next, &cluster) } else { None };
         let lookup =
@@ -59,7 +59,7 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
             Some(Err(why)) if desired.follows => (None, Some(why)),
             _ => (None, None),
         };
-        // The route of the assignment's main version comes first.
+        // Build the assignment and those of its relays. The route of the main version is first in `used_routes`.
         let pinned = desired.versions.keys().rev().filter_map(|number| pins.route(&cluster, *number));
         let used_routes: Vec<&Route> = followed.iter().map(|followed| &followed.route).chain(pinned).collect();
         next.assignments.extend(used_routes.iter().filter_map(|route| route.serving.clone()));
@@ -69,6 +69,8 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
             let outdated = notice(inputs, &cluster, failure.clone());
             cache_work(inputs, next, &cluster, &desired, CacheWork { probes, outdated, notices, ..main })
         });
+
+        // Build the status from the agent's report, and describe the route of each version.
         let mut status = work.as_ref().map_or_else(pending, |work| location_status(inputs, &cluster, &desired, work));
         if work.as_ref().is_some_and(|work| work.external.is_none() && !work.served_by_fluid) {
             (status.route, status.relay) =
@@ -92,10 +94,13 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         {
             status.message = format!("pods can read the dataset, but not write: {}", work.read_only_reason);
         }
+        // The notice under the empty key concerns the cache as a whole.
         if let Some(notice) = work.as_ref().and_then(|work| work.notices.get("")).filter(|_| status.message.is_empty())
         {
             status.message.clone_from(&notice.message);
         }
+
+        // Complete the status, and add the CacheLocation and the assignment to the plan.
         status.claim_problems = lost_tags;
         status.versions.extend(desired.refused);
         status.verification = verification(inputs, &cluster, work.as_ref()).map(Box::new);
@@ -107,8 +112,10 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
     }
 }
 
-/// Returns the description of a route, and the cluster of its relay. While the route does not work, a cache that lacks
-/// files is pending or has failed.
+/// Returns the description of a route and the name of its relay's cluster; each is empty if there is none.
+///
+/// If the route has an obstacle and the cache still needs files, also overwrites `phase` with Pending or Failed, and
+/// `message` with the obstacle.
 fn explain_route(route: Option<&Route>, phase: &mut String, message: &mut String) -> (String, String) {
     let Some(route) = route else { return Default::default() };
     if let Some(obstacle) = &route.obstacle
@@ -128,7 +135,8 @@ fn notice(inputs: &Inputs<'_>, cluster: &str, text: Option<String>) -> String {
     if shows_it { text.unwrap_or_default() } else { String::new() }
 }
 
-/// A partial cache assignment for an engine that stores objects, and so reads no source.
+/// A partial cache assignment for a cluster whose engine stores objects, and so reads no source. `None` if the cluster
+/// has no such engine, or the dataset has no version.
 fn objects_version(next: &Plan, cluster: &str) -> Option<CacheWork> {
     let (_, Access::Socket) = runtimes::assigned(next, cluster)? else { return None };
     let root = next.status.root.clone()?;
@@ -166,6 +174,7 @@ fn cache_work(
     desired: &DesiredCache<'_>,
     mut main: CacheWork,
 ) -> CacheWork {
+    // Decide which paths are prefetched: `None` means none, and an empty list means all.
     let mut placements = if main.only_pinned { Vec::new() } else { desired.placements.clone() };
     // A Placement that pins the main version also decides what is prefetched of that version.
     for version in desired.versions.values().rev().filter(|version| version.pin.root == main.root) {
@@ -175,6 +184,8 @@ fn cache_work(
     let is_last_copy = desired.versions.values().any(|version| version.is_last_copy && version.pin.root == main.root);
     let paths = if is_last_copy { Some(Vec::new()) } else { placed_paths(&placements) };
     let is_placed = paths.is_some() || versions.iter().any(|version| !version.on_demand);
+
+    // Note the external engine, unless its mount merely serves as the source of the native cache.
     let engine = runtimes::assigned(next, cluster);
     let external = engine.filter(|(_, access)| *access != Access::Cached).map(|(work, _)| ExternalCache {
         engine: work.engine.clone(),
@@ -191,13 +202,17 @@ fn cache_work(
     let refusal = writes::refusal_in(cluster, &targets.endpoints, unreached);
     let WriteTargets { endpoints: write_targets, read_only_paths } =
         if refusal.is_some() { WriteTargets::default() } else { targets };
+    // A writable dataset that is only relayed to this cluster cannot be written from it either.
     let has_pods = inputs.clusters.get(cluster).is_some_and(|cluster| !mountable::can_mount(cluster));
     let is_writable = writes::access(&inputs.dataset.spec.access_modes) != writes::WriteAccess::None;
     let refusal = refusal.or_else(|| {
         (is_writable && write_targets.is_empty() && main.relayed.is_some())
             .then(|| format!("the dataset is relayed from another cluster; {}", writes::ADVICE))
     });
+
+    // Only a cache that takes writes itself is asked to pause them for a cutover.
     let hold = if engine.is_none() && !write_targets.is_empty() { next.status.write_hold.as_ref() } else { None };
+    // Unreadable source files are reported only to the cluster that has registered the Dataset.
     let is_own_cluster = registration::cluster_of(inputs.dataset) == Some(cluster);
     let shows_owners =
         inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::VOLUME_OWNERS));
@@ -266,7 +281,8 @@ fn can_verify(inputs: &Inputs<'_>, cluster: &str) -> bool {
     inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CACHE_VERIFICATION))
 }
 
-/// The answer of a cluster's cache to the last request for a verification. `None` while it is still to come.
+/// The result of the last requested verification of a cluster's cache, or the reason why it is skipped. `None` if none
+/// was requested, or the result is still to come.
 fn verification(inputs: &Inputs<'_>, cluster: &str, work: Option<&CacheWork>) -> Option<CacheVerification> {
     let request = requested_verification(inputs)?;
     let reported = match work.and_then(|work| inputs.reports.get(&(cluster.to_owned(), work.dataset.cache_id()))) {
@@ -393,7 +409,7 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
 #[allow(clippy::cast_precision_loss, reason = "the fraction is for display only")]
 pub(crate) fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
     match whole {
-        // A dataset of empty files is fully cached once its cache reports that.
+        // With no bytes to cache, only the cache's own report can tell whether it is complete.
         0 => f64::from(u8::from(complete)),
         _ => (part as f64 / whole as f64).min(1.0),
     }

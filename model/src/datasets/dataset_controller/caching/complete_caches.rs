@@ -46,10 +46,10 @@ impl Placed<'_> {
 /// versions the caches keep.
 pub(crate) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
     for version in &mut next.status.versions {
-        let has_other_place = || {
+        let is_in_source_or_copy = || {
             version.root.parse().is_ok_and(|root| !reads::sources(&routes.dataset, inputs.storages, root).is_empty())
         };
-        version.only_cached = !version.cached_in.is_empty() && !has_other_place();
+        version.only_cached = !version.cached_in.is_empty() && !is_in_source_or_copy();
     }
 }
 
@@ -59,6 +59,7 @@ pub(crate) fn confirm_sources(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &m
     let status = &mut next.status;
     let placed = Placed { current: status.version, pinned: &status.placed_versions };
     for version in &mut status.versions {
+        // A scan is needed for a tagged, cached version that no Placement keeps whole and no copy has.
         let is_at_stake = version.in_use && !version.tags.is_empty() && !version.cached_in.is_empty();
         let has_copy = || {
             let holders = version.root.parse().map(|root| reads::sources(&routes.dataset, inputs.storages, root));
@@ -73,7 +74,7 @@ pub(crate) fn confirm_sources(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &m
     }
 }
 
-/// Whether a version stays in its cache until the scan that [`confirm_sources`] has requested has succeeded.
+/// Whether a version must stay cached because the scan that [`confirm_sources`] has requested has not succeeded yet.
 pub(crate) fn awaits_scan(status: &DatasetStatus, version: &Version) -> bool {
     let is_open = |request| !status.scan.has_answered(request) || status.source_problem().is_some();
     version.awaited_scan.is_some_and(is_open)

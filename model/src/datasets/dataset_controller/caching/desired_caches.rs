@@ -45,15 +45,16 @@ pub(crate) struct DesiredVersion<'a> {
 }
 
 impl DesiredVersion<'_> {
-    /// The paths to prefetch and keep, as [`placed_paths`] returns them.
+    /// The paths of this version to prefetch and keep. An empty list means all paths, and `None` means that files are
+    /// cached only as they are read.
     pub(crate) fn paths(&self) -> Option<Vec<String>> {
         if self.is_last_copy { Some(Vec::new()) } else { placed_paths(&self.placements) }
     }
 }
 
 impl<'a> DesiredCache<'a> {
-    /// Like [`Self::version`], but a new entry is marked as released: the cache keeps the version although no mount,
-    /// Placement or job asks for it.
+    /// The entry for a version that the cache must keep. If the entry is missing, it is added and marked as released,
+    /// which means that no mount, Placement or job asks for the version.
     fn kept_version(&mut self, pin: &PinnedVersion) -> &mut DesiredVersion<'a> {
         let released = || DesiredVersion { pin: pin.clone(), is_released: true, ..DesiredVersion::default() };
         self.versions.entry(pin.number).or_insert_with(released)
@@ -67,7 +68,8 @@ impl<'a> DesiredCache<'a> {
     }
 }
 
-/// What each cluster's cache should hold, by the cluster's name.
+/// Collects what each cluster's cache should hold for the dataset's engines, mounts, Placements, jobs and pods. The
+/// result is keyed by the cluster's name.
 pub(crate) fn collect<'a>(
     inputs: &Inputs<'a>,
     routes: &Routes<'_>,
@@ -78,7 +80,8 @@ pub(crate) fn collect<'a>(
     for engine in &next.status.engines {
         desired.entry(engine.cluster.clone()).or_default().follows = true;
     }
-    // A writable mount reads folders directly, but the unchanged objects of buckets from the cache.
+    // Add the mounts. A writable mount needs a cache only if all sources are buckets, because it reads folders
+    // directly.
     let has_only_buckets = writes::has_only_buckets(inputs.dataset);
     for mount in mountable::live(inputs).filter(|mount| has_only_buckets || !writes::wants_to_write(inputs, mount)) {
         let cache = desired.entry(mount.spec.cluster.clone());
@@ -99,6 +102,8 @@ pub(crate) fn collect<'a>(
         cache.follows = true;
         cache.limits = Limits::of(&inputs.dataset.spec);
     }
+
+    // Add the Placements of the current version, then the Placements and jobs that name a version.
     for (placement, decision) in inputs.placements.iter().filter(|(placement, _)| placement.spec.version.is_empty()) {
         for cluster in &decision.clusters {
             let cache = desired.entry(cluster.clone()).or_default();
@@ -110,8 +115,8 @@ pub(crate) fn collect<'a>(
     for (cluster, pin) in &pins.jobs {
         desired.entry((*cluster).to_owned()).or_default().version(pin).references.insert(pin.number.to_string());
     }
-    // This loop must run after the mounts, Placements and jobs were added, so that a version counts as released only if
-    // none of them asks for it.
+    // Add the versions that pods may still be using. This must run after the mounts, Placements and jobs were added, so
+    // that a version counts as released only if none of them asks for it.
     for (cluster, pin) in &pins.claimed {
         let version = desired.entry((*cluster).to_owned()).or_default().kept_version(pin);
         if version.references.insert(pin.number.to_string()) {

@@ -21,7 +21,10 @@ pub(crate) struct Followed {
     pub outdated: Option<String>,
 }
 
-/// Finds the version that a cluster shows. `sources` have the current version. `None` if there is no version yet.
+/// Finds the version that a cluster serves to readers of the current version: the current one if the cluster has a
+/// route to it, and otherwise the newest one that it can get.
+///
+/// `sources` are the locations of the current version. Returns `None` if the dataset has no version yet.
 ///
 /// # Errors
 /// Why the cluster can get no version at all.
@@ -43,6 +46,8 @@ pub(crate) fn find(
             .map(|(first, cluster)| fallbacks::choose(first, &sources, cluster));
         Ok::<_, String>((route, fallbacks.unwrap_or_default()))
     };
+
+    // Try the current version first.
     let root = status.root.clone()?;
     let why = match route_to(&root, sources) {
         Ok((route, fallbacks)) => {
@@ -51,6 +56,8 @@ pub(crate) fn find(
         }
         Err(why) => format!("the cluster {why}"),
     };
+
+    // An older version can be substituted only without an external engine, and only by a recent agent.
     if status.engine_in(cluster).is_some()
         || !cluster_object.is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES))
     {

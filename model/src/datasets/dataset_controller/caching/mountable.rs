@@ -34,8 +34,8 @@ pub(crate) fn can_mount(cluster: &Cluster) -> bool {
         && cluster.status.as_ref().is_none_or(|status| status.platform.is_empty() || status.platform == PLATFORM)
 }
 
-/// Whether `first` wins a conflict with `second`. A working mount always wins and a failed one always loses; otherwise
-/// the older one wins.
+/// Whether the mount `first` wins over `second` when only one of them can be served. A working mount ranks highest and
+/// a failed one lowest; among equals, the older one wins.
 pub(crate) fn takes_precedence(first: &DatasetMount, second: &DatasetMount) -> bool {
     let rank = |mount: &DatasetMount| {
         let phase = mount.status.as_ref().map(|status| status.phase).unwrap_or_default();

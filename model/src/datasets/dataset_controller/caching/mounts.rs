@@ -36,7 +36,8 @@ pub(crate) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
         let conflict = conflicting_mount(inputs, mount);
         let engine = runtimes::assigned(next, cluster);
         status.read_only_reason = writes::read_only_reason(inputs, mount, engine).unwrap_or_default();
-        // A mount serves a fixed version unless it is writable or its engine has its own cache.
+        // A mount normally shows one version from the native cache, and `targets` is `None`. It instead works directly
+        // on targets if it is writable, or if its engine has its own cache.
         let targets = match engine {
             Some((engine, access)) if access != Access::Cached || writes::wants_to_write(inputs, mount) => {
                 Some(writes::through_engine(inputs, engine, mount))
@@ -122,8 +123,8 @@ fn has_owners(target: &Endpoint) -> bool {
     target.uri.is_folder() || target.uri.is_engine()
 }
 
-/// The phase and message of a mount, given those that it has `reported`. A new mount counts as mounted only once its
-/// route works, so that no job starts on files that it cannot read.
+/// Adjusts the `reported` phase and message of a mount whose route has an obstacle. A new mount counts as mounted only
+/// once its route works, so that no job starts on files that it cannot read.
 fn once_readable(
     mount: &DatasetMount,
     route: Option<&Route>,
@@ -198,8 +199,11 @@ fn missing_engine(inputs: &Inputs<'_>, next: &Plan, cluster: &str) -> Option<Str
     })
 }
 
-/// The paused assignment for a mount that still exists but cannot be served. It makes the agent keep programs from
-/// using the empty mount point. `None` if the directory is to be released instead.
+/// Builds a paused assignment for a mount that still exists but cannot be served, so that the agent keeps programs from
+/// using the empty mount point.
+///
+/// Returns `None` if the directory is to be released instead: the mount is being deleted, the cluster cannot mount, or
+/// the namespace's grants refuse the mount.
 pub fn paused_mount(mount: &DatasetMount, cluster: &Cluster, boundary: &Boundary<'_>) -> Option<Work> {
     // The key has no uid, because the dataset may have been deleted.
     let dataset = DatasetKey {

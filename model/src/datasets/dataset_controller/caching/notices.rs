@@ -23,8 +23,11 @@ fn tagged(status: &DatasetStatus, tag: &str) -> Option<u64> {
     status.versions.iter().find(|version| version.tags.iter().any(|own| own == tag)).map(|version| version.number)
 }
 
-/// After a tag has moved, several versions may ask for the claim of that name. Gives it to the version that has the tag
-/// now, or else to the newest. Returns a problem for each Placement whose version has lost the claim.
+/// Assigns the PersistentVolumeClaim named after a tag to one version, since several may ask for it after the tag has
+/// moved.
+///
+/// The version that has the tag now wins, or else the newest. Returns a problem for each version that has lost the
+/// claim, naming its Placements.
 pub(crate) fn settle_tags(status: &DatasetStatus, cache: &mut DesiredCache<'_>) -> Vec<ClaimProblem> {
     let mut versions_by_reference: BTreeMap<String, BTreeSet<u64>> = BTreeMap::new();
     for (number, version) in &cache.versions {
@@ -65,6 +68,7 @@ pub(crate) fn collect(
     cache: &DesiredCache<'_>,
 ) -> BTreeMap<String, Notice> {
     let mut notices = BTreeMap::new();
+    // Explain each Placement whose version cannot be served.
     for (placement, _, pin) in pins.placements.iter().filter(|(_, placed_in, _)| *placed_in == cluster) {
         let (reason, why) = match pin {
             Ok(_) => continue,
@@ -74,6 +78,7 @@ pub(crate) fn collect(
         let message = format!("the Placement \"{}\" cannot bring it: {why}", placement.metadata.name);
         notices.insert(placement.spec.version.clone(), Notice { reason, message });
     }
+    // A reference that is served needs no notice, unless it is a tag that has moved to another version.
     for (number, version) in &cache.versions {
         for reference in &version.references {
             notices.remove(reference);
@@ -86,6 +91,7 @@ pub(crate) fn collect(
             }
         }
     }
+    // If nothing asks for the cache any more, say under the empty key why it still exists.
     if cache.is_released || (!cache.follows && cache.versions.values().all(|version| version.is_released)) {
         let last_copies = cache.versions.values().filter(|version| version.is_last_copy);
         let last_copies: Vec<String> = last_copies.map(|version| version.pin.root.clone()).collect();

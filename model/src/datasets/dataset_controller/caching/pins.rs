@@ -59,6 +59,8 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
     let mut pins = Pins::default();
     let mut placed_numbers = BTreeMap::new();
     let mut in_use: BTreeSet<u64> = inputs.jobs.iter().map(|job| job.version).collect();
+
+    // Pin the versions that mounts, Placements, jobs and pods use, in that order.
     for mount in mountable::live(inputs).filter(|mount| !mount.spec.version.is_empty()) {
         let pin = resolver.mount(mount);
         // A mount keeps its version in use even while that version cannot be served.
@@ -82,7 +84,7 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
     }
     for job in inputs.jobs {
         if let Some((cluster, version)) = job.pods_in.zip(next.status.version_numbered(job.version)) {
-            pins.jobs.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster, pin)));
+            pins.jobs.extend(resolver.keep_serving(version, cluster).map(|pin| (cluster, pin)));
         }
     }
     for (cluster, claimed) in routes.claimed() {
@@ -90,10 +92,10 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
         let versions = claimed.pinned.iter().filter_map(|number| next.status.version_numbered(*number));
         for version in versions.filter(|version| version.in_use) {
             in_use.insert(version.number);
-            pins.claimed.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster, pin)));
+            pins.claimed.extend(resolver.keep_serving(version, cluster).map(|pin| (cluster, pin)));
         }
     }
-    // If caches may be the last places that have a version, one of them is made to keep it.
+    // If a version may exist only in caches, one of them is made to keep it.
     let may_be_last = |version: &&Version| {
         last_caches::outlives_placement(&next.status, version) || complete_caches::awaits_scan(&next.status, version)
     };
@@ -103,9 +105,11 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
         let staying = version.cached_in.iter().filter(|cluster| routes.stays(cluster));
         if let Some(cluster) = staying.min_by_key(|cluster| !wanted.has_whole(inputs, version.number, cluster)) {
             in_use.insert(version.number);
-            pins.last_copies.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster.clone(), pin)));
+            pins.last_copies.extend(resolver.keep_serving(version, cluster).map(|pin| (cluster.clone(), pin)));
         }
     }
+
+    // Record the results in the status, and report the first Placement that was refused.
     pins.routes = resolver.chosen;
     next.status.placed_versions = placed_numbers;
     for version in &mut next.status.versions {
@@ -165,7 +169,8 @@ impl<'a> Resolver<'a> {
         self.serve(version, &mount.spec.cluster, status.version.is_some() || was_current)
     }
 
-    /// The version with the `known` number, or else the one that the reference names now.
+    /// Looks up a version. `known` is the number to which `reference` was resolved earlier, and takes precedence so
+    /// that a moved tag changes nothing.
     fn version(&self, reference: &str, known: Option<u64>) -> Result<&'a Version, Refusal> {
         if self.plan.status.versions.is_empty() {
             return Err(Refusal::Waits(unlisted::waiting_message(&self.plan.status)));
@@ -176,8 +181,10 @@ impl<'a> Resolver<'a> {
         found.map_err(|unknown| no_version(Reason::NoSuchVersion, &format!("dataset \"{name}\" {unknown}")))
     }
 
-    /// Pins a version in a cluster, and records the route by which the cluster reads it. With `is_existing`, the
-    /// version was pinned before, and stays pinned even if the cluster reaches no place that has all of it.
+    /// Pins a version in a cluster, and records the route by which the cluster reads it.
+    ///
+    /// With `is_existing`, the version was pinned before, and stays pinned even if the cluster reaches no source or
+    /// copy that has all of it.
     fn serve(&mut self, version: &Version, cluster: &str, is_existing: bool) -> Pin {
         let Inputs { storages, clusters, .. } = *self.inputs;
         let needed = [features::VERSIONS.to_owned()];
@@ -187,6 +194,8 @@ impl<'a> Resolver<'a> {
         let dataset = &self.routes.dataset;
         let tags = if version.tags.is_empty() { String::new() } else { format!(" ({})", version.tags.join(", ")) };
         let name = format!("version {}{tags} of dataset \"{}\"", version.number, dataset.metadata.name);
+
+        // Find the sources and copies that have the version.
         let holders = version.root.parse().map(|root| reads::sources(dataset, storages, root)).unwrap_or_default();
         let holders = route::lent_to(&holders, clusters.get(cluster));
         // A copy is preferred to the sources, because it still has the version after the sources change.
@@ -198,6 +207,7 @@ impl<'a> Resolver<'a> {
         };
         let is_cached = self.routes.is_fully_cached(version, cluster) && (version.in_use || is_served());
         let is_at_sources = holders.is_empty() && self.plan.status.has_all_files_at_sources(version);
+        // Without a route to the whole version, fall back to the unchanged files at the sources, or refuse.
         let (route, fallbacks) = match self.routes.find(cluster, &version.root, &holders, holder.as_ref()) {
             Ok(route) => {
                 let fallbacks = route.source.as_ref().zip(clusters.get(cluster)).map(|(holder, cluster)| {
@@ -241,7 +251,15 @@ impl<'a> Resolver<'a> {
         Ok(pin)
     }
 
-    /// The route to the places of the current version, which still have the files of `version` that have not changed.
+    /// Pins a version that is already in use, even if no source or copy that the cluster reaches has all of it. Returns
+    /// `None` if the cluster cannot serve pinned versions.
+    fn keep_serving(&mut self, version: &Version, cluster: &str) -> Option<PinnedVersion> {
+        let is_existing = true;
+        self.serve(version, cluster, is_existing).ok()
+    }
+
+    /// A route that reads an earlier `version` from the sources and copies of the current version. It can supply only
+    /// the files that have not changed since.
     fn unchanged_files(&self, version: &Version, cluster: &str) -> Route {
         let mut sources = route::sources(&self.routes.dataset, self.inputs.storages);
         sources.sort_by_key(|source| source.root.is_some());
@@ -253,8 +271,10 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// The fallbacks of a pinned version: its other holders, and then the dataset's `own` sources, which can supply the
-/// files that have not changed.
+/// The locations from which a cluster reads a pinned version if `first` fails.
+///
+/// They are the version's other `holders`, and then the dataset's `own` sources, which can supply the files that have
+/// not changed.
 fn fallbacks_of(first: &Source, holders: &[Source], mut own: Vec<Source>, cluster: &Cluster) -> Vec<Fallback> {
     own.retain(|own| {
         !holders.iter().any(|holder| holder == own || fallbacks::confuses_secrets(&holder.endpoints, &own.endpoints))

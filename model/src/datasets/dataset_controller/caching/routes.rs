@@ -22,9 +22,9 @@ use crate::routing::route::Source;
 /// How one cluster reads one version. With the default value, the cluster can read only the files that it has cached.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Route {
-    /// The place that the cluster may open itself.
+    /// The source or copy that the cluster may read directly, without a relay.
     pub source: Option<Source>,
-    /// The id of `source`, if the agent is to probe it.
+    /// The id of `source`, set if the agent must test whether it can reach that source.
     pub probe: Option<String>,
     /// The relay that the cache uses instead of `source`.
     pub relayed: Option<Box<RelayedSources>>,
@@ -79,8 +79,8 @@ impl<'a> Routes<'a> {
         Self { inputs, dataset: Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() }, complete }
     }
 
-    /// The route of a cluster to the version `root`, which `sources` have. `nearest` is the one among them that the
-    /// cluster would open itself.
+    /// Finds the route by which the cluster `reader` reads the version `root`. `sources` are the locations that have
+    /// the version, and `nearest` is the one that the cluster would read directly.
     ///
     /// # Errors
     /// Why there is no route, as a phrase whose subject is the cluster.
@@ -141,8 +141,10 @@ impl<'a> Routes<'a> {
         })
     }
 
-    /// The route on which a cluster opens `source` itself. If the cluster's probe of the source has failed, a relay is
-    /// requested, and replaces the source once its other end serves without a problem.
+    /// The route on which a cluster reads `source` directly.
+    ///
+    /// If the cluster has tested the source and cannot reach it, a relay through another cluster is requested. The
+    /// relay replaces the source once that cluster reports no problem.
     fn direct(&self, search: &Search<'_>, root: &str, source: &Source) -> Route {
         let direct = Route {
             source: Some(source.clone()),
@@ -153,6 +155,7 @@ impl<'a> Routes<'a> {
         };
         let Some(probe) = &direct.probe else { return direct };
         let report = self.cache_report(search.reader);
+        // Until the cache has reported at all, its test of the source counts as still running.
         let why = match report.map_or(Some(&Reach::Probing), |report| report.reach.get(probe)) {
             None | Some(Reach::Reached) => return direct,
             Some(Reach::Probing) => {
@@ -168,6 +171,7 @@ impl<'a> Routes<'a> {
                 return Route { obstacle: Some(format!("{why}{refusal}")), ..direct };
             }
         };
+        // Switch to the relay only if its serving end reports no problem. Until then, assign that end and stay direct.
         let relayed = self.relayed(search.reader, root, &relay);
         match relayed.serving.as_ref().and_then(|(owner, work)| self.serve_report(owner, &work.0)) {
             Some(ServeReport { problem: None, .. }) => {
@@ -187,6 +191,7 @@ impl<'a> Routes<'a> {
     fn relayed(&self, reader: &str, root: &str, relay: &Relayed<'_>) -> Route {
         let owner = relay.owner;
         let endpoints = relay.source.map(|source| source.endpoints.clone()).unwrap_or_default();
+        // Relays that take the same network path get the same name for their connections, and so share them.
         let path = serde_json::json!([relay.path.relay(), relay.path.peer_address]);
         let connections = format!("{SHARED_CONNECTIONS}{}", short_hash(&path.to_string(), 16));
         let served =
@@ -194,6 +199,8 @@ impl<'a> Routes<'a> {
         // The relay's name is a hash of what it serves, so its two ends can never mean different data by the same name.
         let identity = serde_json::json!([self.dataset.metadata.uid, owner, reader, served.root, endpoints]);
         let operation = format!("cache-{}", short_hash(&identity.to_string(), 32));
+
+        // Describe the relayed sources for the reader, and build the assignment for the serving cluster.
         let describe = |endpoint: &Endpoint| RelayedSource {
             path: endpoint.path.clone(),
             scheme: endpoint.uri.scheme().to_owned(),
@@ -215,6 +222,8 @@ impl<'a> Routes<'a> {
             folders: FolderCheck::default(),
             cache: Some(served),
         });
+
+        // The route has an obstacle until the reader has reached the relay and the serving end has no problem.
         let problem = self.serve_report(owner, &work).and_then(|report| report.problem.as_ref());
         let obstacle = match (problem, self.cache_report(reader).and_then(|report| report.reach.get(&operation))) {
             (Some(problem), _) => {

@@ -19,7 +19,8 @@ use crate::routing::route;
 use crate::tenancy::lending;
 use crate::tenancy::residency::Scope;
 
-/// Assigns the dataset's engines and writes `status.engines` and the condition.
+/// Assigns the external engine of each of the dataset's runtimes to clusters. Writes `status.engines`, and the
+/// condition that says whether the engines run.
 pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let dataset = inputs.dataset;
     let owner = registration::cluster_of(dataset);
@@ -31,10 +32,11 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         let Some(name) = &runtime.engine else { continue };
         let Some(definition) = engines::definition(name) else { continue };
         let mut clusters = candidates(inputs, runtime, name);
-        // A cluster that has registered the Dataset uses only the runtimes that it has registered too, and not those on
-        // the hub.
+        // A cluster that has registered the Dataset uses only its own runtimes, which come first in this loop. It
+        // ignores the runtimes on the hub.
         clusters.retain(|cluster| index < registered.len() || Some(*cluster) != owner);
         let in_use = in_use(inputs);
+        // Keep only the clusters that the namespace is allowed to use.
         let scope = Scope { trusted: Some(runtime.is_trusted), ..inputs.scope() };
         let is_enabled = !clusters.is_empty();
         clusters.retain(|cluster| scope.may_use(cluster, runtime.cluster.is_some()));
@@ -110,8 +112,8 @@ fn candidates<'a>(inputs: &Inputs<'a>, runtime: &Runtime, engine: &String) -> Ve
     clusters.into_iter().map(|(name, _)| name.as_str()).collect()
 }
 
-/// Why the engine may not run in a cluster whose cloud identity it could use. An engine without sources opens no store,
-/// and is always allowed.
+/// Why the engine may not run in a cluster, where it would gain the cluster's cloud identity; `None` if it may. A
+/// trusted runtime always may, and so may an engine that reads no sources.
 fn identity_refusal(inputs: &Inputs<'_>, runtime: &Runtime, definition: &Definition, cluster: &str) -> Option<String> {
     if runtime.is_trusted || matches!(definition.sources, Sources::Nothing) {
         return None;
@@ -137,6 +139,8 @@ fn mounts(
             definition.name, cutover.source.mount_point
         ));
     }
+    // This engine reads the same locations as Fluvial, so it mounts a source or copy that the cluster would reach
+    // without any engine.
     if let Sources::Native(_) = definition.sources {
         let mut without_engines = Dataset { status: Some(status.clone()), ..dataset.clone() };
         let plain_status = without_engines.status.get_or_insert_default();
@@ -144,8 +148,8 @@ fn mounts(
         plain_status.source_cluster.get_or_insert_with(|| cluster.to_owned());
         let sources = route::sources(&without_engines, inputs.storages);
         let is_readable = dataset.spec.unsupported_mount().is_none();
-        // The dataset's own mounts are last in `sources`. They are preferred to copies, so that a migration does not
-        // change the engine's mounts and empty its cache.
+        // The dataset's own sources are last in `sources`, so the search runs backwards. They are preferred to copies,
+        // so that a migration does not change the engine's mounts and empty its cache.
         let source = sources.iter().rev().find(|source| match source.root {
             // An engine can read only a copy's own files, and not a version whose files are set aside.
             Some(_) => source.reached_by(cluster) && source.endpoints.iter().all(|endpoint| endpoint.version.is_none()),

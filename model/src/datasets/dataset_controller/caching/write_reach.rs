@@ -10,14 +10,15 @@ use crate::protocol::report::{Reach, Report};
 
 #[derive(Debug, Default)]
 pub(crate) struct WriteReach {
-    /// The id under which the cluster's agent is to probe the buckets.
+    /// The id under which the cluster's agent is to test whether it reaches the buckets.
     pub probe: Option<String>,
     /// Another cluster reaches the buckets, and this one does not.
     pub is_cut_off: bool,
 }
 
-/// Finds out whether `cluster` reaches the write `targets`. `cache` is the cluster's assignment, which has its sources,
-/// relay and fallbacks already.
+/// Determines whether `cluster` reaches the buckets among the write `targets`, and whether its agent must test that.
+///
+/// `cache` is the cluster's cache assignment, which has its sources, relay and fallbacks already.
 pub(crate) fn find(
     inputs: &Inputs<'_>,
     status: &DatasetStatus,
@@ -31,12 +32,14 @@ pub(crate) fn find(
     }
     let is_target = |place: &[Endpoint]| place_id(place) == place_id(targets);
     let is_relayed = cache.relayed.is_some() && is_target(&cache.sources);
+    // The cluster is known to be cut off if it already reads the targets through a relay, or if their server is named
+    // by a Kubernetes Service, which each cluster resolves to a different server.
     if is_relayed || targets.iter().any(|target| is_service_name(target.server())) {
         return WriteReach { probe: None, is_cut_off: true };
     }
     let can_probe =
         inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES));
-    // A cache without fallbacks needs no separate probe, because its probe for reading tries the same buckets.
+    // A cache without fallbacks needs no separate test, because its test for reading tries the same buckets.
     if !can_probe || cache.fallbacks.is_empty() || !cache.places().any(is_target) {
         return WriteReach::default();
     }
@@ -45,5 +48,6 @@ pub(crate) fn find(
     let has_failed = stored.is_some_and(|stored| {
         matches!(&stored.report, Report::Cache(report) if matches!(report.reach.get(&probe), Some(Reach::Failed(_))))
     });
+    // During an outage of the source, a failed test says nothing about this cluster.
     WriteReach { probe: Some(probe), is_cut_off: has_failed && status.source_outage.is_none() }
 }

@@ -115,7 +115,8 @@ pub(crate) fn write_targets(
     check_single_writer(inputs, mount).map(|()| targets)
 }
 
-/// The dataset's sources, if this mount can write to all of them.
+/// Returns the dataset's sources as write targets, or a refusal if this mount cannot write to all of them from its
+/// cluster and node.
 pub(crate) fn reachable_sources(
     dataset: &Dataset,
     status: &DatasetStatus,
@@ -150,8 +151,8 @@ pub(crate) fn reachable_sources(
     Ok(WriteTargets { endpoints, read_only_paths })
 }
 
-/// Why a cluster cannot write to buckets that another cluster can, and what to do. `unreached` are the places that the
-/// cluster has failed to read.
+/// Why a cluster cannot write to one of `targets`, with advice: the target's Secret stays in another cluster, or the
+/// target is among the `unreached` endpoints. `None` if neither applies.
 pub(crate) fn refusal_in(cluster: &str, targets: &[Endpoint], unreached: &[Endpoint]) -> Option<String> {
     targets.iter().find_map(|target| {
         let uri = &target.uri;
@@ -165,7 +166,8 @@ pub(crate) fn refusal_in(cluster: &str, targets: &[Endpoint], unreached: &[Endpo
     })
 }
 
-/// The endpoint of a mount that forwards to an engine's mount.
+/// The write targets of a mount that forwards to an external engine's mount. Fails if the mount would be a second
+/// writer of a ReadWriteOnce dataset.
 pub(crate) fn through_engine(
     inputs: &Inputs<'_>,
     engine: &EngineWork,
@@ -173,6 +175,7 @@ pub(crate) fn through_engine(
 ) -> Result<WriteTargets, Refusal> {
     let endpoints = vec![Endpoint::engine()];
     if mount.spec.read_only || !engine.writable {
+        // The empty path is the root, so the whole mount is read-only.
         return Ok(WriteTargets { endpoints, read_only_paths: vec![String::new()] });
     }
     check_single_writer(inputs, mount).map(|()| WriteTargets { endpoints, read_only_paths: Vec::new() })
@@ -192,7 +195,7 @@ fn check_single_writer(inputs: &Inputs<'_>, mount: &DatasetMount) -> Result<(), 
     Ok(())
 }
 
-/// The sources of a dataset, if all of them can be written.
+/// Returns the sources of a dataset as write targets. The error says why a mount cannot write to one of them.
 pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<WriteTargets, String> {
     let endpoints = route::mount_endpoints(dataset);
     let unwritable = dataset
@@ -218,8 +221,8 @@ pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<Write
             read_only_paths: mirror.read_only.then(String::new).into_iter().collect(),
         });
     }
-    // A writable mount shows its sources unfiltered and unmerged, so it would show other files than those of the
-    // dataset.
+    // Filtered or nested sources are refused, because a writable mount shows its sources as they are and would show
+    // files that are not in the dataset.
     if endpoints.iter().any(|endpoint| !endpoint.filter.is_empty()) || Endpoint::are_nested(endpoints.iter()) {
         return Err("a source with include, exclude or followLinks, or at / with others beside it, cannot be written"
             .to_owned());
@@ -290,7 +293,8 @@ pub fn record_process_end(dataset: &mut Dataset) -> bool {
     is_writable && dataset.status.as_mut().filter(is_settled).is_some_and(rescan::record_change)
 }
 
-/// Combines the write tokens of all writable mounts and volumes into one that changes on every write.
+/// Joins the `written` markers that all writable mounts and volumes have reported into one string. The string changes
+/// whenever one of them reports a write.
 fn written(inputs: &Inputs<'_>) -> String {
     let mut reported: Vec<String> = Vec::new();
     for ((cluster, id), stored) in inputs.reports {

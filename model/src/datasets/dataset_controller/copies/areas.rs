@@ -33,6 +33,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         let has_area = kept::area(&copy, storage).is_some();
         copy.keeping.fills_storage = copy.mirror && !has_area;
         copy.keeping.needs_cleanup &= has_area;
+        // Forget a pass whose sync has ended.
         copy.keeping.pass.take_if(|operation| !inputs.syncs.contains(operation));
         // Until a user's take-over is written to the claim, the agent would refuse maintenance because of the old
         // claim.
@@ -45,6 +46,8 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         }
         next.status.homes[index] = copy;
     }
+
+    // Retire the replaced copies, then set or clear the three conditions.
     problems.extend(release_replaced(inputs, &mut next.status));
     show_problems(inputs, &mut next.status, AREAS_MAINTAINED, "Blocked", &problems);
     let unkept = unkept(inputs, &next.status);
@@ -92,6 +95,7 @@ fn unkept(inputs: &Inputs<'_>, status: &DatasetStatus) -> Vec<String> {
 /// Records the result of a copy's maintenance task, and assigns the next task if one is due. The error says what blocks
 /// the maintenance.
 fn maintain(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy, storage: &Storage) -> Result<(), String> {
+    // Follow the running task: keep it assigned until it ends, and then record its result.
     if let Some(task) = copy.keeping.maintenance.take()
         && let Some(work) = work(inputs, &next.status, copy, storage, &task)
     {
@@ -122,6 +126,8 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy, storag
         let candidates = candidates::due(inputs.dataset, &next.status, copy);
         candidates::record(&mut next.status.versions, copy, &candidates, &[]);
     }
+
+    // Start the next task, unless it has already failed in the same circumstances.
     let Some(task) = due(inputs, &next.status, copy) else {
         copy.keeping.failure = None;
         return Ok(());
@@ -161,7 +167,8 @@ fn fingerprint(copy: &DatasetCopy, storage: &Storage, task: &Maintenance) -> Str
     short_hash(&format!("{roots:?} {} {verified} {generation} {recovered:?} {seen:?}", task.from), 16)
 }
 
-/// Records the result of a finished task. Returns a message if a version could not be imported from the replaced copy.
+/// Records the result of a finished maintenance task in its copy. Returns a message if a version could not be imported
+/// from the copy that this one replaces.
 fn finish(status: &DatasetStatus, copy: &mut DatasetCopy, task: &Maintenance, inventory: &Inventory) -> Option<String> {
     copy.kept_bytes = inventory.bytes;
     copy.keeping.written_for.clone_from(&task.roots);
@@ -182,8 +189,11 @@ fn finish(status: &DatasetStatus, copy: &mut DatasetCopy, task: &Maintenance, in
 /// The next maintenance task for a copy: importing versions from a copy that it replaces, removing files that no
 /// version needs, or else searching its files for tagged versions.
 fn due(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy) -> Option<Maintenance> {
+    // Of the versions that have set-aside files, keep those that are still wanted.
     let mut roots = copy.keeping.written_for.clone();
     roots.retain(|root| (copy.root == *root || copy.kept.contains(root)) && kept::is_wanted(status, copy, root));
+
+    // A handover is (the cluster that does the work, the id of the replaced copy, the roots to import).
     let mut replaced =
         status.homes.iter().filter(|old| old.keeping.replaced_by.as_ref().is_some_and(|id| *id == copy.id()));
     let handover = replaced.find_map(|old| {
@@ -205,7 +215,8 @@ fn due(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy) -> Optio
     Some(Maintenance { id, cluster, roots, from, imports, candidates: Vec::new() })
 }
 
-/// The task that searches a copy's files for tagged versions. It does not change the area.
+/// The maintenance task that searches a copy's files for tagged versions, without changing any file. `None` if there is
+/// nothing to search for, or the copy's cluster is unavailable.
 fn comparison(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy) -> Option<Maintenance> {
     let candidates = candidates::due(inputs.dataset, status, copy);
     let cluster = inputs.clusters.get(&copy.cluster)?;
@@ -218,8 +229,9 @@ fn comparison(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy) -
     Some(Maintenance { id, cluster, roots, candidates, ..Maintenance::default() })
 }
 
-/// The roots of the versions for which the replaced copy `old` must stay. A version does not count if it was migrated
-/// to the successor's Storage as a separate copy.
+/// The roots of the needed versions that the replaced copy `old` must still hand over to its successor `new`.
+///
+/// A version does not count if it was migrated to the successor's Storage as a separate copy.
 fn outstanding(status: &DatasetStatus, old: &DatasetCopy, new: &DatasetCopy) -> Vec<String> {
     let stays_beside =
         |copy: &&DatasetCopy| copy.storage == new.storage && !copy.mirror && copy.keeping.replaced_by.is_none();
@@ -231,7 +243,8 @@ fn outstanding(status: &DatasetStatus, old: &DatasetCopy, new: &DatasetCopy) -> 
 /// A cluster whose agent can reach both copies.
 fn executor(inputs: &Inputs<'_>, old: &DatasetCopy, new: &DatasetCopy) -> Option<String> {
     let ends = [route::copy_source(old, inputs.storages)?, route::copy_source(new, inputs.storages)?];
-    // A folder is reachable only from its own cluster. If both copies are in buckets, only a granted cluster is used.
+    // A folder is reachable only from its own cluster. If both copies are in buckets, the cluster must be one that the
+    // namespace is allowed to use.
     let scope = inputs.scope();
     let has_folder = ends.iter().any(|end| end.endpoints.iter().any(|endpoint| endpoint.uri.is_local()));
     let mut names = vec![&new.cluster, &old.cluster];

@@ -8,7 +8,7 @@ use crate::kinds::dataset::history::Version;
 use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
 use crate::protocol::report::{self, Inventory};
 
-/// The roots of the versions to compare with a copy now.
+/// The roots of the tagged versions whose files a copy may have, and that an agent should now compare with it.
 pub(crate) fn due(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCopy) -> Vec<String> {
     if copy.state != CopyState::Ready || dataset.has_source_in(copy) {
         return Vec::new();
@@ -18,8 +18,8 @@ pub(crate) fn due(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCopy)
     candidates.map(|version| version.root.clone()).collect()
 }
 
-/// Records the result of a comparison. `covered` lists the candidates whose files are all in the copy, each with a
-/// manifest that has digests.
+/// Records which of the `candidates`, the roots of tagged versions, an agent has found in a copy. `covered` lists those
+/// whose files are all there, each with a manifest that has digests.
 pub(crate) fn record(
     versions: &mut [Version],
     copy: &mut DatasetCopy,
@@ -35,6 +35,7 @@ pub(crate) fn record(
             copy.keeping.lacking.entry(candidate.clone()).or_default().push(copy.root.clone());
             continue;
         };
+        // The manifest with digests becomes the version's main root, and the copy keeps the version under that root.
         for version in versions.iter_mut().filter(|version| version.root == *candidate && version.root != manifest.root)
         {
             version.aliases.retain(|alias| *alias != manifest.root);
@@ -43,6 +44,7 @@ pub(crate) fn record(
         }
         kept::record(copy, &Inventory { bytes: copy.kept_bytes, versions: vec![(manifest.root.clone(), None)] });
     }
+    // Forget the failed searches for versions that are no longer tagged.
     copy.keeping
         .lacking
         .retain(|root, _| versions.iter().any(|version| version.root == *root && !version.tags.is_empty()));

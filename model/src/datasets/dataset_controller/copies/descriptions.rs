@@ -30,7 +30,7 @@ const CONDITION: &str = "CopiesDescribed";
 /// adoption has to read all of its entries.
 const SERIES_LENGTH: u32 = 64;
 const WRITE_TIMEOUT: SignedDuration = SignedDuration::from_hours(6);
-/// The pause after a failed write. It doubles with each further failure.
+/// The pause after a failed write of a description. It doubles with each further failure.
 const FIRST_RETRY: SignedDuration = SignedDuration::from_secs(15);
 const MAX_RETRY: SignedDuration = SignedDuration::from_hours(6);
 
@@ -52,8 +52,8 @@ pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
     all(status).filter_map(DescriptionStatus::due).min()
 }
 
-/// Follows the running write of each copy's description, assigns the next write where one is needed, and reports failed
-/// writes in a condition.
+/// Keeps each copy's description in its Storage up to date: records the result of the running write, assigns the next
+/// write if needed, and reports failed writes in a condition.
 pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut problems = Vec::new();
     for index in 0..next.status.homes.len() {
@@ -61,8 +61,8 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         let mut state = copy.claim.description.as_deref().cloned().unwrap_or_default();
         let storage = inputs.storages.get(&copy.storage).filter(|storage| may_describe(copy, storage));
         if let Some(storage) = storage {
-            follow(inputs, copy, storage, &mut state);
-            next.assignments.extend(begin(inputs, &next.status, copy, storage, &mut state));
+            record_write_result(inputs, copy, storage, &mut state);
+            next.assignments.extend(begin_write(inputs, &next.status, copy, storage, &mut state));
         } else {
             state.written = None;
             state.writing = None;
@@ -73,6 +73,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         }
         next.status.homes[index].claim.description = (state != DescriptionStatus::default()).then(|| Box::new(state));
     }
+    // The condition's message names only the first few copies.
     problems.truncate(5);
     if problems.is_empty() {
         next.status.conditions.retain(|condition| condition.kind != CONDITION);
@@ -81,7 +82,10 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     }
 }
 
-/// Whether a description may be written for a copy. A mirror that takes up its whole Storage leaves no place for one.
+/// Whether a description may be written for a copy. The copy must hold a version, must not be leaving, and its
+/// ownership must be settled.
+///
+/// A mirror that takes up its whole Storage has no directory for a description.
 fn may_describe(copy: &DatasetCopy, storage: &Storage) -> bool {
     !copy.root.is_empty()
         && copy.state != CopyState::Removing
@@ -90,8 +94,10 @@ fn may_describe(copy: &DatasetCopy, storage: &Storage) -> bool {
         && kept::area(copy, storage).is_some()
 }
 
-/// A hash of what all entries of a series have in common. A verification changes the hash and so begins a new series,
-/// which replaces a description that was lost or damaged in the Storage.
+/// A hash of what must stay the same within one series of description entries: the fleet, the dataset, the copy's last
+/// verification and whether it may be public.
+///
+/// A verification thus begins a new series, which replaces a description that was lost or damaged in the Storage.
 fn basis(inputs: &Inputs<'_>, copy: &DatasetCopy) -> String {
     let fleet = &inputs.registry.fleet;
     let uid = &inputs.dataset.metadata.uid;
@@ -99,34 +105,42 @@ fn basis(inputs: &Inputs<'_>, copy: &DatasetCopy) -> String {
     short_hash(&format!("{} {} {uid} {:?}{privacy}", fleet.id, fleet.epoch, copy.keeping.verified_time), 16)
 }
 
-/// Whether the copy's Storage may be readable by the public. That is assumed if the hub created the dataset or the
-/// Storage for a folder or URI in a command, because nobody has then chosen the Storage for private records.
+/// Whether the copy's Storage may be readable by the public.
+///
+/// That is assumed if the dataset or the Storage is *registered*, which means that the hub created it for a folder or
+/// URI in a command. Nobody has then chosen the Storage for private records.
 fn may_be_public(inputs: &Inputs<'_>, copy: &DatasetCopy) -> bool {
     is_registered(&inputs.dataset.metadata)
         || inputs.storages.get(&copy.storage).is_some_and(|storage| is_registered(&storage.metadata))
 }
 
-/// A hash of a write's circumstances. When it changes, a failed write is retried without waiting.
+/// A hash of the circumstances in which a description is written, including the Storage's spec. When it changes, a
+/// failed write is retried without waiting.
 fn attempt(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage) -> String {
     short_hash(&format!("{} {}", basis(inputs, copy), storage.metadata.generation), 16)
 }
 
 /// Whether a cluster is available and its agent can write descriptions.
-fn is_able(inputs: &Inputs<'_>, cluster: &str) -> bool {
+fn can_write_descriptions(inputs: &Inputs<'_>, cluster: &str) -> bool {
     inputs
         .clusters
         .get(cluster)
         .is_some_and(|cluster| route::is_available(cluster) && features::supports(cluster, features::DESCRIPTIONS))
 }
 
-/// Records the result of the running write, and ends the pause after a failure when a retry is due.
-fn follow(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage, state: &mut DescriptionStatus) {
+/// Records the result of the running write of a copy's description, and ends the pause after a failure when a retry is
+/// due.
+///
+/// Clearing `state.written` makes the next write begin a new series of entries.
+fn record_write_result(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage, state: &mut DescriptionStatus) {
     if let Some(failure) = &mut state.failure {
         let has_changed = failure.attempt != attempt(inputs, copy, storage);
         failure.retry_time.take_if(|time| has_changed || *time <= inputs.now);
     }
     let Some(write) = state.writing.take() else { return };
     let report = inputs.reports.get(&(write.cluster.clone(), write.assignment.clone())).map(|stored| &stored.report);
+    // Each arm either yields the message of a failure, or returns because the write has succeeded, is still running, or
+    // must start again.
     let message = match report {
         Some(Report::Claim(report)) => match &report.problem {
             Some(problem) => format!("{}: {}", problem.reason, problem.message),
@@ -138,11 +152,13 @@ fn follow(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage, state: &mu
         _ if write.deadline <= inputs.now => {
             format!("cluster {} has not written it in {WRITE_TIMEOUT:#}", write.cluster)
         }
-        _ if write.entry.basis == basis(inputs, copy) && is_able(inputs, &write.cluster) => {
+        _ if write.entry.basis == basis(inputs, copy) && can_write_descriptions(inputs, &write.cluster) => {
             return state.writing = Some(write);
         }
         _ => return state.written = None,
     };
+
+    // Record the failure. The pause before the retry doubles with each one, up to `MAX_RETRY`.
     let count = state.failure.as_ref().map_or(0, |failure| failure.count);
     let pause = (FIRST_RETRY * (1 << count.min(16))).min(MAX_RETRY);
     let attempt = attempt(inputs, copy, storage);
@@ -152,18 +168,22 @@ fn follow(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage, state: &mu
     state.written = None;
 }
 
-/// The work that writes the next entry, if one is needed and can be written now.
-fn begin(
+/// Starts writing a copy's description: records the write in `state`, and returns the assignment with its cluster.
+/// `None` if the stored description is up to date or cannot be written now.
+fn begin_write(
     inputs: &Inputs<'_>,
     status: &DatasetStatus,
     copy: &DatasetCopy,
     storage: &Storage,
     state: &mut DescriptionStatus,
 ) -> Option<(String, WorkById)> {
+    // Wait while a write or its retry pause is running, and while the copy is changing or unreachable.
     let is_changing = copy.keeping.pass.is_some() || copy.keeping.maintenance.is_some();
     if state.due().is_some() || is_changing || copy.outage.is_some() {
         return None;
     }
+
+    // Build the description, and stop if the last entry already has the same contents.
     let claim = claims::wanted(inputs.dataset, status, copy, inputs.registry);
     let (base, mut token) = claims::token(copy, storage, claim, None)?;
     let mut description = Description::of(inputs.dataset, status, copy, &token.claim.path, inputs.now);
@@ -173,8 +193,10 @@ fn begin(
     if last.is_some_and(|entry| entry.hash == hash) {
         return None;
     }
-    let cluster =
-        Some(ownership::executor(inputs, copy, features::DESCRIPTIONS)).filter(|cluster| is_able(inputs, cluster))?;
+    let cluster = Some(ownership::executor(inputs, copy, features::DESCRIPTIONS))
+        .filter(|cluster| can_write_descriptions(inputs, cluster))?;
+
+    // Append to the current series of entries, or begin a new one if there is none or it is full.
     let last = last.filter(|entry| entry.number + 1 < SERIES_LENGTH);
     if last.is_none() {
         // A series is numbered by the time, so that it sorts after the earlier series even if the copy has left the

@@ -18,19 +18,19 @@ use crate::routing::route;
 /// The name of this module's condition, which appears in the dataset's status only while it is false.
 const CONDITION: &str = "CopiesOwned";
 
-/// Has each copy's claim compared with the hub's record or rewritten, as needed, and reports unconfirmed and lost
-/// claims in a condition.
+/// Maintains each copy's claim, the ownership record in its Storage: has an agent compare it with the hub's record or
+/// rewrite it, as needed. Reports unconfirmed and lost claims in a condition.
 pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut problems = Vec::new();
     for index in 0..next.status.homes.len() {
         let mut copy = next.status.homes[index].clone();
         let waits_for = if copy.claim.unconfirmed {
-            compare(inputs, next, &mut copy)
+            compare_after_restore(inputs, next, &mut copy)
         } else if copy.claim.has_returned {
             compare_after_return(inputs, next, &mut copy);
             None
         } else {
-            record(inputs, next, &mut copy);
+            write_claim(inputs, next, &mut copy);
             None
         };
         problems.extend(waits_for.map(|why| ("Unconfirmed", why)));
@@ -71,8 +71,9 @@ pub(crate) fn knows_claims(inputs: &Inputs<'_>, cluster: &str) -> bool {
     inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CLAIMS))
 }
 
-/// The cluster whose agent works on a copy's claim. This is the copy's own cluster, unless that is disconnected, not
-/// granted or lacks `feature`, and another cluster can reach the copy.
+/// The cluster whose agent works on a copy's claim. It must be connected, support `feature` and be granted the copy.
+///
+/// The copy's own cluster is preferred, and is also returned if no cluster qualifies.
 pub(crate) fn executor(inputs: &Inputs<'_>, copy: &DatasetCopy, feature: &str) -> String {
     let source = route::copy_source(copy, inputs.storages);
     let is_able = |name: &&String| {
@@ -126,7 +127,7 @@ pub(crate) fn ask<'a>(
 
 /// After a hub restore, has an agent compare a copy's claim with the hub's record. Returns a message while the
 /// comparison is outstanding.
-fn compare(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) -> Option<String> {
+fn compare_after_restore(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) -> Option<String> {
     let cluster = executor(inputs, copy, features::CLAIMS);
     let preconditions = preconditions(inputs, &next.status, copy, Preconditions::default());
     let id = format!("compare {}", inputs.registry.fleet.epoch);
@@ -142,6 +143,8 @@ fn compare(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) -> Opti
         Some(problem) => return Some(format!("{waiting}: {}: {}", problem.reason, problem.message)),
         None => {
             copy.claim.unconfirmed = false;
+            // The copy is Damaged if its claim is older than the hub's record, or if a copy that should have files is
+            // gone.
             if reported.is_behind || (reported.is_missing && copy.files > 0 && copy.state != CopyState::Incomplete) {
                 copy_state::distrusted(copy);
             }
@@ -182,7 +185,7 @@ fn compare_after_return(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut Dataset
 }
 
 /// Has an agent write a copy's changed role or tags to its claim. A pass that begins meanwhile replaces this work.
-fn record(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
+fn write_claim(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
     let claim = wanted(inputs, &next.status, copy);
     let hash = claims::hash(&claim);
     let is_busy = copy.keeping.pass.is_some() || copy.state == CopyState::Removing;
@@ -191,8 +194,8 @@ fn record(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
     }
     let cluster = executor(inputs, copy, features::CLAIMS);
     if copy.claim.writing.as_ref().is_none_or(|write| write.hash != hash) {
-        // The counter must not rise now: running maintenance, and a pass that continues a new copy, rely on the value
-        // that they were given.
+        // A new write raises the claim's counter, so it waits while maintenance runs or a pass may continue a new copy.
+        // Both rely on the counter that they were given.
         let is_continued = !copy.mirror && copy.state == CopyState::Incomplete;
         if copy.keeping.maintenance.is_some() || is_continued || !knows_claims(inputs, &cluster) {
             return;
@@ -200,6 +203,8 @@ fn record(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
         copy.claim.counter += 1;
         copy.claim.writing = Some(ClaimWrite { hash, id: format!("{} {}", copy.claim.counter, inputs.now) });
     }
+
+    // Keep the write assigned, and record its result once the agent has reported.
     let Some((write, storage)) = copy.claim.writing.clone().zip(inputs.storages.get(&copy.storage)) else { return };
     let preconditions =
         Preconditions { claim: claims::token(copy, storage, claim, Some(&write.id)), ..Preconditions::default() };

@@ -19,8 +19,8 @@ use crate::uri::Uri;
 
 const CONDITION: &str = "HomesRemoved";
 
-/// The copies that are being removed or whose removal is requested. The planner must load the places near these copies,
-/// to check for overlaps.
+/// The copies that are being removed or whose removal is requested. The planner must load the sources and copies that
+/// might overlap them.
 pub fn leaving(status: &DatasetStatus) -> impl Iterator<Item = &DatasetCopy> {
     let requested =
         status.removal.as_deref().filter(|removal| removal.refusal.is_none() && removal.approved_time.is_none());
@@ -108,8 +108,9 @@ fn check(inputs: &Inputs<'_>, next: &mut Plan, copy: &DatasetCopy, request_id: &
     }
 }
 
-/// Assigns the removal of the copies in state `Removing`, and drops each from the status once it is removed. If a
-/// copy's place turns out to belong to someone else, its files stay and it is listed as untracked.
+/// Assigns the removal of the copies in state `Removing`, and drops each from the status once it is removed.
+///
+/// If a copy's location turns out to belong to someone else, its files stay and it is listed as untracked.
 pub(crate) fn carry_out(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut gone = Vec::new();
     let mut stuck = Vec::new();

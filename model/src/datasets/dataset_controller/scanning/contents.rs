@@ -20,7 +20,8 @@ use crate::text::count;
 /// of any requested digests.
 pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     if reads_contents(&inputs.dataset.metadata) {
-        // If one version has just been described, a newer version may already be waiting for its description.
+        // `describe` returns true when it has just finished one version. It then runs again, because a newer version
+        // may already be waiting.
         if describe(inputs, next) {
             describe(inputs, next);
         }
@@ -63,6 +64,8 @@ fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
         return false;
     };
     let number = version.number;
+
+    // Keep the work assigned until it has succeeded, and then record its result in the version.
     let work = work(inputs, ContentsTask::Describe, version, &version.root, &request);
     let Some(report) = run(inputs, next, work) else {
         next.status.contents.describing = Some(number);
@@ -76,8 +79,8 @@ fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
     true
 }
 
-/// Answers a request for digests: has an agent compute those that the version at the sources lacks, and records the
-/// result.
+/// Handles the annotation that requests file digests: has an agent compute the digests that the version at the sources
+/// lacks, and records the result.
 fn add_digests(inputs: &Inputs<'_>, next: &mut Plan) {
     let status = &next.status;
     let Some(request) = inputs.dataset.metadata.annotations.get(DIGESTS_REQUESTED) else { return };
@@ -118,7 +121,8 @@ fn work(inputs: &Inputs<'_>, task: ContentsTask, version: &Version, root: &str, 
     }
 }
 
-/// Assigns the work, and returns its report once it has succeeded. Until then the status has its problem, if any.
+/// Assigns the work until it has succeeded, and then returns its report. Before that, returns `None` and writes any
+/// problem to the dataset's status.
 fn run<'a>(inputs: &Inputs<'a>, next: &mut Plan, work: ContentsWork) -> Option<&'a ContentsReport> {
     let task = work.task;
     let cluster = match executor(inputs, &next.status, &work) {

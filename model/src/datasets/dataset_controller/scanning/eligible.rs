@@ -15,12 +15,17 @@ pub(crate) fn keep_granted(inputs: &Inputs<'_>, sources: &[Endpoint], order: &mu
         return Ok(());
     }
     let is_local = !sources.is_empty() && sources.iter().all(|source| source.uri.is_local());
+    // If only one cluster is a real candidate, a refusal can name it.
     let sole_candidate = order
         .first()
         .filter(|first| order.iter().all(|name| name == *first) || (is_local && is_last_scanner(inputs, first)))
         .cloned();
+    // Drop the clusters that the namespace may not use. Those that the hub may not choose by itself go last, unless
+    // they scanned last.
     order.retain(|name| scope.may_use(name, is_local));
     order.sort_by_cached_key(|name| !scope.may_choose(name) && !is_last_scanner(inputs, name));
+
+    // Drop the clusters in which the namespace is not granted the source folders.
     let refusal = |cluster: &String| {
         let folders = sources
             .iter()

@@ -28,8 +28,10 @@ pub(crate) fn has_stopped_early(dataset: &Dataset) -> bool {
         && dataset.status.as_ref().is_some_and(|status| status.files >= FIRST_PAGE)
 }
 
-/// Whether the scan should go on leaving the objects to the sync with this uid. It does while the sync is active. For a
-/// paused sync, it does only if the scan has stopped before the end of its listing.
+/// Whether the sync with this uid is still expected to create the dataset's first version in place of the scan. An
+/// active sync is.
+///
+/// A paused sync is only if the scan has stopped before the end of its listing.
 pub(crate) fn is_under_way(inputs: &Inputs<'_>, sync: &str) -> bool {
     inputs.active.contains(&sync) || (inputs.paused.contains(&sync) && has_stopped_early(inputs.dataset))
 }
@@ -37,19 +39,20 @@ pub(crate) fn is_under_way(inputs: &Inputs<'_>, sync: &str) -> bool {
 /// Whether the scan should only list the objects, and leave reading their metadata to a sync.
 pub(crate) fn leaves_objects(inputs: &Inputs<'_>, status: &DatasetStatus) -> bool {
     let has_readers = !inputs.mounts.is_empty() || !inputs.placements.is_empty() || !inputs.jobs.is_empty();
-    let is_needed = has_readers
+    let is_version_needed_now = has_readers
         || !inputs.runtimes.is_empty()
         || !inputs.migrations.is_empty()
         || registration::cluster_of(inputs.dataset).is_some()
         || rescan::is_requested_by_user(inputs.dataset);
-    // A command that creates a dataset for a sync stores the dataset first. So a sync is expected for such a dataset
-    // until it has been listed, even if the sync does not exist yet.
+    // A command that creates (registers) a dataset for a sync stores the dataset first. So a sync is expected for such
+    // a dataset until it has been listed, even if the sync does not exist yet.
     let is_unlisted = status.root.is_none() && rescan::reading_metadata_since(inputs.dataset).is_none();
     let expects_sync = is_registered(&inputs.dataset.metadata) && is_unlisted;
-    (status.first_sync.is_some() || expects_sync) && !is_needed
+    (status.first_sync.is_some() || expects_sync) && !is_version_needed_now
 }
 
-/// Records the totals and the cluster of the listing, which the sync needs in order to start.
+/// Records the preliminary result of a dataset's first scan: its totals, and the cluster that listed the sources. The
+/// first sync needs both in order to start.
 pub(crate) fn record_listing(
     inputs: &Inputs<'_>,
     status: &mut DatasetStatus,

@@ -10,7 +10,8 @@ use crate::reason::Reason;
 /// How many requests are remembered. More simultaneous requests would still cause only one scan.
 const MAX_REQUESTS: usize = 32;
 
-/// Records a change of the sources for each request that is new.
+/// Collects the requests for a rescan from the caches' reports. If any of them is new, records a change of the sources,
+/// which causes a scan.
 pub(crate) fn record(inputs: &Inputs<'_>, status: &mut DatasetStatus) {
     let mut requests = Vec::new();
     for ((cluster, _), stored) in inputs.reports {

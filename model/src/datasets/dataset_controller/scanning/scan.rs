@@ -35,7 +35,7 @@ enum Outcome<'a> {
     Scanned { cluster: String, version: &'a Version, report: &'a ScanReport },
     /// Sources that had files have none, as when their volume is not mounted.
     UnexpectedlyEmpty,
-    /// The sources are listed for the first time, and a sync is to finish that.
+    /// The first scan has listed the sources without reading their metadata, and a sync is to complete the version.
     Listed { cluster: String, totals: Totals, report: &'a ScanReport },
     /// A cluster has the scan and has not reported yet. The notes include why earlier clusters failed.
     Running { notes: Vec<String> },
@@ -64,6 +64,9 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         next.status.observed_generation = dataset.metadata.generation;
         return not_scanned(inputs, &mut next.status, scanned::NO_MOUNTS, "the dataset has no mounts");
     }
+
+    // If a scan is due, choose the clusters that may run it. A source behind an engine is scanned where the engine
+    // runs.
     let Some(request) = rescan::request(dataset, inputs.now) else { return };
     next.status.scan.begin();
     let clusters = match &engine {
@@ -77,6 +80,8 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         }
         None => scanners::in_order(inputs, &sources),
     };
+
+    // Build the assignment, try the clusters in turn, and record how far the scan has come.
     let changes = if engine.is_some() { None } else { rescan::partial(dataset, &next.status, inputs.now) };
     let has_digests = has_current_version(dataset, &next.status) && next.status.digested;
     let leaves_objects = first_sync::leaves_objects(inputs, &next.status);
@@ -110,6 +115,7 @@ fn has_current_version(dataset: &Dataset, status: &DatasetStatus) -> bool {
 fn digests_at_sources(status: &DatasetStatus) -> Option<KnownDigests> {
     let version = status.version_at_sources().filter(|version| !version.lacks_manifest)?;
     let known = if version.number == status.version { status.digests()? } else { version.digests() };
+    // Return `None` if no file has a digest and the root is merely the listing, which is computed without digests.
     (known.missing < version.files || listing_hash(&known.root) != version.listing).then_some(known)
 }
 
@@ -144,6 +150,7 @@ fn assign<'a>(inputs: &'a Inputs<'_>, next: &mut Plan, scan: &ScanWork, clusters
                 notes.push(format!("{cluster}: {}: {}", problem.reason, problem.message));
                 is_denied |= problem.reason == Reason::AccessDenied;
                 let is_unreachable = problem.reason == Reason::Unreachable;
+                // Stay with a cluster that is retrying, unless another cluster may reach a server that it cannot.
                 if problem.retrying
                     && !(is_unreachable && may_be_reachable_elsewhere(inputs, &next.status, scan, &cluster))
                 {
@@ -165,8 +172,8 @@ fn assign<'a>(inputs: &'a Inputs<'_>, next: &mut Plan, scan: &ScanWork, clusters
 /// Whether another cluster should try a server that `cluster` cannot reach. Some servers are reachable from some
 /// clusters only.
 ///
-/// That is not assumed while the cluster that listed the sources last is still eligible: the server is then more likely
-/// down.
+/// The answer is no while the cluster that last listed the sources is still eligible, because the server is then more
+/// likely to be down.
 fn may_be_reachable_elsewhere(inputs: &Inputs<'_>, status: &DatasetStatus, scan: &ScanWork, cluster: &str) -> bool {
     if scan.sources.iter().any(|source| source.uri.is_local()) {
         return false;
@@ -210,21 +217,15 @@ fn record(inputs: &Inputs<'_>, next: &mut Plan, scan: &ScanWork, outcome: Outcom
         Outcome::Unassigned => {
             let with_folder = folders::clusters(dataset, inputs.clusters, &BTreeSet::new()).unwrap_or_default();
             if let Some(cluster) = with_folder.first() {
-                show_wait(
-                    inputs,
-                    status,
-                    &format!("waiting for cluster {cluster}, which has the dataset's folder"),
-                    true,
-                );
+                let message = format!("waiting for cluster {cluster}, which has the dataset's folder");
+                let is_folder_away = true;
+                show_wait(inputs, status, &message, is_folder_away);
             } else {
                 let is_any_avoided = inputs.clusters.keys().any(|name| eligible::is_avoided(inputs, name));
                 let remark = if is_any_avoided { " and is neither tainted nor drained" } else { "" };
-                show_wait(
-                    inputs,
-                    status,
-                    &format!("waiting for a Ready cluster that can read the mounts{remark}"),
-                    false,
-                );
+                let message = format!("waiting for a Ready cluster that can read the mounts{remark}");
+                let is_folder_away = false;
+                show_wait(inputs, status, &message, is_folder_away);
             }
         }
     }
@@ -254,6 +255,8 @@ fn record_version(
         versions::make_current(status, &Found { manifest: version, listed_as, cause, time: inputs.now });
     }
     status.observed_generation = dataset.metadata.generation;
+
+    // Record what else the scan has found.
     status.scanned_root = Some(version.root.clone());
     if report.known_digests.is_some() {
         let number = status.version_at_sources().map(|scanned| scanned.number);
@@ -265,6 +268,8 @@ fn record_version(
     status.report.clone_from(&report.files);
     status.source_cluster = Some(cluster.clone());
     folders::record(dataset, status, &cluster, &report.folders);
+
+    // Update the conditions. Sources have newly appeared if the scan before their first version had failed.
     let has_appeared = !was_known && rescan::failure(status).is_some();
     let separator = if report.skipped.is_empty() { "" } else { "; " };
     let message = format!("listed by {cluster}{separator}{}", report.skipped);
@@ -280,8 +285,10 @@ fn finish(dataset: &Dataset, status: &mut DatasetStatus, scan: &ScanWork, listed
     status.scan.finish(rescan::requested(dataset));
 }
 
-/// Shows in the `Scanned` condition what the scan waits for, unless the dataset has a valid version and no user waits
-/// for the result.
+/// Sets the `Scanned` condition to false, with a message that says what the scan waits for.
+///
+/// If the dataset has a valid version, this is done only for a user who has asked for the scan, and only if the
+/// folder's cluster is disconnected (`is_folder_away`) or the condition still shows an earlier failure.
 ///
 /// A user who has asked for the scan must see this message, and not the failure of an earlier scan.
 fn show_wait(inputs: &Inputs<'_>, status: &mut DatasetStatus, message: &str, is_folder_away: bool) {

@@ -21,6 +21,7 @@ use crate::tenancy::{detached, folders};
 pub(crate) fn in_order(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, String> {
     let mut order = candidates(inputs, sources)?;
     eligible::keep_granted(inputs, sources, &mut order)?;
+    // Drop the clusters that do not lend the namespace the cloud identity that the sources need.
     let refusal = |name: &String| lending::refusal(inputs.clusters, name, sources, Access::Read);
     let first_refusal = order.first().and_then(refusal);
     order.retain(|name| refusal(name).is_none());
@@ -30,6 +31,8 @@ pub(crate) fn in_order(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<
         return Err(format!("{}: {why}", Reason::IdentityNotLent));
     }
     eligible::avoid_tainted(inputs, sources, &mut order);
+
+    // Keep only connected clusters, each once.
     let mut seen = BTreeSet::new();
     order.retain(|name| {
         let state = inputs.clusters.get(name).map(Cluster::state);
@@ -53,6 +56,8 @@ fn candidates(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, 
         return Err(why);
     }
     let last_scanner = dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
+    // `owners` are the clusters of the Storages that contain the sources. `with_folder` is set if a source folder ties
+    // the scan to certain clusters.
     let owners = route::owners(sources, inputs.storages);
     let mut with_folder = folders::clusters(dataset, inputs.clusters, &owners);
     if with_folder.is_none() && is_cut_over && sources.iter().any(|source| source.uri.is_local()) {
