@@ -19,8 +19,9 @@ use crate::source_filter::{SourceFilter, literal_path};
 use crate::uri::Uri;
 
 /// The patterns that exclude Fluvial's own directories when a dataset is cut over to a whole Storage, in case those
-/// directories appear later. A directory that exists at the cutover is excluded like any other path, by a pattern
-/// without the final slash.
+/// directories appear later.
+///
+/// A directory that exists at the cutover is excluded like any other path, by a pattern without the final slash.
 pub(crate) const RESERVED_PATTERNS: [&str; 2] = ["/.fluvial-versions/", "/_catalog/"];
 
 /// A storage location to read or write, with references to its credentials.
@@ -38,7 +39,8 @@ pub struct Endpoint {
     /// For a dataset's source: which of its files belong to the dataset.
     #[serde(default, skip_serializing_if = "SourceFilter::is_empty")]
     pub filter: SourceFilter,
-    /// Whether the location is a copy in a directory, rather than a user's source.
+    /// Whether the location is a dataset's copy in a file system. It is false for a user's source, and for a copy in an
+    /// object store.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_home: bool,
     /// Whether listings include the symbolic links that are absolute or lead out of the tree. Without this flag, older
@@ -48,7 +50,8 @@ pub struct Endpoint {
     /// For a copy: the kept version to show instead of the copy's own files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<Box<KeptVersion>>,
-    /// Set if the options ask for the agent's identity.
+    /// The request to use the agent's cloud identity, with the hub's answer. Set only if the options ask for that
+    /// identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Box<Identity>>,
     /// The folders in which the endpoint's own folder, and any path in its options and Secrets, must lie.
@@ -65,8 +68,8 @@ pub struct Identity {
     pub(crate) lent: Option<Access>,
 }
 
-/// The annotation that holds a [`Borrower`] as JSON. It is set on a Storage without a name, which stands for a location
-/// that a user has named.
+/// The annotation that records, as JSON, who asks to use an agent's cloud identity (a [`Borrower`]). It is set on the
+/// nameless Storage that stands for a folder or URI from a user.
 const BORROWER: &str = "borrower";
 
 impl Identity {
@@ -89,19 +92,22 @@ impl Identity {
     }
 }
 
-/// Records the borrower on a Storage without a name, which stands for a location that a user has named.
+/// Records on a Storage who asks to use the agent's cloud identity for it. The Storage has no name, and stands for a
+/// folder or URI from a user.
 pub(crate) fn on_behalf_of(borrower: &Borrower, mut storage: Storage) -> Storage {
     storage.metadata.annotations.insert(BORROWER.to_owned(), serde_json::json!(borrower).to_string());
     storage
 }
 
-/// The borrower for a location that a user's object names.
+/// Identifies who would borrow an agent's cloud identity for a location in a user's object: the object's namespace, the
+/// dataset, and the member cluster that the object came from, if any.
 pub(crate) fn borrower(object: &ObjectMeta, dataset: &str) -> Borrower {
     let origin = object.labels.get(CLUSTER_LABEL).cloned().unwrap_or_default();
     Borrower { storage: String::new(), namespace: object.namespace.clone(), dataset: dataset.to_owned(), origin }
 }
 
-/// The borrower for a dataset's sources, when `object` uses them.
+/// Identifies who would borrow an agent's cloud identity when `object` uses a dataset's sources. After a cutover, this
+/// includes the Storage that has become the source.
 pub(crate) fn source_borrower(object: &ObjectMeta, dataset: &Dataset) -> Borrower {
     let storage = dataset.cutover().map(|cutover| cutover.storage.clone()).unwrap_or_default();
     Borrower { storage, ..borrower(object, &dataset.metadata.name) }
@@ -121,8 +127,8 @@ pub struct KeptVersion {
     pub root: Root,
     /// The directory with the files that were set aside. It is opened with the copy's options.
     pub area: Uri,
-    /// The copy's own files were this version when the work was planned, so an older agent that ignores this struct
-    /// still reads the right files.
+    /// Whether the copy's own files were this version when the work was planned. If so, an older agent that ignores
+    /// this struct still reads the right files.
     pub is_present: bool,
     /// Some of the copy's files are known to be damaged, so a matching size and time do not prove that a file is
     /// intact.
@@ -137,7 +143,7 @@ impl Endpoint {
         self.uri.scheme() == "s3" && (self.options.contains_key(option) || self.secrets.contains_key(option))
     }
 
-    /// The only option of a backend that names a file.
+    /// The only backend option whose value is the path of a file on the agent's machine.
     pub const PATH_OPTION: &str = "ca_file";
 
     /// A whole location at the root of the tree, without options.
@@ -176,16 +182,18 @@ impl Endpoint {
         self.options.get("endpoint").map_or("", String::as_str)
     }
 
-    /// The place that the endpoint's address and options name. `machine` is the machine that has a folder, or empty if
-    /// that is unknown.
+    /// The physical location (server, bucket and path) that the endpoint's address and options name. For a folder,
+    /// `machine` is the machine that has it, or empty if that is unknown.
     pub fn place(&self, machine: &str) -> Option<Place> {
         let uri = self.uri.to_string();
         let server = || place::server(&uri, &self.options, |key| self.secrets.contains_key(key));
         Place::new(&uri, &if self.uri.is_folder() { machine.to_owned() } else { server() })
     }
 
-    /// Whether a reader that cannot apply filters would show other files than the dataset's. [`RESERVED_PATTERNS`]
-    /// alone do not count, because Fluvial puts nothing new into a Storage that a source takes up entirely.
+    /// Whether the endpoint has a filter that changes which files belong to the dataset.
+    ///
+    /// [`RESERVED_PATTERNS`] alone do not count, because Fluvial never creates those directories in a Storage that a
+    /// source takes up entirely.
     pub(crate) fn needs_filter(&self) -> bool {
         let SourceFilter { include, exclude, follow_links } = &self.filter;
         *follow_links
@@ -199,11 +207,14 @@ impl Endpoint {
         self.filter.exclude.iter().filter_map(|pattern| RelativePath::parse(&literal_path(pattern)).ok())
     }
 
-    /// Why an agent must not open the endpoint, such as when it asks for the agent's identity and the hub has not lent
-    /// that for this access.
+    /// Why an agent must not open the endpoint for this access; `None` if it may.
+    ///
+    /// Either the options for the agent's cloud identity are invalid, or they ask for that identity and the hub has not
+    /// lent it.
     pub fn identity_refusal(&self, access: Access) -> Option<String> {
         let (lent, cluster) =
             self.identity.as_ref().map_or((None, None), |identity| (identity.lent, identity.cluster.as_deref()));
+        // `None` sorts below every access, so this also holds if nothing was lent.
         let is_refused = lending::asks(&self.uri, &self.options) && lent < Some(access);
         let why = || match self.request(access) {
             Some(request) => request.refusal(cluster),
@@ -222,7 +233,8 @@ impl Endpoint {
         Some(Request { borrower: &self.identity.as_ref()?.borrower, uri: &self.uri, options: &self.options, access })
     }
 
-    /// Whether a writable mount reads or writes this endpoint.
+    /// The access that a writable mount needs to this endpoint: `Read` if its path is among `read_only_paths`, and
+    /// otherwise `Write`.
     pub fn mount_access(&self, read_only_paths: &[String]) -> Access {
         if read_only_paths.contains(&self.path) { Access::Read } else { Access::Write }
     }
@@ -274,7 +286,8 @@ impl WorkerNodes {
     }
 }
 
-/// The secret options of a location, with the namespace filled in.
+/// Maps each secret option of a location to the Secret key that holds its value. A reference gets `namespace` if it
+/// names none, or always if `own_namespace_only` is set.
 pub(crate) fn secrets(
     scheme: &str,
     options: &[EncryptOption],

@@ -86,7 +86,7 @@ pub fn status(cluster: &str, work: &EngineWork, report: Option<&EngineReport>) -
     }
 }
 
-/// The reason of the event for [`new_exit`].
+/// The reason of the event that is emitted when a component of an engine has exited; see [`new_exit`].
 pub const RESTARTED: &str = "EngineRestarted";
 
 /// The description of the latest component exit that is in `after` but not in `before`.
@@ -99,7 +99,7 @@ pub fn new_exit<'a>(before: &[EngineStatus], after: &'a [EngineStatus]) -> Optio
     after.iter().filter(is_new).map(|engine| engine.last_exit.as_str()).max()
 }
 
-/// The content of the condition [`CONDITION`].
+/// The status, reason and message of a Dataset's `Engine` condition, which says which engines serve it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
     pub status: ConditionStatus,

@@ -121,7 +121,8 @@ fn check(mounts: &[EngineMount]) -> Result<(), String> {
     if mounts.iter().any(|mount| !["file", "s3"].contains(&mount.scheme())) {
         return Err("Alluxio is set up for folders and S3 only".to_owned());
     }
-    // The keys are in the environment, because Alluxio gives its properties and mount options to every client.
+    // All mounts must share one set of access keys, because the keys are passed in environment variables. Alluxio would
+    // reveal keys in its properties or mount options to every client.
     let keys = buckets(mounts).next().map(|first| &first.endpoint.secrets);
     if buckets(mounts).any(|mount| mount.endpoint.secrets.is_empty() || Some(&mount.endpoint.secrets) != keys) {
         return Err("Alluxio needs access keys for S3, and the same for all mounts".to_owned());
@@ -155,9 +156,12 @@ struct Renderer<'a> {
 }
 
 impl Renderer<'_> {
-    /// The command that starts a JVM for the runtime's `part`, up to the class name.
+    /// The command line that starts a JVM for one `part` of the runtime, such as `master`, without the class name.
+    ///
+    /// The properties in `own` override all others. Fails if the runtime sets a JVM option that is not allowed.
     fn java(&self, part: &str, own: &[(&str, String)]) -> Result<String, String> {
         let Self { work, node, .. } = self;
+        // Collect the JVM options for all parts and for this part.
         let lists = ["jvmOptions[".to_owned(), format!("{part}.jvmOptions[")];
         let options =
             lists.iter().flat_map(|list| work.settings.0.iter().filter(move |(key, _)| key.starts_with(list)));
@@ -165,6 +169,8 @@ impl Renderer<'_> {
         if let Some(option) = options.iter().find(|option| !Settings::matches(JVM_OPTIONS, option)) {
             return Err(format!("JVM option {option} is not allowed: use {}", JVM_OPTIONS.join(", ")));
         }
+
+        // Later properties override earlier ones: the defaults, the runtime's, the fixed ones, and `own`.
         let home = node.program;
         let directory = node.directory;
         let fixed = [
@@ -197,6 +203,7 @@ impl Renderer<'_> {
     fn master(&self) -> Result<Component, String> {
         let node = self.node;
         let cache = self.node.cache(self.work);
+        // Alluxio's root is the source at `/`, or else a local directory below which the sources are mounted.
         let root = self.work.mounts.iter().find(|mount| mount.endpoint.path.is_empty());
         let (store, options) = root.map_or_else(|| (format!("{cache}/root"), Properties::new()), under_store);
         let names: Vec<_> =
@@ -212,6 +219,8 @@ impl Renderer<'_> {
         let java = self.java("master", &own)?;
         let mut script = self.script.clone().line(&command(["cd", &cache])).line("mkdir -p root journal");
         script = script.line(&format!("[ -e formatted ] || {{ {java} alluxio.cli.Format MASTER; : >formatted; }}"));
+
+        // Mount each of the other sources, retrying until it succeeds. A marker file keeps a restart from repeating it.
         let shell = self.java("shell", &[])? + " -XX:TieredStopAtLevel=1 alluxio.cli.fs.FileSystemShell";
         let mut mounting = vec![wait_for_master(node)];
         let below_root = if root.is_none() { &self.work.mounts[..] } else { &[] };
@@ -259,6 +268,7 @@ impl Renderer<'_> {
         ))
     }
 
+    /// The FUSE client's component, which waits for the master and then mounts Alluxio's root.
     fn client(&self) -> Result<Component, String> {
         let arguments = command(["alluxio.fuse.AlluxioFuse", "-m", &self.node.mount_point(), "-a", "/", "-c", "false"]);
         let code = format!("{} {arguments}", self.java("fuse", &[])?);
@@ -275,7 +285,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     check(&work.mounts)?;
     let options = buckets(&work.mounts).next().map(|mount| node.options(mount)).transpose()?.unwrap_or_default();
     let keys = KEYS.iter().filter_map(|(option, variable)| Some((variable, options.get(*option)?.trim())));
-    // A dataset must not borrow the machine's cloud identity.
+    // Disable the EC2 metadata service, so that Alluxio cannot obtain the machine's cloud credentials.
     let script = Script::inside(node).env(keys).env([("AWS_EC2_METADATA_DISABLED", "true")]).line(CHOOSE_LOCALE);
     let renderer = Renderer { work, node, script };
     let mut components = vec![renderer.master()?, renderer.worker()?, renderer.client()?];

@@ -25,7 +25,8 @@ type Check = fn(&[EngineMount]) -> Result<(), String>;
 pub enum Sources {
     /// Locations that Fluvial reads too: the dataset's mounts, or a copy in a Storage.
     Native(Check),
-    /// The dataset's mounts as written. Scans, migrations and backups read them through the engine.
+    /// The engine interprets the dataset's mounts itself, as the user wrote them. Scans, migrations and backups read
+    /// them through the engine.
     Own(Check),
     /// The engine mounts no sources.
     Nothing,

@@ -33,7 +33,7 @@ const MOUNT_OPTIONS: &str = "attr-cache entry-cache dir-entry-cache negative-ent
     readdir-cache buffer-size max-readahead prefetch cache-partial-only cache-large-write cache-eviction cache-expire \
     free-space-ratio verify-cache-checksum get-timeout put-timeout io-retries max-uploads max-deletes upload-limit \
     download-limit backup-meta heartbeat no-bgjob atime-mode";
-/// Options that are passed in the environment.
+/// The credential options, each with the environment variable in which it is passed to JuiceFS.
 const KEYS: [(&str, &str); 3] =
     [("access-key", "ACCESS_KEY"), ("secret-key", "SECRET_KEY"), ("session-token", "SESSION_TOKEN")];
 /// The allowed parameters of a `metaurl` for MySQL, TiKV or etcd. Other parameters name files on the node, or let the
@@ -116,6 +116,7 @@ impl Metadata {
                 return Err(format!("\"metaurl\" must begin with {schemes}"));
             }
         }
+        // These clients could reach files or sockets of the node through URL parameters or a Unix address.
         if ["mysql", "tikv", "etcd"].contains(&scheme) {
             let (server, query) = metadata.url.split_once('?').unwrap_or((&metadata.url, ""));
             let mut names = query.split_terminator('&').map(|pair| pair.split('=').next().unwrap_or_default());
@@ -145,6 +146,7 @@ fn flags(options: &BTreeMap<String, String>, list: &str) -> String {
 fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     check(&work.mounts)?;
     let mount = &work.mounts[0];
+    // Merge the mount's options with the runtime's, and reject combinations that cannot work.
     let mut options = node.options(mount)?;
     let tuning = work.settings.below("worker.options").chain(work.settings.below("fuse.options"));
     options.extend(tuning.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -158,11 +160,12 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
         return Err("\"bucket\" must be an absolute directory, unless \"storage\" names an object store".to_owned());
     }
 
+    // Credentials go into the environment, where other users cannot see them.
     let keys = KEYS.iter().filter_map(|(option, variable)| Some((variable, options.get(*option)?.trim())));
     let mut script = Script::inside(node)
         .env(keys)
         .env(password.map(|password| ("META_PASSWORD", password)))
-        // A dataset must not borrow the machine's cloud identity.
+        // Disable the EC2 metadata service, so that JuiceFS cannot obtain the machine's cloud credentials.
         .env([("AWS_EC2_METADATA_DISABLED", "true")]);
     let juicefs = command([node.program, "--no-agent", "--no-color"]);
     if bucket.is_some() && node.runs(Role::Master) {
@@ -170,6 +173,8 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
         let volume = command([&url, name.trim_start_matches('-')]);
         script = script.line(&format!("{juicefs} format --no-update {} {volume}", flags(&options, FORMAT_OPTIONS)));
     }
+
+    // Build the mount command. `--cache-size` is in MiB.
     let quota = work.settings.quota_bytes("tieredstore");
     let mut arguments = vec![
         format!("--cache-dir={}", node.cache(work)),

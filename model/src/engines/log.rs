@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use percent_encoding::percent_decode_str;
 
-/// The last line that is not part of a stack trace. If the log `is_cut`, its first line may begin inside a secret, and
-/// is skipped.
+/// The last line of a log that is not indented, and so not part of a stack trace. If the log's beginning was cut off
+/// (`is_cut`), its first line is skipped, because it may begin inside a secret.
 pub fn last_line(log: &str, is_cut: bool) -> Option<&str> {
     log.lines().skip(is_cut.into()).filter(|line| line.starts_with(|c: char| !c.is_whitespace())).last()
 }
@@ -20,7 +20,7 @@ pub fn redact<'a>(text: String, secrets: impl Iterator<Item = &'a str>) -> Strin
         }
     }
     hidden.retain(|secret| !secret.is_empty());
-    // One secret may contain another, as `minio123` contains `minio`.
+    // Replace the longest secrets first, because one may contain another, as `minio123` contains `minio`.
     hidden.sort_by_key(|secret| Reverse(secret.len()));
     hidden.iter().fold(text, |text, secret| text.replace(secret, "[secret]"))
 }

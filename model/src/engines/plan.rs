@@ -50,7 +50,10 @@ impl Node<'_> {
         format!("{}/mount", self.directory)
     }
 
-    /// The directory for cached data and metadata. It is replaced whenever its content becomes invalid.
+    /// The directory for the engine's cached data and metadata.
+    ///
+    /// Its name is a hash of the engine, the mounts, the master's node and the last request to free the cache, so a
+    /// change of these starts an empty cache.
     pub fn cache(&self, work: &EngineWork) -> String {
         let mounts = work.mounts.iter();
         let mounts: Vec<_> =
@@ -127,10 +130,11 @@ pub enum Probe {
     Mounted(usize),
     /// `HOST:PORT` accepts connections.
     Connect(String),
-    /// The body of a GET request.
+    /// A GET request to this URL succeeds. The probe's output is the response's body.
     Http(String),
-    /// The content of a file.
+    /// The file at this path can be read. The probe's output is its content.
     File(String),
-    /// The reply to the last of these messages on a Unix socket. Each is preceded by its length as a native `u64`.
+    /// Sends these messages to a Unix socket, each preceded by its length as a native `u64`. The probe's output is the
+    /// reply to the last one.
     Socket { path: String, messages: Vec<String> },
 }

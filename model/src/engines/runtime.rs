@@ -50,7 +50,9 @@ pub struct Runtime {
 }
 
 impl Runtime {
-    /// Reads a runtime of this kind.
+    /// Builds a `Runtime` from the spec of a runtime object, and determines the external engine that it asks for.
+    ///
+    /// For a kind that is defined by a profile or class, the engine's name includes that, as in `thin/s3fs`.
     pub fn new(kind: &str, name: &str, spec: &Value) -> Self {
         let settings = Settings::flatten(spec);
         let engine = match ENGINES.iter().find(|definition| definition.kind == kind) {
@@ -75,8 +77,8 @@ impl Runtime {
         })
     }
 
-    /// The status of this runtime on the hub, whose Dataset has the given status; null if it has no engine to report
-    /// on.
+    /// Derives this runtime's status on the hub from the status of its Dataset. Null if the runtime asks for no
+    /// external engine, or the Dataset has no `Engine` condition.
     pub fn status(&self, dataset: &DatasetStatus) -> Value {
         let condition = dataset.conditions.iter().find(|condition| condition.kind == CONDITION);
         let Some((condition, name)) = condition.zip(self.engine.as_ref()) else { return Value::Null };

@@ -4,7 +4,10 @@ use serde_json::{Map, Value, json};
 
 use crate::kinds::dataset::EngineStatus;
 
-/// The phases and counts of a runtime of this kind, whose engine runs in these clusters.
+/// Builds the status fields of a Fluid runtime of this kind: the phase and replica counts of its masters, workers and
+/// clients.
+///
+/// `engines` has the engine's status in each cluster, and the counts are summed.
 pub fn runtime_status(kind: &str, engines: &[&EngineStatus]) -> Map<String, Value> {
     let sum = |count: fn(&EngineStatus) -> u32| engines.iter().copied().map(count).sum::<u32>();
     let waiting = engines.iter().find(|engine| !engine.ready);
@@ -13,6 +16,7 @@ pub fn runtime_status(kind: &str, engines: &[&EngineStatus]) -> Map<String, Valu
     let clients = sum(|engine| engine.ready_clients);
     let workers = [sum(|engine| engine.desired_workers), sum(|engine| engine.ready_workers)];
     let mut status = Map::new();
+    // Only workers have a desired count of their own. For the other parts, it is the number that are ready.
     for (part, [desired, ready]) in [("Master", [masters; 2]), ("Worker", workers), ("Fuse", [clients; 2])] {
         let phase = match ready {
             0 if waiting.is_some() => "NotReady",

@@ -9,7 +9,7 @@ use crate::kinds::embedded::Quantity;
 
 /// The cache size of a worker whose runtime sets no quota.
 const DEFAULT_QUOTA: u64 = 1 << 30;
-/// The number of ignored fields that a status names.
+/// The most ignored fields that a status names.
 const MAX_IGNORED: usize = 32;
 
 /// The values of a spec, by their path.
@@ -34,7 +34,7 @@ impl Settings {
         Self(flat)
     }
 
-    /// Whether a field matches one of the patterns, which may begin or end with `*`.
+    /// Whether a field matches one of the patterns. A pattern may contain one `*`, which matches any text.
     pub fn matches(patterns: &[&str], field: &str) -> bool {
         patterns.iter().any(|pattern| match pattern.split_once('*') {
             Some((prefix, suffix)) => field.starts_with(prefix) && field.ends_with(suffix),
@@ -64,7 +64,7 @@ impl Settings {
         fields.into_iter().filter(|field| !honours(field)).take(MAX_IGNORED).collect()
     }
 
-    /// The sum of the quotas below a path, in bytes.
+    /// The sum of the quotas below a path, in bytes. Without any valid quota, it is `DEFAULT_QUOTA`.
     pub(super) fn quota_bytes(&self, path: &str) -> u64 {
         let quotas =
             self.below(path).filter(|(field, _)| field.contains("quota")).flat_map(|(_, list)| list.split(','));

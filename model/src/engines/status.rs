@@ -75,10 +75,12 @@ pub struct ComponentReport {
 }
 
 impl EngineReport {
-    /// Updates [`Topology::worker_addresses`]. Only EFC gets them, because each change restarts the clients.
+    /// Updates [`Topology::worker_addresses`] from the nodes' reports. The map stays empty for every engine but EFC,
+    /// because each change of it restarts the clients.
     pub fn update_worker_addresses(&mut self) {
         let Some(Topology { workers, worker_addresses, .. }) = &mut self.topology else { return };
         for node in &self.nodes {
+            // A role's discriminant is the offset of its port from the node's first port.
             let port = node.port.saturating_add(Role::Worker as u16);
             worker_addresses.insert(node.node.clone(), address(&node.host, port));
         }

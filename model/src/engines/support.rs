@@ -42,7 +42,8 @@ impl Definition {
     }
 }
 
-/// Checks whether a runtime's engine can mount the dataset. `all` are the dataset's stored runtimes.
+/// Why a runtime's engine cannot mount the dataset; `None` if it can, or if the runtime asks for no external engine.
+/// `all` are the dataset's stored runtimes.
 pub fn mismatch(dataset: &Dataset, runtime: &Runtime, all: &[Runtime]) -> Option<Mismatch> {
     let engine_of = |runtime: &Runtime| definition(runtime.engine.as_deref()?);
     let engine = engine_of(runtime)?;
@@ -51,10 +52,11 @@ pub fn mismatch(dataset: &Dataset, runtime: &Runtime, all: &[Runtime]) -> Option
     let has_other_engine = all.iter().filter_map(engine_of).any(|other| other.check_dataset(dataset).is_ok())
         || dataset.spec.runtimes.iter().any(|bound| bound.engine.is_some() || bound.served_by_fluid == Some(true));
     let has_copy = dataset.status.as_ref().is_some_and(|status| !status.homes.is_empty());
-    // A runtime that is limited to one cluster is accepted, because it may be created before the runtime that reads the
-    // sources in another cluster.
+    // The mismatch is fatal only if nothing else can serve the dataset. A runtime that serves copies in just one
+    // cluster is accepted, because it may be created before the runtime that reads the sources in another cluster.
     let serves_copies = matches!(engine.sources, Sources::Native(_));
-    let is_fatal = is_unreadable && !(has_other_engine || has_copy || (serves_copies && runtime.cluster.is_some()));
+    let may_be_served = has_other_engine || has_copy || (serves_copies && runtime.cluster.is_some());
+    let is_fatal = is_unreadable && !may_be_served;
     let text = if is_fatal {
         format!("{}: change them, or first create a runtime that can mount them", fallback(dataset, &why))
     } else if is_unreadable && serves_copies {

@@ -118,6 +118,7 @@ fn read_command(container: &Value, options: &Value) -> Command {
     Command { arguments, env, options: Settings::flatten(options).0 }
 }
 
+/// Rejects folders and PersistentVolumeClaims as sources, because they need no mount program.
 fn check(mounts: &[EngineMount]) -> Result<(), String> {
     if mounts.iter().any(|mount| ["file", "local", "pvc"].contains(&mount.scheme())) {
         return Err("folders and claims need no mount program".to_owned());
@@ -179,9 +180,11 @@ fn is_enabled(work: &EngineWork, role: Role) -> bool {
     work.settings.get(&format!("{}.disabled", role.as_str())) != Some("true")
 }
 
-/// The configuration file, and a file for each secret option.
+/// The files that a template's components read, by their path in the engine's directory: Fluid's JSON configuration,
+/// and one file for each secret option.
 fn files(work: &EngineWork, node: &Node<'_>, template: &Template) -> Result<BTreeMap<String, String>, String> {
     let mut files = BTreeMap::new();
+    // Describe each mount. The configuration names the file of a secret option, and not its value.
     let mut mounts = Vec::new();
     for mount in &work.mounts {
         let values = node.options(mount)?;
@@ -200,6 +203,8 @@ fn files(work: &EngineWork, node: &Node<'_>, template: &Template) -> Result<BTre
         }
         mounts.push(entry);
     }
+
+    // Add the options of each component. A CacheRuntime also gets its replicas and cache tier.
     let mode = if work.writable { "ReadWriteMany" } else { "ReadOnlyMany" };
     let mut config = json!({ "mounts": mounts, "targetPath": node.mount_point(), "accessModes": [mode] });
     for &role in template.components.keys() {
@@ -236,9 +241,10 @@ fn expand(text: &str, env: &[(String, String)]) -> String {
     expanded + rest
 }
 
-/// Shell code that repeats the command `mountUFS` in the background until it succeeds, once the master is ready. If the
-/// command prints Fluid's list `mounted`, the list must contain every path, because Fluid's own sample exits
-/// successfully after a failed mount.
+/// Shell code that repeats the command `mountUFS` in the background until it succeeds, once the master is ready.
+///
+/// If the command prints Fluid's list `mounted`, success also requires every path in that list, because Fluid's own
+/// sample exits with zero after a failed mount.
 fn mount_sources(work: &EngineWork, node: &Node<'_>, template: &Template) -> String {
     let mount = command(&template.mount_sources);
     let done = shell_quoted(&format!("{}/mounted", node.cache(work)));
@@ -264,11 +270,14 @@ rm -f {done}
 /// Builds one component of a template: a script that exports the variables and then runs the template's command. The
 /// master also mounts the sources and reports its usage in the background.
 fn component(work: &EngineWork, node: &Node<'_>, template: &Template, role: Role) -> Result<Component, String> {
+    // Start with Fluid's variables and the template's, which the template's command may refer to.
     let mut env = contract_env(work, template, role, node.directory);
     for (name, value) in &template.components[&role].env {
         env.push((name.clone(), expand(value, &env)));
     }
     let arguments = template.components[&role].arguments.iter().map(|word| expand(word, &env)).collect();
+
+    // Add Fluvial's own variables. A role's discriminant is the offset of its port from the node's first port.
     let mut script = Script::new().env(env).env([
         ("ENGINE_ADDRESS", node.address(role as u16)),
         ("ENGINE_MASTER_ADDRESS", node.master_address(Role::Master as u16)),
@@ -309,6 +318,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     let template = template.ok_or_else(|| format!("engine {} defines no client", work.engine))?;
     let is_here = |role: &Role| node.runs(*role) && is_enabled(work, *role);
     let roles = template.components.keys().copied().filter(is_here);
+    // A probe for the file that a background command of the master writes, if that command exists and runs here.
     let output = |entry: &[String], file: &str| {
         (is_here(&Role::Master) && !entry.is_empty()).then(|| Probe::File(format!("{}/{file}", node.cache(work))))
     };

@@ -47,7 +47,10 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// The next workers. `eligible` is in order of preference; `may_return` is true for nodes that left only recently.
+    /// Chooses up to `replicas` worker nodes. Current workers stay if they are still `eligible` or `may_return`, which
+    /// is true for nodes that left only recently.
+    ///
+    /// The rest come from `eligible`, which is in order of preference.
     pub fn next_workers(&self, eligible: &[String], may_return: impl Fn(&str) -> bool, replicas: usize) -> Vec<String> {
         let staying = self.workers.iter().filter(|node| eligible.contains(node) || may_return(node));
         let new = eligible.iter().filter(|node| !self.workers.contains(node));
@@ -55,7 +58,8 @@ impl Topology {
     }
 }
 
-/// A ThinRuntimeProfile or CacheRuntimeClass, without what only a pod needs.
+/// The commands, variables and options of a ThinRuntimeProfile or CacheRuntimeClass. Fields that only a pod needs are
+/// left out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Template {

@@ -38,7 +38,7 @@ const ETCD_PEER: u16 = 1;
 const RPC: u16 = 2;
 /// The smallest memory size. With less, `vineyardd` does not start, and zero would mean all of the machine's memory.
 const MIN_SIZE: u64 = 1 << 20;
-/// The maximum number of names that are counted.
+/// The most object names that a usage query lists, which caps the reported number of objects.
 const MAX_NAMES: u32 = 100_000;
 /// Makes glibc fill allocated memory with zeros. `vineyardd` 0.24 leaves its etcd member ID uninitialized when it uses
 /// an existing etcd. Unless that ID is zero, every instance replaces its etcd client when another instance joins, and
@@ -66,11 +66,14 @@ fn etcd(work: &EngineWork, node: &Node<'_>) -> Component {
 fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     ENGINE.check(&work.mounts)?;
     let settings = &work.settings;
+    // The memory size is the quota of the `MEM` tier, unless this node is only a client and has its own size.
     let levels = || settings.0.iter().filter_map(|(field, medium)| Some((field.strip_suffix(".mediumtype")?, medium)));
     let memory = levels().find(|(_, medium)| *medium == "MEM").map_or("", |(level, _)| level);
     let role = if node.runs(Role::Worker) { Role::Worker } else { Role::Client };
     let client_size = if role == Role::Client { settings.get("fuse.options.size").and_then(bytes) } else { None };
     let size = client_size.unwrap_or_else(|| settings.quota_bytes(memory)).max(MIN_SIZE);
+
+    // Build the command line of `vineyardd`.
     let external = settings.get("master.endpoint.uri");
     let endpoint = external.map_or_else(|| node.master_address(ETCD_CLIENT), str::to_owned);
     let cache = node.cache(work);
@@ -86,11 +89,14 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
         format!("--rpc_socket_port={}", node.port.saturating_add(RPC)),
     ];
     let mut script = Script::inside(node).env([("MY_HOST_NAME", node.host), ("MY_NODE_NAME", node.name), ZEROED_HEAP]);
+    // If there is a disk tier, a worker spills objects to a directory that is emptied at each start.
     if role == Role::Worker && levels().any(|(_, medium)| medium != "MEM") {
         let spill = format!("{cache}/spill");
         script = script.line(&command(["rm", "-rf", &spill])).line(&command(["mkdir", &spill]));
         arguments.push(format!("--spill_path={spill}"));
     }
+
+    // Each probe registers with the server, and may then send one request.
     let ask = |question: Option<Value>| {
         let register =
             json!({ "type": "register_request", "version": "0.24.0", "store_type": "Normal", "session_id": 0 });

@@ -10,7 +10,7 @@ use crate::kinds::{Dataset, Mount, SecretKeySelector};
 use crate::manifest::short_hash;
 use crate::uri::Uri;
 
-/// Run an external engine.
+/// The assignment that runs an external engine for one dataset in one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EngineWork {
@@ -25,7 +25,7 @@ pub struct EngineWork {
     pub writable: bool,
     /// The nodes that may be workers; any if unset.
     pub worker_nodes: Option<WorkerNodes>,
-    /// A new value empties the cache.
+    /// The value of the annotation that asks to free the cache. Each new value empties the cache.
     pub free_request: String,
     /// The topology that the cluster's agent has last chosen. It passes through the hub so that it is durable and
     /// reaches every node.
@@ -51,7 +51,8 @@ impl EngineWork {
         short_hash(&serde_json::json!(self.unconfined()).to_string(), 16)
     }
 
-    /// The work without its folder limits, which the hub fills in after planning and which older agents do not know.
+    /// A copy of this work without the restrictions on which folders it may access. The hub fills those in after
+    /// planning, and older agents do not know them.
     pub fn unconfined(&self) -> Self {
         let mut work = self.clone();
         work.mounts.iter_mut().for_each(|mount| mount.endpoint.folder_access = Default::default());

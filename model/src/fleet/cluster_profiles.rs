@@ -72,7 +72,8 @@ fn imported_from(cluster: &Cluster) -> Option<&String> {
     cluster.metadata.annotations.get(IMPORTED_FROM)
 }
 
-/// Whether an agent has redeemed a token for the cluster, which sets its platform, or was approved for it.
+/// Whether an agent has ever joined the cluster: it was approved, has redeemed a join token (which sets the platform),
+/// or has been seen by a hub.
 fn has_joined(cluster: &Cluster) -> bool {
     cluster.status.as_ref().is_some_and(|status| {
         let is_admitted = status.applicant.is_some() && cluster.spec.approval == Some(Approval::Approved);
@@ -80,6 +81,7 @@ fn has_joined(cluster: &Cluster) -> bool {
     })
 }
 
+/// The keys of `labels`, joined by commas, as the annotation `COPIED_LABELS` stores them.
 fn keys(labels: &Labels) -> String {
     labels.keys().map(String::as_str).collect::<Vec<_>>().join(",")
 }
@@ -166,8 +168,9 @@ fn properties(status: &ClusterStatus) -> Vec<Value> {
     valid.map(|(name, value)| json!({ "name": format!("{name}{PROPERTY_SUFFIX}"), "value": value })).collect()
 }
 
-/// The patch that brings a profile's status up to date. Conditions and properties from other writers are kept.
-fn restate(profile: &Profile, cluster: &Cluster, now: Timestamp) -> Option<Write> {
+/// The patch that brings a profile's status up to date; `None` if it already is. Conditions and properties from other
+/// writers are kept.
+fn status_patch(profile: &Profile, cluster: &Cluster, now: Timestamp) -> Option<Write> {
     let before: Vec<Condition> = serde_json::from_value(profile.status["conditions"].clone()).unwrap_or_default();
     let mut after = before.clone();
     for ProfileCondition { kind, status, reason, message } in conditions(cluster) {
@@ -198,7 +201,10 @@ fn restate(profile: &Profile, cluster: &Cluster, now: Timestamp) -> Option<Write
     })
 }
 
-/// The writes to the `profiles` of the namespace in which `manager` publishes. A profile gets one write at a time.
+/// Plans the writes that publish each of the hub's `clusters` as a ClusterProfile of `manager`, and delete its obsolete
+/// profiles.
+///
+/// `profiles` are those that exist in the namespace. A profile gets one write at a time, its labels before its status.
 pub fn publish(manager: &str, clusters: &[Cluster], profiles: &[Profile], now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let mut profiles: BTreeMap<&String, &Profile> =
@@ -215,7 +221,7 @@ pub fn publish(manager: &str, clusters: &[Cluster], profiles: &[Profile], now: T
                 "spec": { "displayName": name, "clusterManager": { "name": manager } },
             }))),
             Some(profile) if profile.manager() == manager => {
-                relabel(&profile.metadata, &labels).or_else(|| restate(profile, cluster, now))
+                relabel(&profile.metadata, &labels).or_else(|| status_patch(profile, cluster, now))
             }
             Some(profile) => {
                 if imported_from(cluster) != Some(&profile.path()) {
@@ -229,7 +235,7 @@ pub fn publish(manager: &str, clusters: &[Cluster], profiles: &[Profile], now: T
         };
         plan.writes.extend(write.map(|write| (name.clone(), write)));
     }
-    // The profiles that are left have no cluster to publish.
+    // The profiles that are left have no cluster to publish, so those of this manager are deleted.
     for (name, profile) in profiles {
         if profile.manager() == manager && profile.metadata.deletion_timestamp.is_none() {
             plan.writes.insert(name.clone(), Write::Delete(profile.metadata.resource_version.clone()));
@@ -247,7 +253,10 @@ pub struct Import<'a> {
     pub selector: Option<&'a LabelSelector>,
 }
 
-/// The writes to the hub's `clusters`, given all `profiles` of the namespaces.
+/// Plans the writes that import other managers' ClusterProfiles as Clusters of the hub: creates or relabels a Cluster
+/// for each selected profile, and deletes unused Clusters whose profiles are gone.
+///
+/// `profiles` must be all profiles of the watched namespaces.
 pub fn import(what: Import<'_>, clusters: &[Cluster], profiles: &[Profile]) -> Plan {
     let mut plan = Plan::default();
     let is_chosen = |profile: &&Profile| {
@@ -338,10 +347,10 @@ mod tests {
         let cluster = imported("a", "n", "host");
         let mut profile = profile("n", "a", "us");
         profile.status = json!({ "properties": [{ "name": "owner.example.com", "value": "x" }] });
-        let Some(Write::PatchStatus(patch)) = restate(&profile, &cluster, Timestamp::UNIX_EPOCH) else { panic!() };
+        let Some(Write::PatchStatus(patch)) = status_patch(&profile, &cluster, Timestamp::UNIX_EPOCH) else { panic!() };
         assert_eq!(patch["status"]["properties"], profile.status["properties"]);
         profile.status = patch["status"].clone();
-        assert_eq!(restate(&profile, &cluster, Timestamp::MAX), None);
+        assert_eq!(status_patch(&profile, &cluster, Timestamp::MAX), None);
     }
 
     // Promise: kubernetes/imported-profiles
