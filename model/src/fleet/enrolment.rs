@@ -16,7 +16,7 @@ use crate::names::{NameRule, printable};
 /// How many characters of a cluster's own id go into a generated name.
 const ID_LENGTH: usize = 8;
 
-/// One name that was registered under a policy.
+/// A cluster name that was registered under a join policy, with the hash of the key that asked for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Registered {
@@ -69,9 +69,9 @@ pub struct Decision {
 /// in the issuer's pattern. Such a cluster can take only the name that is derived from its URL.
 pub fn issuer_policy(issuer: &ClusterIssuer, segments: &[&str]) -> JoinPolicy {
     let mut policy = issuer.spec.policy.clone();
-    let own = &issuer.metadata.name;
+    let issuer_name = &issuer.metadata.name;
     if policy.names.is_empty() {
-        policy.names.push(if segments.is_empty() { own.clone() } else { format!("{own}-*") });
+        policy.names.push(if segments.is_empty() { issuer_name.clone() } else { format!("{issuer_name}-*") });
     }
     if !segments.is_empty() {
         let proven = segments.join("-").to_ascii_lowercase().replace('_', "-");
@@ -104,9 +104,12 @@ pub fn name(policy: &JoinPolicy, asked: &str, id: &str) -> Result<String, Refusa
     }
 }
 
-/// Decides whether the applicant gets the name, and whether it must wait.
+/// Decides whether a registering cluster (the applicant) gets the name that it asks for, and whether it is approved or
+/// must wait for an administrator.
 pub fn decide(request: Request<'_>) -> Result<Decision, Refusal> {
     let Request { name, applicant, policy, is_expired, registered, cluster, was_removed } = request;
+
+    // `holder` is the applicant that has the name now, if any.
     let status = cluster.and_then(|cluster| cluster.status.as_ref());
     let holder = status.and_then(|status| status.applicant.as_deref());
     let has_connected = status.is_some_and(|status| !status.instance.is_empty());
@@ -136,14 +139,16 @@ pub fn decide(request: Request<'_>) -> Result<Decision, Refusal> {
     if is_leaving || (has_joined && !is_reinstalled) {
         return Err(Refusal::Taken { name: name.to_owned() });
     }
+
+    // A name that was registered before does not count against the limit a second time.
     let limit = policy.max_clusters.unwrap_or(DEFAULT_MAX_CLUSTERS);
     if earlier.is_none() && registered.len() >= limit as usize {
         return Err(Refusal::Limit { credential: applicant.credential.clone(), limit });
     }
     // No approval rule applies to a removed name, to a Cluster that is marked Pending, or to an existing Cluster that
     // the applicant has not proved to be its own.
-    let is_held = cluster.is_some_and(|cluster| cluster.spec.approval == Some(Approval::Pending));
-    let may_rule_apply = !was_removed && !is_held && (cluster.is_none() || is_proven);
+    let is_marked_pending = cluster.is_some_and(|cluster| cluster.spec.approval == Some(Approval::Pending));
+    let may_rule_apply = !was_removed && !is_marked_pending && (cluster.is_none() || is_proven);
     let is_by_rule = may_rule_apply && policy.approve.iter().any(|pattern| matches(pattern, name));
     Ok(Decision { approval: approval(is_approved || is_by_rule), is_new: true })
 }

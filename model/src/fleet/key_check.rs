@@ -3,14 +3,14 @@
 //! Invariant: an id is recorded only if a majority of the hubs has that key, or if there is no such majority and the
 //! key decrypts every Secret.
 
-/// Which of the stored Secrets a key decrypts.
+/// How many of the stored Secrets a key can and cannot decrypt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SecretCounts {
     pub readable: usize,
     pub unreadable: usize,
 }
 
-/// What the other hubs have answered when they were asked for this hub's key.
+/// How many of the other hubs have the same Secret encryption key as this hub, have a different one, or did not answer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PeerAnswers {
     pub same: usize,
@@ -19,7 +19,7 @@ pub struct PeerAnswers {
     pub silent: usize,
 }
 
-/// What a hub does about its key.
+/// What a hub does after it has compared its Secret encryption key with the fleet's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// The key is the fleet's: record its id.

@@ -19,13 +19,13 @@ pub const UNREACHABLE_AFTER: Duration = Duration::from_secs(30);
 /// Only a heartbeat improves the state. Silence counts only for the observed time, because a new leader does not yet
 /// know of the heartbeats that other hubs receive.
 pub fn state(previous: ClusterState, silence: Option<Duration>, listening: Duration) -> ClusterState {
-    let unheard = silence.unwrap_or(Duration::MAX).min(listening);
+    let observed_silence = silence.unwrap_or(Duration::MAX).min(listening);
     match (previous, silence) {
         (ClusterState::Leaving, _) => ClusterState::Leaving,
         (_, Some(silence)) if silence < SUSPECT_AFTER => ClusterState::Ready,
         (ClusterState::Pending, _) => ClusterState::Pending,
-        _ if unheard < SUSPECT_AFTER => previous,
-        (previous, _) if unheard < UNREACHABLE_AFTER => previous.max(ClusterState::Suspect),
+        _ if observed_silence < SUSPECT_AFTER => previous,
+        (previous, _) if observed_silence < UNREACHABLE_AFTER => previous.max(ClusterState::Suspect),
         _ => ClusterState::Unreachable,
     }
 }

@@ -29,6 +29,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
+    /// Records one duration, in every bucket whose upper bound it does not exceed.
     pub fn observe(&mut self, seconds: f64) {
         for (count, bound) in self.buckets.iter_mut().zip(BUCKETS) {
             *count += u64::from(seconds <= bound);
@@ -90,6 +91,8 @@ impl Scrape {
     /// `le`.
     fn line(&mut self, family: &Family, suffix: &str, values: &[&str], value: &dyn Display) {
         let Family { name, kind, labels, help } = *family;
+
+        // The first sample of a family is preceded by the family's header.
         if std::mem::replace(&mut self.current, name) != name {
             let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {}", kind.as_str());
         }

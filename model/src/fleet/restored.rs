@@ -14,20 +14,25 @@ const VERSIONS_A_SECOND: u64 = 10;
 /// The smallest jump of version numbers, in case the clock is wrong.
 const MIN_VERSION_JUMP: u64 = 1000;
 
-/// Prepares a restored Dataset. Its sources are scanned again, and the claims of its copies are compared before
-/// anything is written to them. Its next version number skips all numbers that may have been assigned during the `age`
-/// of the snapshot.
+/// Edits a Dataset that comes from a hub snapshot of the given `age`, because its sources and copies may have changed
+/// since. A dataset that was never scanned is left alone.
 pub fn dataset(dataset: &mut Value, epoch: u64, age: SignedDuration) {
     if dataset.pointer("/status/root").is_none_or(Value::is_null) {
         return;
     }
+
+    // Request a new scan of the sources.
     dataset["metadata"]["annotations"][rescan::REQUESTED] = format!("{}{epoch}", rescan::BY_HUB_RESTORE).into();
+
+    // Skip all version numbers that may have been assigned since the snapshot.
     let status = &mut dataset["status"];
     let last = status["versions"].as_array().and_then(|all| all.last()?["number"].as_u64()).unwrap_or(1);
     let jump = MIN_VERSION_JUMP.saturating_add(age.as_secs().max(0).unsigned_abs().saturating_mul(VERSIONS_A_SECOND));
     status["nextVersion"] = last.max(status["nextVersion"].as_u64().unwrap_or_default()).saturating_add(jump).into();
     // A pending removal is dropped, because the results of its checks are as old as the snapshot.
     status.as_object_mut().and_then(|status| status.remove("removal"));
+
+    // Mark the ownership claim of each copy (`homes`) as unconfirmed, so that it is compared before the next write.
     for copy in status.get_mut("homes").and_then(Value::as_array_mut).into_iter().flatten() {
         if copy["claim"].get("conflict").is_none() {
             copy["claim"]["unconfirmed"] = true.into();
@@ -45,8 +50,10 @@ pub fn repository(repository: &mut Value) {
     repository["status"]["pruneHandled"] = if request.is_null() { json!("") } else { request };
 }
 
-/// Prepares a restored assignment: the work continues, but without applying retention or taking over a claim. Returns
-/// `false` for a prune task, which must be dropped.
+/// Edits an assignment that comes from a hub snapshot, so that its work continues without applying retention or taking
+/// over another owner's target.
+///
+/// Returns whether to keep the assignment: a prune task must be dropped.
 pub fn assignment(work: &mut Value) -> bool {
     let work = if work["work"] == "paused" { &mut work["paused"] } else { work };
     if let Some(take_over) = work.pointer_mut("/guard/claim/1/take_over") {

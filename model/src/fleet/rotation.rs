@@ -125,13 +125,14 @@ pub fn step(
     resealed: bool,
     now: Timestamp,
 ) -> Step {
-    let missing = |what: &str, has: &dyn Fn(&HubKeyState) -> bool| {
+    // Returns the message `what` for each hub that has not reported, or whose report fails the test `has`.
+    let hubs_behind = |what: &str, has: &dyn Fn(&HubKeyState) -> bool| {
         let without = hubs.iter().filter(|(_, state)| !state.as_ref().is_some_and(has));
         without.map(|(id, _)| format!("hub {id} {what}")).collect::<Vec<_>>()
     };
     match rotation.phase {
         Phase::Distribute => {
-            let waiting = missing("does not have the next key yet", &|state| state.held.contains(&rotation.next));
+            let waiting = hubs_behind("does not have the next key yet", &|state| state.held.contains(&rotation.next));
             if waiting.is_empty() {
                 Step::Change(Rotation { phase: Phase::Use, ..rotation.clone() })
             } else {
@@ -139,7 +140,7 @@ pub fn step(
             }
         }
         Phase::Use => {
-            let waiting = missing("does not use the next key yet", &|state| state.uses == rotation.next);
+            let waiting = hubs_behind("does not use the next key yet", &|state| state.uses == rotation.next);
             if !waiting.is_empty() {
                 return Step::Wait(waiting);
             }
@@ -157,7 +158,7 @@ fn handle_grace_period(
     resealed: bool,
     now: Timestamp,
 ) -> Step {
-    let needed_for = match key {
+    let grace_period = match key {
         SharedKey::Secrets if !resealed => {
             return Step::Wait(vec!["not every Secret is encrypted with the next key yet".into()]);
         }
@@ -168,9 +169,11 @@ fn handle_grace_period(
         }
     };
     let Some(settles_at) = rotation.settles_at else {
-        let settles_at = Some(now.checked_add(needed_for).unwrap_or(Timestamp::MAX));
+        let settles_at = Some(now.checked_add(grace_period).unwrap_or(Timestamp::MAX));
         return Step::Change(Rotation { settles_at, ..rotation.clone() });
     };
+
+    // Only the removal of the old CA needs an administrator's confirmation.
     let finish = match key {
         SharedKey::Secrets => Some(Finish::WhenSettled),
         SharedKey::Authority => rotation.finish,

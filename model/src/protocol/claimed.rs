@@ -9,8 +9,8 @@ use fluvial_base::cache::ClaimedVersions;
 use super::desired::{CacheWork, PinnedVersion};
 
 impl CacheWork {
-    /// The versions that the agent reports as still needed for its PersistentVolumeClaims. `unused` are the versions
-    /// that it has found no pod to use; they are left out only if the hub has released them.
+    /// Returns the cached versions that the agent reports as still needed by PersistentVolumeClaims. A version is left
+    /// out only if the hub has released it and it is in `unused`, so no pod uses it.
     pub fn claimed(&self, unused: &ClaimedVersions) -> ClaimedVersions {
         let is_claimed = |version: &&PinnedVersion| {
             let is_free = version.released && unused.pinned.contains(&version.number);
@@ -32,7 +32,8 @@ impl CacheWork {
         ClaimedVersions { current: self.released, pinned: released.map(|version| version.number).collect() }
     }
 
-    /// Whether nothing in the cache is meant for new pods.
+    /// Whether the hub has released every version of this cache, so that they stay only for the pods that still use
+    /// them.
     pub fn is_all_released(&self) -> bool {
         (self.released || self.only_pinned) && self.versions.iter().all(|version| version.released)
     }

@@ -61,12 +61,12 @@ pub fn assignment_key(cluster: &str, id: &str) -> String {
     format!("{ASSIGNMENTS}{cluster}/{id}")
 }
 
-/// Cluster and id of an assignment's key.
+/// Splits an assignment's store key into its cluster and its id.
 pub fn split_assignment_key(key: &str) -> Option<(&str, &str)> {
     key.strip_prefix(ASSIGNMENTS)?.split_once('/')
 }
 
-/// List the sources of a dataset.
+/// An assignment to list the sources of a dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ScanWork {
     pub dataset: DatasetKey,
@@ -76,7 +76,8 @@ pub struct ScanWork {
     #[serde(default)]
     pub request: String,
     pub sources: Vec<Endpoint>,
-    /// The dataset is writable, so a prefix without objects is empty, not a mistyped path.
+    /// Whether a prefix without objects counts as an empty source rather than a mistyped path. It is set for writable
+    /// datasets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_empty: bool,
     /// The root of the dataset's current version, if that has digests. The scan reports this root if the sources still
@@ -91,7 +92,8 @@ pub struct ScanWork {
     /// may list everything instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes: Option<(String, Vec<String>)>,
-    /// A sync is about to read the objects. So if their metadata would cost one request each, the scan only lists them.
+    /// Whether the scan only lists objects whose metadata would cost one request each. It is set when a sync is about
+    /// to read those objects anyway.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaves_objects: bool,
     /// With `leaves_objects`, the scan stops once it has found this many files. Earlier releases neither send nor read
@@ -102,7 +104,7 @@ pub struct ScanWork {
     pub folders: FolderCheck,
 }
 
-/// Keep a dataset in the cache.
+/// An assignment to keep a dataset in a cluster's cache.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CacheWork {
     pub dataset: DatasetKey,
@@ -116,14 +118,16 @@ pub struct CacheWork {
     /// The relay through which the version is read instead of `sources`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relayed: Option<Box<RelayedSources>>,
-    /// The [ids](place_id) of the sources, of any version, for which the cluster's agent reports whether it reaches
-    /// them.
+    /// The [ids](place_id) of the sources that the cluster's agent must test, reporting whether it reaches each. They
+    /// may belong to any version.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub probes: BTreeSet<String>,
-    /// Why the claims that follow the dataset do not get its current version, for the status of the cluster's Dataset.
+    /// A message for the status of the cluster's Dataset that says why its PersistentVolumeClaims do not get the
+    /// current version. Empty if they do.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub outdated: String,
-    /// The version has digests, but the files in `sources` may change, because they are the user's sources or a mirror.
+    /// Whether the files in `sources` may change although the version has digests, because they are the user's sources
+    /// or a synced copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sources_may_change: bool,
     /// The places to read from if `sources` fail, nearest first.
@@ -132,20 +136,21 @@ pub struct CacheWork {
     /// The versions that mounts, Placements and jobs have pinned, the newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<PinnedVersion>,
-    /// The current version is not cached, and `root` is that of the first entry in `versions`.
+    /// Whether only pinned versions are cached, and not the current one. `root` is then that of the first entry in
+    /// `versions`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_pinned: bool,
-    /// Nothing asks for the current version any more. It stays assigned until no pod uses its claim.
+    /// Whether the current version is no longer wanted. It stays assigned until no pod uses its PersistentVolumeClaim.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub released: bool,
     /// Messages for the users of each PersistentVolumeClaim, keyed by the reference of its version. The key is empty
     /// for the claim that follows the dataset.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub notices: BTreeMap<String, Notice>,
-    /// A new value asks each node to verify its cached files once.
+    /// A request ID. A new value asks each node to verify its cached files once.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub verification: String,
-    /// Paths to hold; all if empty.
+    /// The paths to cache; the whole dataset if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
     #[serde(default)]
@@ -153,7 +158,7 @@ pub struct CacheWork {
     /// Do not prefetch: files are cached as they are read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub on_demand: bool,
-    /// The cluster registered the dataset from its own API server.
+    /// Whether this cluster registered the dataset from its own Kubernetes API server.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub own: bool,
     /// Fluid serves the dataset in this cluster; the agent only reports what Fluid's cache holds.
@@ -190,13 +195,14 @@ pub struct CacheWork {
     /// The files that the last scan could not read, for the status of the cluster's Dataset.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub unreadable: String,
-    /// Like [`MountWork::hold`], for writable volumes.
+    /// The id of a cutover's request to pause writes. Writable volumes make writes wait for as long as this is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
 }
 
 impl CacheWork {
-    /// Identifies [`Self::paths`] in reports, which are frequent and must stay small.
+    /// A digest of the paths to cache, including those of prefetched pinned versions. Reports carry it instead of the
+    /// paths, because they are frequent and must stay small.
     pub fn paths_digest(&self) -> String {
         let mut paths = self.paths.join("\0");
         for version in self.versions.iter().filter(|version| !version.on_demand && version.root != self.root) {
@@ -226,7 +232,7 @@ impl CacheWork {
     }
 }
 
-/// What the users of a claim should know, for the status of its Dataset.
+/// A message for the users of a PersistentVolumeClaim, which is shown in the status of its Dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Notice {
     pub reason: Reason,
@@ -241,7 +247,7 @@ pub struct ExternalCache {
     pub workers: Vec<String>,
 }
 
-/// Mount a dataset on the member's machine. The dataset's cache assignment provides the data.
+/// An assignment to mount a dataset on the member's machine. The dataset's cache assignment provides the data.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MountWork {
     pub dataset: DatasetKey,
@@ -275,7 +281,7 @@ pub struct MountWork {
     /// The features that the cache of this version needs. An agent without them keeps the mount as it is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cache_features: Vec<String>,
-    /// The id of a cutover's write hold. Writes wait for as long as this is set.
+    /// The id of a cutover's request to pause writes. Writes wait for as long as this is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
     /// The folders in which `directory` may lie.
@@ -283,11 +289,12 @@ pub struct MountWork {
     pub folder_access: FolderAccess,
 }
 
-/// Write a snapshot of a dataset into a repository.
+/// An assignment to write a snapshot of a dataset into a backup repository.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BackupWork {
     pub dataset: DatasetKey,
-    /// The dataset's namespace, with which the snapshot is tagged.
+    /// The identity of the dataset's namespace, with which the snapshot is tagged. It tells that namespace from others
+    /// that have had the same name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<Box<Incarnation>>,
     /// The uid of the DataBackup.
@@ -314,14 +321,14 @@ pub struct BackupWork {
     pub folders: FolderCheck,
 }
 
-/// Restore all or part of a snapshot: a copy whose source is a repository.
+/// An assignment to restore all or part of a snapshot. It runs as a copy whose source is a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RestoreWork {
     /// The target and the cancel flag. The source is the repository.
     pub copy: MigrateWork,
     /// A snapshot id prefix, or `latest`.
     pub snapshot: String,
-    /// Namespace and name of the dataset whose newest snapshot `latest` means.
+    /// The namespace and name of the dataset whose newest snapshot is restored if `snapshot` is `latest`.
     pub origin: (String, String),
     /// The namespaces whose snapshots may be restored; all if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -335,7 +342,7 @@ pub struct RestoreWork {
     pub paths: Vec<String>,
 }
 
-/// Run a maintenance task on a repository.
+/// An assignment to run a maintenance task on a backup repository.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RepositoryWork {
     /// Name and uid of the BackupRepository; it has no namespace.
@@ -364,7 +371,7 @@ pub enum RepositoryTask {
 /// The endpoint option that holds a repository's password.
 pub const REPOSITORY_PASSWORD: &str = "password";
 
-/// Prefetch files into the cache that the dataset's cache assignment maintains.
+/// An assignment to prefetch files into the cache that the dataset's cache assignment maintains.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LoadWork {
     pub dataset: DatasetKey,
@@ -390,11 +397,11 @@ pub struct LeaveWork {
     pub cluster: DatasetKey,
 }
 
-/// Suspend work so that it can be resumed later.
+/// An assignment whose work is suspended, so that it can be resumed later.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PausedWork {
     pub paused: Box<Work>,
-    /// The work lacks a grant, so the values of its Secrets are not sent to the agent.
+    /// Whether the values of the work's Secrets are withheld from the agent, because the work lacks a grant.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub without_secrets: bool,
 }
@@ -515,7 +522,8 @@ impl Work {
         }
     }
 
-    /// The sources of a dataset that the work reads, unless another agent reads them for it.
+    /// The dataset sources that the assigned agent reads itself. It is empty for a migration that reads through a
+    /// relay.
     pub fn sources(&self) -> &[Endpoint] {
         match self.underlying() {
             Self::Scan(w) => &w.sources,
@@ -573,7 +581,8 @@ impl Work {
         }
     }
 
-    /// The endpoints of the fallbacks. The work opens them if it can, and runs without them otherwise.
+    /// The endpoints from which a cache reads if its sources fail, for all its versions. The work opens them if it can,
+    /// and runs without them otherwise.
     pub fn fallback_endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         let cache = if let Self::Cache(w) = self.underlying() { Some(w) } else { None };
         let pinned = cache.into_iter().flat_map(|w| &w.versions).flat_map(|version| &version.fallbacks);

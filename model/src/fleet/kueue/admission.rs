@@ -23,8 +23,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(600));
 /// Retries after which a Workload is rejected: about an hour's worth.
 const MAX_RETRIES: u64 = 10;
-/// The retries after a load has run out of space. Other loads may have taken the space only for a while, but each
-/// attempt evicts what others have cached.
+/// How often a Workload is retried after a load has run out of cache space. The space may free up, but the limit is low
+/// because each attempt evicts what others have cached.
 const MAX_RETRIES_FOR_SPACE: u64 = 2;
 
 /// The state of the dataset behind one PersistentVolumeClaim. Each variant has a message.
@@ -85,7 +85,8 @@ impl Finding {
     }
 }
 
-/// The targets of a load of these paths; none for the whole dataset.
+/// Converts the paths that pods mount into the targets of a DataLoad. Returns an empty list, which means the whole
+/// dataset, if a pod mounts the root or there are too many paths.
 pub fn targets(paths: &BTreeSet<String>) -> Vec<LoadTarget> {
     if paths.contains("") || paths.len() > MAX_TARGETS {
         return Vec::new();
@@ -118,8 +119,8 @@ pub struct Demand {
     pub workers: BTreeMap<String, u64>,
 }
 
-/// Why the datasets of a Workload cannot be cached at the same time, if they cannot. Each would otherwise evict the
-/// other.
+/// Returns an error message if some node's cache is too small for all of a Workload's datasets together, so that they
+/// would evict each other. Each demand comes with its claim's name.
 pub fn lack_of_room(demands: &[(&str, Demand)]) -> Option<String> {
     let workers: BTreeMap<&String, &u64> = demands.iter().flat_map(|(_, demand)| &demand.workers).collect();
     workers.into_iter().find_map(|(node, capacity)| {
@@ -172,7 +173,8 @@ pub struct Waited {
     pub retries: u64,
 }
 
-/// A figure that changes when the datasets of a Workload make progress.
+/// Returns a number that changes whenever a Workload's datasets make progress: the bytes done so far, plus 1 for each
+/// finished dataset.
 pub fn progress(findings: &[(&str, Finding)]) -> u64 {
     let of = |(_, finding): &(&str, Finding)| match finding {
         Finding::Waiting(_, bytes) => *bytes,
@@ -182,8 +184,8 @@ pub fn progress(findings: &[(&str, Finding)]) -> u64 {
     findings.iter().map(of).fold(0, u64::wrapping_add)
 }
 
-/// The check's state and message, given one finding for each claim that belongs to a dataset or may come to belong to
-/// one.
+/// Decides the state and message of Kueue's admission check for a Workload. `findings` has the name and state of each
+/// PersistentVolumeClaim that is, or may become, a dataset's.
 pub fn decide(findings: &[(&str, Finding)], waited: Waited) -> (State, String) {
     if findings.is_empty() {
         return (State::Ready, "its pods mount no dataset to load".to_owned());

@@ -57,13 +57,15 @@ fn split_claim(claim: &str) -> (&str, Option<&str>) {
     claim.split_once('.').map_or((claim, None), |(name, version)| (name, Some(version)))
 }
 
-/// The hub's name for a cluster's own Dataset, if the plain name was taken.
+/// The name under which the hub registers a member cluster's Dataset `name` if another dataset already has the plain
+/// name.
 fn qualified_name(name: &str, cluster: &str) -> String {
-    let [_, second] = DatasetRegistration { name: name.to_owned(), ..DatasetRegistration::default() }.names(cluster);
-    second
+    let [_, qualified] = DatasetRegistration { name: name.to_owned(), ..DatasetRegistration::default() }.names(cluster);
+    qualified
 }
 
-/// The names on the hub that a Workload's claims may stand for.
+/// The names of the hub's datasets that a Workload's PersistentVolumeClaims may refer to: each claim's plain name, and
+/// its cluster-qualified name wherever a cache uses that.
 pub fn dataset_names(workload: &Workload, caches: &[CacheLocation]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (name, _) in workload.claims.keys().map(|claim| split_claim(claim)) {
@@ -81,7 +83,8 @@ struct ResolvedClaim {
 }
 
 impl Inputs<'_> {
-    /// Finds the dataset and version behind a claim in a cluster.
+    /// Finds the dataset and version that a PersistentVolumeClaim refers to in a cluster. A dataset that this cluster
+    /// registered wins over one with the plain name.
     fn resolve(&self, claim: &str, cluster: &str) -> Option<ResolvedClaim> {
         let (name, reference) = split_claim(claim);
         let own = self.datasets.get(&qualified_name(name, cluster)).filter(|own| cluster_of(own) == Some(cluster));
@@ -91,7 +94,10 @@ impl Inputs<'_> {
         Some(ResolvedClaim { dataset, version })
     }
 
-    /// Adds a claim's dataset to a worker's total. `rankings` remembers the ranking of each dataset and version.
+    /// Adds the bytes, time and cost of caching one PersistentVolumeClaim's dataset to `worker.total`. Returns the
+    /// reason if the worker cannot get the dataset.
+    ///
+    /// `rankings` caches the ranking of clusters for each dataset and version.
     fn add(
         &self,
         worker: &mut Worker,
@@ -104,6 +110,8 @@ impl Inputs<'_> {
         if dataset.status.as_ref().is_none_or(|status| status.root.is_none()) {
             return Err("the dataset has not been scanned yet".to_owned());
         }
+
+        // Look up this worker's cluster in the dataset's ranking.
         let name = &dataset.metadata.name;
         let caches = self.caches.iter().filter(|cache| cache.spec.dataset == *name);
         let ranking = rankings.entry((name.clone(), version)).or_insert_with(|| {
@@ -129,6 +137,8 @@ impl Inputs<'_> {
         if !candidate.fits {
             return Err(candidate.reasons.join(", "));
         }
+
+        // If the cluster has no cache for this version, plan a Placement that creates one.
         let has_version = |cache: &CacheLocation| {
             version.is_none()
                 || cache.status.iter().flat_map(|status| &status.versions).any(|pinned| pinned.version == version)
@@ -139,6 +149,8 @@ impl Inputs<'_> {
             }
             worker.placements.push(placement(&dataset, version, &cluster, choice));
         }
+
+        // Add the dataset's figures to the worker's totals.
         let sum = |a: Option<f64>, b: Option<f64>| a.into_iter().chain(b).reduce(|a, b| a + b);
         let total = &mut worker.total;
         total.cached_bytes = total.cached_bytes.saturating_add(candidate.cached_bytes);
@@ -152,6 +164,7 @@ impl Inputs<'_> {
     }
 }
 
+/// The ranked clusters for each dataset name and version number.
 type Rankings = BTreeMap<(String, Option<u64>), Vec<Candidate>>;
 
 /// An on-demand Placement, which gives a cluster the claim for a dataset without prefetching anything.
@@ -171,7 +184,8 @@ fn placement(dataset: &Dataset, version: Option<u64>, cluster: &str, choice: &Cl
     Placement::new(&meta.namespace, &format!("kueue-{name}"), spec)
 }
 
-/// The workers, best first. `None` if none of the Workload's claims belongs to a dataset.
+/// Ranks the worker clusters for a Workload, best first. Returns `None` if none of its PersistentVolumeClaims belongs
+/// to a dataset, and an error if its cluster selector is invalid.
 pub fn rank(inputs: &Inputs<'_>) -> Result<Option<Vec<Worker>>, String> {
     let is_dataset = |claim: &&String| inputs.workers.values().any(|cluster| inputs.resolve(claim, cluster).is_some());
     let claims: Vec<&String> = inputs.workload.claims.keys().filter(is_dataset).collect();

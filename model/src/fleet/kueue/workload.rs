@@ -40,10 +40,12 @@ pub struct Workload {
     pub is_assigned: bool,
 }
 
+/// The elements of a JSON array. Any other value has no elements.
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
+/// The contents of a JSON string, or an empty string for any other value.
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
@@ -107,7 +109,8 @@ impl Workload {
         values.map(str::trim).filter(|value| !value.is_empty())
     }
 
-    /// The claims that [`SKIP_LOAD`] does not name.
+    /// The PersistentVolumeClaims whose datasets must be loaded: all except those that the pod annotation [`SKIP_LOAD`]
+    /// lists.
     pub fn claims_to_load(&self) -> impl Iterator<Item = (&String, &Claim)> {
         self.claims.iter().filter(|(name, _)| self.list(SKIP_LOAD).all(|skipped| skipped != "*" && skipped != *name))
     }
