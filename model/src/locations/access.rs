@@ -20,12 +20,13 @@ pub use self::end::{End, Side, is_identity_option};
 /// The options that affect only what is written.
 const FOR_TARGETS: [&str; 4] =
     ["acl", "server_side_encryption", "server_side_encryption_aws_kms_key_id", "storage_class"];
+/// The options that affect only what is read.
 const FOR_SOURCES: [&str; 3] = ["skip_unsupported", backends::QUEUE_OPTION, backends::FILE_NAME_OPTION];
 
 /// An option as the user gave it.
 struct Given<'a> {
     key: &'a str,
-    /// The side that the key's prefix chooses.
+    /// The side that the key's prefix `source.` or `target.` names; `None` if it has no such prefix.
     side: Option<Side>,
     /// The key without that prefix.
     name: &'a str,
@@ -55,12 +56,13 @@ impl<'a> Given<'a> {
         self.side.is_none_or(|chosen| chosen == side)
     }
 
-    /// The native name and value for a scheme.
+    /// Translates the option into the name and value that the backend of a URI scheme uses.
     fn native(&self, scheme: &str) -> Option<(String, String)> {
         dialect::options(scheme, &BTreeMap::from([(self.name.to_owned(), self.value.to_owned())])).pop_first()
     }
 
-    /// Gives the option to the ends that use it, unless they already have it.
+    /// Sets this option on each source or target (end) that supports it and has no value for it yet. Fails if no end
+    /// supports the option.
     fn distribute(&self, ends: &mut [End]) -> Result<(), String> {
         if self.name == ANONYMOUS && (self.is_secret || self.value.parse::<bool>().is_err()) {
             return Err(format!("option `{ANONYMOUS}` must be a plain option, and true or false"));
@@ -74,6 +76,8 @@ impl<'a> Given<'a> {
         }
         let mut takers: Vec<_> = ends.iter_mut().filter_map(|end| Some((native_option_for(end)?, end))).collect();
         takers.retain(|((name, _), end)| !end.has(name));
+
+        // If the option is evidently meant for certain ends, only those get it.
         if takers.iter().any(|((name, value), end)| is_preferred(name, value, end)) {
             takers.retain(|((name, value), end)| is_preferred(name, value, end));
         }
@@ -106,7 +110,8 @@ impl<'a> Given<'a> {
     }
 }
 
-/// The names of the options that have an effect on an end.
+/// The names of the options that have an effect on a source or target: its backend's, except those for the other side
+/// and, if it is anonymous, those that choose credentials.
 fn usable(end: &End) -> Vec<&'static str> {
     let of_other_side: &[&str] = if end.side == Side::Source { &FOR_TARGETS } else { &FOR_SOURCES };
     let mut names: Vec<_> = end.uri.backend().into_iter().flat_map(Backend::names_for_users).collect();
@@ -127,8 +132,11 @@ fn is_preferred(name: &str, value: &str, end: &End) -> bool {
     }
 }
 
-/// One end for each of `uris`. `is_own_fleet` must be true only for an administrator who is on the machine of a cluster
-/// with a local identity. Each end still needs [`End::settle`].
+/// Builds a source or target (`End`) for each of `uris`, with the options and credentials that the command gives it.
+/// Each result still needs [`End::settle`].
+///
+/// `is_own_fleet` allows the use of keys and files from the command's environment. It must be true only for an
+/// administrator who is on the machine of a cluster with a local identity.
 ///
 /// # Errors
 /// If an option would have no effect, or if the options or variables of an end contradict each other.
@@ -164,8 +172,10 @@ pub fn ends(request: &LocationRequest, uris: &[(Side, Uri)], is_own_fleet: bool)
     Ok(ends)
 }
 
-/// Advice for an end that could not be opened, if an option that chooses its server or account also went to the other
-/// end. AWS's tools have one server for a command, so their users write such options without a side.
+/// Returns advice for an S3 bucket that could not be opened, if the command gave one `endpoint` or `profile` to both
+/// source and target.
+///
+/// Users of AWS's tools often omit the prefix that chooses a side.
 pub(super) fn advice_on_sides(request: &LocationRequest, end: &End) -> Option<String> {
     let is_s3 = |text: &String| Uri::parse(text).is_ok_and(|uri| uri.scheme() == "s3");
     if end.uri.scheme() != "s3" || !request.sources.iter().any(is_s3) || !request.targets.iter().any(is_s3) {

@@ -17,11 +17,13 @@ fn others<'a>(inputs: &Inputs<'a>, dataset: &Dataset) -> Vec<&'a Dataset> {
     inputs.known.datasets.values().filter(|other| other.metadata.name != dataset.metadata.name).collect()
 }
 
+/// The command's first source, if it is a folder or URI.
 fn source_location<'a>(inputs: &Inputs<'a>) -> Option<&'a Location> {
     inputs.sources.first().and_then(Argument::location)
 }
 
-/// A dataset's source, worded so that it cannot be mistaken for the command's.
+/// Describes a dataset's source for a message. If the command's source has the same URI, the text adds that this one is
+/// on another server.
 fn source_text(inputs: &Inputs<'_>, dataset: &Dataset) -> String {
     let name = &dataset.metadata.name;
     match Stored::source(inputs, dataset) {
@@ -33,8 +35,10 @@ fn source_text(inputs: &Inputs<'_>, dataset: &Dataset) -> String {
     }
 }
 
-/// Why a command that used to write the copy of `owner` no longer can, if a cutover or a rollback is the cause. A cutover
-/// gives the dataset another source than the command's, whereas a rollback does not.
+/// Returns a message that explains why the command may no longer write to the copy of dataset `owner`, if the cause is
+/// a cutover or a rollback.
+///
+/// After a cutover the dataset's source differs from the command's, whereas after a rollback it is the same.
 fn explain_switch(inputs: &Inputs<'_>, owner: &Dataset, target: &Location, has_same_source: bool) -> Option<String> {
     let uri = &target.end.uri;
     let name = &owner.metadata.name;
@@ -55,7 +59,9 @@ fn explain_switch(inputs: &Inputs<'_>, owner: &Dataset, target: &Location, has_s
     }
 }
 
-/// The existing copy at a target that the command will update, and the dataset that owns this copy now.
+/// Finds the existing copy at `target` that the command will update, and the dataset that owns it now.
+///
+/// Returns `None` if the command starts a new copy, and refuses if another dataset's copy may not be reused.
 pub(super) fn copy_to_continue<'a>(
     inputs: &Inputs<'a>,
     dataset: &Dataset,
@@ -77,6 +83,8 @@ pub(super) fn copy_to_continue<'a>(
     else {
         return Ok(None);
     };
+
+    // Describe the owner and a way out, for the refusals below.
     let uri = &target.end.uri;
     let name = &owner.metadata.name;
     let differences = differences(owner);
@@ -102,6 +110,8 @@ pub(super) fn copy_to_continue<'a>(
             format!("choose another target{}", moved.unwrap_or_default())
         }
     };
+
+    // Refuse if commands may not change the owner, or if other work uses its copy.
     if !is_changeable(owner) {
         let explained = explain_switch(inputs, owner, target, differences.is_some());
         return Err(explained.unwrap_or_else(|| format!("{uri} overlaps the copy of {owner_text}; {advice}")).into());
@@ -130,7 +140,8 @@ pub(super) fn copy_to_continue<'a>(
     }
 }
 
-/// The idle copies that share a target with the copy of `owner`, if the command takes the target over.
+/// Returns the other datasets' copies at `target` that `--take-over` absorbs along with the copy of `owner`: those that
+/// keep no versions and that no work uses. Without that flag the list is empty.
 pub(super) fn absorbed_copies<'a>(
     inputs: &Inputs<'a>,
     owner: &Dataset,
@@ -147,7 +158,7 @@ pub(super) fn absorbed_copies<'a>(
         .collect()
 }
 
-/// The work of a dataset that writes at, above or below a location.
+/// Finds an operation or other work of `dataset` that writes to `location`, or to a directory above or below it.
 fn writer_near<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location: &Location) -> Option<OtherWork<'a>> {
     let mut copies =
         mirrors_beside(inputs, dataset, location).into_iter().filter(|(_, uri)| are_nested(uri, &location.end.uri));
@@ -163,7 +174,7 @@ fn writer_near<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location: &Locatio
     })
 }
 
-/// The name of a rule whose source lies at, above or below a target.
+/// The name of a rule that copies from `target`, or from a directory above or below it.
 pub(super) fn rule_that_reads<'a>(inputs: &Inputs<'a>, target: &Location) -> Option<&'a str> {
     let is_near =
         |source: Stored<'_>| are_nested(&source.uri, &target.end.uri) && source.is_on_server_of(inputs, target);
@@ -178,6 +189,8 @@ pub(super) fn rule_that_reads<'a>(inputs: &Inputs<'a>, target: &Location) -> Opt
 
 /// Refuses to write to a target while other work writes there, or copies from there into the command's source. In the
 /// second case each would take the other's unfinished copy for its source, and remove files.
+///
+/// `is_new` says that the command starts a new copy at the target.
 pub(super) fn check_other_work(
     inputs: &Inputs<'_>,
     dataset: &Dataset,
@@ -186,6 +199,7 @@ pub(super) fn check_other_work(
 ) -> Result<(), Refusal> {
     let uri = &target.end.uri;
     for other in others(inputs, dataset) {
+        // Refuse if the other dataset is copied in the opposite direction.
         let reads_target = Stored::source(inputs, other)
             .is_some_and(|source| are_nested(&source.uri, uri) && source.is_on_server_of(inputs, target));
         if reads_target
@@ -196,6 +210,9 @@ pub(super) fn check_other_work(
             let instead = format!("fetch the files with {}, and then move them into place", inputs.command(&beside));
             return Err(work.refuse(inputs, &format!("copies {uri} the other way, to {}", source.end.uri), &instead));
         }
+
+        // Refuse if the other dataset is written to an overlapping target. A rule, follower or schedule is tolerated if
+        // this copy already exists, or if both sides only add files.
         let Some(work) = writer_near(inputs, other, target) else { continue };
         let both_add =
             inputs.only_adds() && matches!(work, OtherWork::Operation(operation) if operation.spec.no_delete);
@@ -204,8 +221,9 @@ pub(super) fn check_other_work(
             return Err(work.refuse(inputs, &activity, "choose another target"));
         }
     }
-    // A sync of the same source to the same target may just be starting, in a Storage that this command might not
-    // choose.
+
+    // Refuse a new copy if a sync of the same dataset is just starting to write to the same target, through a Storage
+    // with other settings than this command's.
     let starting_sync =
         inputs.known.datasets.get(&dataset.metadata.name).filter(|_| is_new).and_then(|stored_dataset| {
             let writes_there = |operation: &&DataMigrate| {
@@ -226,9 +244,10 @@ pub(super) fn check_other_work(
     })
 }
 
-/// Refuses a new copy that overlaps its own source, or a place of another dataset that commands may not write to. Each
-/// pass checks this again, for all namespaces. Checking early keeps a mistaken command from creating datasets and
-/// Storages.
+/// Refuses a new copy whose target overlaps its own source, or a protected source or copy of another dataset.
+///
+/// Each pass of the copy checks this again, for all namespaces. Checking early keeps a mistaken command from creating
+/// datasets and Storages.
 pub(super) fn check_overlaps(
     inputs: &Inputs<'_>,
     dataset: &Dataset,
@@ -253,9 +272,11 @@ pub(super) fn check_overlaps(
     Ok(())
 }
 
-/// If the command reverses earlier syncs from its targets into its source: the time of the oldest of these syncs. Such
-/// a sync counts only if it was complete, and left out nothing that the command selects. The command would otherwise
-/// remove those files from the target.
+/// Returns the time of the oldest earlier sync that this command reverses, that is, a sync from one of its targets into
+/// its source. Returns `None` unless every target has such a sync.
+///
+/// A sync counts only if it was complete and included everything that the command selects. The command would otherwise
+/// remove the omitted files from the target.
 pub(super) fn fetched_time(inputs: &Inputs<'_>) -> Option<Timestamp> {
     let source = source_location(inputs)?;
     let fetched = |other: &Dataset, target: &Location| {

@@ -35,7 +35,7 @@ impl Argument {
     }
 }
 
-/// What the hub has stored, as far as it concerns the command.
+/// The stored objects, such as clusters, Storages and datasets, that matter for planning a command.
 #[derive(Debug, Clone, Default)]
 pub struct Known {
     pub clusters: BTreeMap<String, Cluster>,
@@ -54,6 +54,7 @@ pub struct Known {
     pub secrets: BTreeMap<String, SecretValues>,
 }
 
+/// Everything that is needed to plan a command on folders and URIs.
 #[derive(Debug, Clone, Copy)]
 pub struct Inputs<'a> {
     pub request: &'a LocationRequest,
@@ -81,6 +82,7 @@ impl<'a> Inputs<'a> {
         self.sources.len() == 1 && !selects
     }
 
+    /// Whether the command has `--take-over`, which lets it replace another source's copy at its target.
     pub(super) fn takes_over(&self) -> bool {
         self.sync.is_some_and(|spec| spec.take_over)
     }
@@ -90,11 +92,13 @@ impl<'a> Inputs<'a> {
         self.is_one_file() || self.sync.is_some_and(|spec| spec.no_delete)
     }
 
+    /// Whether the command's first source is a single file or object.
     pub(super) fn is_one_file(&self) -> bool {
         self.sources.first().and_then(Argument::location).is_some_and(|source| source.probed.is_file)
     }
 
-    /// A `fluvial` command in the caller's namespace, for advice.
+    /// Formats a `fluvial` command line for advice in a message, with `-n` unless the caller's namespace is the
+    /// default.
     pub(super) fn command(&self, arguments: &str) -> String {
         match self.caller.namespace.as_str() {
             "default" => format!("`fluvial {arguments}`"),
@@ -103,7 +107,8 @@ impl<'a> Inputs<'a> {
     }
 }
 
-/// Whether a dataset merely stands for a location that a command has named, so that later commands may change it.
+/// Whether commands may edit a dataset: the hub registered it automatically for one folder or URI, and it is not being
+/// deleted, cut over or rolled back.
 pub(super) fn is_changeable(dataset: &Dataset) -> bool {
     is_registered(&dataset.metadata)
         && dataset.metadata.deletion_timestamp.is_none()
@@ -111,7 +116,7 @@ pub(super) fn is_changeable(dataset: &Dataset) -> bool {
         && dataset.status.as_ref().is_none_or(|status| status.cutover.is_none() && status.rollback.is_none())
 }
 
-/// The Secret with the secret options of a dataset or a Storage. Without values, it is to be deleted.
+/// A Secret to write, with the secret options of a dataset or a Storage. If `values` is empty, the Secret is deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedSecret {
     pub namespace: String,
@@ -121,7 +126,7 @@ pub struct PlannedSecret {
     pub values: SecretValues,
 }
 
-/// The objects of a command, as they are once its plan is carried out.
+/// The datasets, Storages and Secrets of a command, in the state that they have after its plan is carried out.
 #[derive(Debug, Clone, Default)]
 pub struct Resolved {
     pub datasets: Vec<Dataset>,
@@ -139,7 +144,8 @@ pub struct Handover {
     /// The copy's [id](crate::kinds::DatasetCopy::id).
     pub copy: String,
     pub storage: String,
-    /// The record is dropped, because the dataset's own copy in the same directory takes over its files.
+    /// Whether the record is dropped instead of moved, because the dataset's own copy in the same directory takes over
+    /// its files.
     pub is_absorbed: bool,
 }
 

@@ -7,16 +7,20 @@ use fluvial_kinds::locations::LocationRequest;
 use crate::names::printable;
 use crate::source_filter::SourceFilter;
 
-/// Rewrites the request's patterns, so that as lines of a `.gitignore` they leave out what the other tools would. Returns
-/// warnings.
+/// Rewrites the request's `include` and `exclude` patterns, which follow `.gitignore` rules, so that they select what
+/// rsync or the AWS CLI would. Returns warnings for the user.
 ///
 /// # Errors
 /// If an `include` pattern is meant as an exception to an `exclude` pattern, which it is not.
 pub fn settle_filter(request: &mut LocationRequest) -> Result<Vec<String>, String> {
-    let mut warnings: Vec<String> =
-        request.exclude.iter().chain(&request.include).filter_map(|pattern| absolute(pattern, request)).collect();
-    let enters_all = request.include.iter().any(|pattern| pattern == "*/");
-    if enters_all && request.exclude.iter().any(|pattern| pattern == "*") {
+    let mut warnings: Vec<String> = request
+        .exclude
+        .iter()
+        .chain(&request.include)
+        .filter_map(|pattern| absolute_path_warning(pattern, request))
+        .collect();
+    let includes_all_directories = request.include.iter().any(|pattern| pattern == "*/");
+    if includes_all_directories && request.exclude.iter().any(|pattern| pattern == "*") {
         // Only rsync needs `--include '*/'`, so read the two lists as rsync's flags, with `--exclude '*'` last.
         let others = request.exclude.iter().filter(|pattern| *pattern != "*").cloned().map(Flag::Exclude);
         let includes = request.include.iter().cloned().map(Flag::Include);
@@ -29,7 +33,7 @@ pub fn settle_filter(request: &mut LocationRequest) -> Result<Vec<String>, Strin
         let filter = filter_flags::translate(&flags)?.filter;
         request.include = filter.include;
         request.exclude = filter.exclude;
-    } else if enters_all {
+    } else if includes_all_directories {
         warnings.push("--include '*/' takes every file in every directory; directories are entered without it".into());
     }
     for pattern in &mut request.exclude {
@@ -52,8 +56,9 @@ fn widened(pattern: &str) -> String {
     if needs_any_depth { format!("**/{pattern}") } else { pattern }
 }
 
-/// A warning if a pattern begins with the path or URI of a source.
-fn absolute(pattern: &str, request: &LocationRequest) -> Option<String> {
+/// Returns a warning if a filter pattern begins with a source's full path or URI. Patterns are relative to the source,
+/// so such a pattern probably matches nothing.
+fn absolute_path_warning(pattern: &str, request: &LocationRequest) -> Option<String> {
     let below = |source: &String| {
         let top = source.strip_prefix("file://").unwrap_or(source).trim_end_matches('/');
         let rest = pattern.trim_start_matches('!').strip_prefix(top)?;

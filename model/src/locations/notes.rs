@@ -43,7 +43,7 @@ pub fn require_usable(request: &LocationRequest, location: &Location) -> Result<
 }
 
 impl Plan {
-    /// Adds a note, unless another target has given the same.
+    /// Adds a note for the user, unless the plan already has one with the same text.
     pub(super) fn note(&mut self, topic: Topic, text: String) {
         if self.notes.iter().all(|(_, known)| *known != text) {
             self.notes.push((topic, text));
@@ -54,7 +54,7 @@ impl Plan {
         self.notes.iter().map(|(_, text)| text.clone()).collect()
     }
 
-    /// Names the server of a bucket, and who signs the requests.
+    /// Adds a note that names a bucket's server and the credentials that sign its requests. Does nothing for a folder.
     pub(super) fn note_server(&mut self, uri: &Uri, options: &BTreeMap<String, String>, identity: &str) {
         let address = address(uri, options);
         if uri.is_object_store() && !address.is_empty() {
@@ -62,7 +62,8 @@ impl Plan {
         }
     }
 
-    /// Accepts a location with the command's own identity, if that works.
+    /// Plans to open a location with the command's own credentials, and refuses if the agent's trial of them failed.
+    /// Adds a note on the server, and a warning if recurring work would outlive the keys.
     pub(super) fn use_identity(&mut self, inputs: &Inputs<'_>, location: &Location) -> Result<(), Refusal> {
         require_usable(inputs.request, location)?;
         let end = &location.end;
@@ -78,8 +79,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Warns if a rule or a recurring operation also syncs to the copy at `uri` with other flags. That matters if the
-    /// command forbids deletions, or itself starts a follower or a schedule.
+    /// Warns if a rule, a follower or a schedule also syncs to the copy at `uri` with other flags. The warning is given
+    /// only if this command forbids deletions, or is itself recurring.
     pub(super) fn warn_of_other_work(&mut self, inputs: &Inputs<'_>, work: Option<OtherWork<'_>>, uri: &Uri) {
         let Some((spec, work)) = inputs.sync.zip(work.filter(|work| work.is_standing())) else { return };
         let is_recurring = spec.follow.is_some() || !spec.common.schedule.is_empty();
@@ -101,13 +102,14 @@ impl Plan {
         }
     }
 
+    /// Adds a note that the object `what` has been registered, or would be in a dry run.
     pub(super) fn note_registered(&mut self, inputs: &Inputs<'_>, what: &str) {
         let verb = if inputs.request.dry_run { "would register" } else { "registered" };
         self.note(Topic::Registration, format!("{verb} {what}"));
     }
 
-    /// The notes that are shown only on request. If the command has registered a new location, these are the notes on
-    /// the registration, and the notes on servers stay visible. Otherwise they are the notes on servers.
+    /// Returns the notes that are hidden unless the user asks for them. If the command registers an object, those are
+    /// the notes on registrations. Otherwise they are the notes on servers.
     pub fn minor_notes(&self) -> Vec<String> {
         let is_repeat = self.notes.iter().all(|(topic, _)| *topic != Topic::Registration);
         let minor = if is_repeat { Topic::Server } else { Topic::Registration };

@@ -6,6 +6,7 @@ use crate::kinds::datamigrate::TARGET_OF;
 use crate::kinds::{DataMigrate, DataMigrateSpec, Dataset, DatasetCopy, Operation as _, Storage, StorageRef};
 use crate::uri::Uri;
 
+/// An operation, or a CopyRule by its name, that already uses a dataset, Storage or copy of the command.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum OtherWork<'a> {
     Operation(&'a DataMigrate),
@@ -68,7 +69,7 @@ pub(super) fn targets_of<'a>(inputs: &Inputs<'a>, operation: &DataMigrate) -> Ve
     operation.storage_fields().filter_map(|(named, _)| target(named)).collect()
 }
 
-/// The work that keeps a copy up to date, or checks it.
+/// Finds a rule, or else an unfinished operation, that updates or checks the given copy of a dataset.
 pub(super) fn on_copy<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, copy: &DatasetCopy) -> Option<OtherWork<'a>> {
     let mut rules =
         dataset.status.iter().flat_map(|status| &status.protection).flat_map(|protection| &protection.rules);
@@ -92,14 +93,15 @@ pub(super) fn rule_of<'a>(inputs: &Inputs<'a>, dataset: &Dataset) -> Option<&'a 
 
 /// Whether any operation, rule, Placement or mount reads a dataset.
 pub(super) fn reads(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
-    let mut kinds = dataset.status.iter().flat_map(|status| status.operation_ref.keys());
+    let mut operation_kinds = dataset.status.iter().flat_map(|status| status.operation_ref.keys());
     !operations_of(inputs, dataset).is_empty()
         || inputs.known.in_use.contains(&dataset.metadata.name)
         || rule_of(inputs, dataset).is_some()
-        || kinds.any(|kind| kind != "DataMigrate")
+        || operation_kinds.any(|kind| kind != "DataMigrate")
 }
 
-/// Whether anything but `own_copies` copies of the command depends on a Storage.
+/// Whether other copies, an operation or a rule depend on a Storage. `own_copies` is the number of copies there that
+/// belong to the command and so do not count.
 pub(super) fn uses(inputs: &Inputs<'_>, storage: &Storage, own_copies: u64) -> bool {
     let name = &storage.metadata.name;
     let known = inputs.known;
@@ -115,7 +117,7 @@ pub(super) fn is_being_copied_once(inputs: &Inputs<'_>, dataset: &Dataset) -> bo
     operations_of(inputs, dataset).into_iter().any(runs_once)
 }
 
-/// Whether a rule or another operation has started this one.
+/// Whether an operation was started by a rule or by another operation, rather than by a user.
 fn is_derived(operation: &DataMigrate) -> bool {
     operation.metadata.labels.contains_key(TARGET_OF) || operation.metadata.annotations.contains_key(FOR_RULE)
 }

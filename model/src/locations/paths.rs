@@ -10,6 +10,7 @@ pub(super) fn path_within(outer: &Uri, inner: &Uri) -> Option<String> {
     outer.contains(inner).then(|| inner.path()[outer.path().len()..].trim_start_matches('/').to_owned())
 }
 
+/// Whether two locations are equal, or one lies inside the other.
 pub(super) fn are_nested(one: &Uri, other: &Uri) -> bool {
     one.contains(other) || other.contains(one)
 }
@@ -25,7 +26,8 @@ pub(super) fn parent(uri: &Uri) -> Option<Uri> {
     (!(uri.is_folder() && above.path().is_empty())).then_some(above)
 }
 
-/// The best name for a dataset or Storage at a location. All other candidates begin with it.
+/// The preferred name for a dataset or Storage at `uri`: the last part of its path that can be made into a valid name.
+/// All fallback names begin with this one.
 pub fn first_name(uri: &Uri) -> String {
     const LONGEST: usize = 40;
     // A dataset's name is written to its copies, which may be public, so it must not be the name of a user.
@@ -36,8 +38,10 @@ pub fn first_name(uri: &Uri) -> String {
     format!("{:.LONGEST$}", last.unwrap_or_else(|| "data".to_owned())).trim_end_matches('-').to_owned()
 }
 
-/// The best name that is not taken. Two hubs that register a location concurrently choose the same one, so one of them
-/// fails.
+/// Chooses an unused name for a dataset or Storage at `uri`: the preferred name, else that name with a hash, else with
+/// a number too.
+///
+/// The choice is deterministic, so two hubs cannot both succeed in registering the same location concurrently.
 pub(super) fn free_name(uri: &Uri, is_taken: impl Fn(&str) -> bool) -> String {
     let first = first_name(uri);
     let hashed = format!("{first}-{}", short_hash(&uri.to_string(), 5));
@@ -45,7 +49,7 @@ pub(super) fn free_name(uri: &Uri, is_taken: impl Fn(&str) -> bool) -> String {
     [first, hashed.clone()].into_iter().chain(numbered).find(|name| !is_taken(name)).unwrap_or_default()
 }
 
-/// A location as one word of a shell command.
+/// Quotes a location as one word of a shell command. A folder is written as its plain path.
 pub(super) fn argument(uri: &Uri) -> String {
     let text = if uri.is_folder() { uri.path().to_owned() } else { uri.to_string() };
     shell_word(&text)

@@ -16,10 +16,11 @@ use crate::kinds::{DataMigrate, Dataset, DatasetCopy, DatasetRef, MigrateMode, S
 use crate::names::printable;
 use crate::uri::Uri;
 
-/// Completes an end before it is probed. `source` is the command's source, once that has been probed.
+/// Adjusts a command's source or target (`end`) before an agent tries it. For a target, `source` is the command's
+/// source, which has been tried already.
 ///
-/// A source leaves out the entries that a dataset cannot hold. A single file keeps its name, so a target that ends in
-/// that name means the directory above, unless an earlier release has made a copy in a directory of that name.
+/// A folder or SFTP source skips unsupported entries by default. A single file keeps its name, so a target that ends in
+/// that name is replaced by its parent directory, unless a copy is already recorded at that target.
 pub fn complete_end(end: &mut End, source: Option<&Location>, known: &Known) {
     if end.side == Side::Source && (end.uri.is_folder() || end.uri.scheme() == "sftp") {
         end.options.entry(SKIP_UNSUPPORTED.to_owned()).or_insert_with(|| "true".to_owned());
@@ -36,8 +37,11 @@ pub fn complete_end(end: &mut End, source: Option<&Location>, known: &Known) {
     }
 }
 
-/// If a sync of one file has one target that is named like a file of the same type, gives the source that name, and returns
-/// the directory above the target. A target stays a directory if it is one already, or was written with a final slash.
+/// Detects a sync that copies one file to a new name, such as `a.csv` to `dir/b.csv`. If so, sets the new name as an
+/// option of `source` and returns the target's parent directory.
+///
+/// The only target must be an existing file or have the source's extension. It counts as a directory if it is one
+/// already, or was written with a final slash.
 pub fn rename_file(request: &LocationRequest, source: &mut Location, target: &Location, known: &Known) -> Option<Uri> {
     let [written] = &request.targets[..] else { return None };
     let name = paths::last_part(&target.end.uri);
@@ -60,8 +64,10 @@ pub fn rename_file(request: &LocationRequest, source: &mut Location, target: &Lo
     Some(parent)
 }
 
-/// Whether an agent must try a location with the command's options. On a shared fleet it need not, if a dataset or a
-/// Storage with its own keys stands for the location. On one's own fleet, only the agent can tell the profile's server.
+/// Whether an agent must try to open a location with the command's options.
+///
+/// On the user's own fleet it always must, because only the agent can tell which server a profile selects. On a shared
+/// fleet it need not for the source of a verification, or if a dataset or Storage with stored keys covers the location.
 pub fn needs_probe(inputs: &Inputs<'_>, location: &Location) -> bool {
     inputs.is_own_fleet
         || match location.end.side {
@@ -93,6 +99,8 @@ pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
         let warning = "the source is one file, so --delete-foreign removes nothing beside its copy";
         plan.warnings.push(warning.to_owned());
     }
+
+    // Choose a dataset for each source.
     for argument in inputs.sources {
         let dataset = match argument {
             Argument::Location(location) => source::resolve(inputs, location, &mut plan)?,
@@ -141,7 +149,8 @@ fn add_named_storages(inputs: &Inputs<'_>, plan: &mut Plan) -> Result<(), Refusa
     Ok(())
 }
 
-/// Adds a target that is the exact place of the only dataset's copy.
+/// Plans the copy of the command's only dataset at `location`: continues an existing copy there or starts a new one,
+/// chooses its Storage, and adds notes for the user.
 fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result<(), Refusal> {
     let uri = &location.end.uri;
     let dataset = plan.resolved.datasets[0].clone();
@@ -152,6 +161,8 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
         None => target::for_new_copy(inputs, location, plan)?,
     };
     let path = Uri::parse(&storage.spec.uri).ok().and_then(|root| paths::path_within(&root, uri)).unwrap_or_default();
+
+    // An existing copy is handed over to the command's dataset. A new one is checked for overlaps.
     if let Some((owner, dataset_copy)) = continued {
         add_handover(owner, dataset_copy, &storage, plan);
         let old = &owner.metadata.name;
@@ -206,8 +217,8 @@ fn add_handover(owner: &Dataset, copy: &DatasetCopy, storage: &Storage, plan: &m
     plan.handovers.push(handover);
 }
 
-/// Moves the record of a copy into `storage`, and from the dataset `from` if that is not `to` itself. Returns false if
-/// the copy is gone, or a pass is writing it.
+/// Moves a copy's record to the dataset `to` and into `storage`. `from` is the copy's present dataset, or `None` if
+/// that is `to`. Returns false if the copy is gone or is being written.
 pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Dataset, storage: &Storage) -> bool {
     let changes_dataset = from.is_some();
     let homes = &mut from.unwrap_or(&mut *to).status.get_or_insert_default().homes;
@@ -215,6 +226,8 @@ pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Datas
         return false;
     };
     let mut copy = homes.remove(index);
+
+    // Another copy in the same directory takes over the files, so this record is simply dropped.
     if handover.is_absorbed {
         return true;
     }
@@ -238,6 +251,7 @@ pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Datas
 /// Decides what `verify LOCATION` checks: the copies of the source at that location, or the copy that lies there. A
 /// location that was synced in both directions is both, and then the latest sync decides.
 fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusal> {
+    // Collect (time of the last sync, dataset, copy) for each use of the location. No copy means that it is the source.
     let mut matches = Vec::new();
     for dataset in inputs.known.datasets.values() {
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
@@ -255,6 +269,8 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
         )));
     };
     let mut plan = Plan::default();
+
+    // Warn about the other matches, which this command does not check.
     for (_, other, other_copy) in &matches {
         let name = &other.metadata.name;
         let command = inputs.command(&format!("verify {name}"));
@@ -266,6 +282,8 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
             ));
         }
     }
+
+    // Plan to check the copy at the location, or else the source's copies in the named Storages.
     plan.resolved.datasets.push(dataset.clone());
     match copy.and_then(|dataset_copy| Some((dataset_copy, inputs.known.storages.get(&dataset_copy.storage)?))) {
         Some((dataset_copy, storage)) => {
@@ -314,12 +332,14 @@ pub fn operation(inputs: &Inputs<'_>, plan: &Plan, mut operation: DataMigrate) -
     operation
 }
 
+/// The plan's target Storages with the paths of their copies, in the form that a DataMigrate names them.
 pub fn storage_references(plan: &Plan) -> Vec<StorageRef> {
     let storages = plan.resolved.storages.iter();
     storages.map(|(storage, path)| StorageRef { name: storage.metadata.name.clone(), path: path.clone() }).collect()
 }
 
-/// The follower or schedule that already does what `operation` would do.
+/// Finds a running follower or schedule with the same dataset, targets and flags as `operation`. If `operation` has a
+/// name, that must match too.
 pub fn running_twin<'a>(inputs: &Inputs<'a>, plan: &Plan, operation: &DataMigrate) -> Option<&'a DataMigrate> {
     let name = &operation.metadata.name;
     let is_twin = |other: &&DataMigrate| {

@@ -11,13 +11,13 @@ use crate::kinds::{Cluster, SecretKeySelector};
 use crate::meta::ObjectMeta;
 use crate::uri::Uri;
 
-/// What is tried at a target, besides listing it.
+/// Which permissions an agent tests at a target, besides listing it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Checks {
     /// Also try a write. Folders are never written.
     pub writes: bool,
-    /// The command may remove files, so the keys must be allowed to.
+    /// Also test that the keys may delete, because the command may remove files.
     pub deletes: bool,
 }
 
@@ -37,12 +37,13 @@ pub struct Probed {
     pub may_be_file: bool,
     /// The source has `.fluvial-versions` at its top.
     pub has_versions_directory: bool,
-    /// The target's Storage can be its parent directory.
+    /// Whether the target's parent directory can be used as the root of its Storage.
     pub may_use_parent: bool,
 }
 
-/// The endpoint of a location that `asker` names. Each secret option refers to the key of its own name in a Secret
-/// without a name, because the values are sent with the request.
+/// Builds the endpoint with which an agent tries a location on behalf of the object `asker`.
+///
+/// The values of the `secrets` travel with the request, so each one refers to its own key in a Secret without a name.
 pub fn endpoint<'a>(
     asker: &ObjectMeta,
     uri: &Uri,
@@ -59,7 +60,8 @@ pub fn endpoint<'a>(
     }
 }
 
-/// A grant of exactly these endpoints on these clusters.
+/// Builds an IdentityGrant that lets `asker` use the cloud identity of `clusters` for exactly those `endpoints` that
+/// ask for one.
 pub fn grant(asker: &ObjectMeta, endpoints: &[Endpoint], access: Access, clusters: Vec<String>) -> IdentityGrantSpec {
     let location = |endpoint: &Endpoint| GrantedLocation {
         uri: endpoint.uri.to_string(),
@@ -71,8 +73,8 @@ pub fn grant(asker: &ObjectMeta, endpoints: &[Endpoint], access: Access, cluster
     IdentityGrantSpec { clusters, namespaces: vec![asker.namespace.clone()], locations, ..IdentityGrantSpec::default() }
 }
 
-/// The grant that the API would create with a dataset: the clusters of `fluvial up` lend their identity to the sources
-/// that an administrator names.
+/// The IdentityGrant that the API would create along with a dataset: the clusters of `fluvial up` let it read its
+/// sources with their identity. `None` unless the dataset is trusted.
 pub fn automatic_grant<'a>(
     dataset: &ObjectMeta,
     sources: &[Endpoint],

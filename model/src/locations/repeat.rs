@@ -7,7 +7,8 @@ use super::source;
 use super::stored::{Stored, mirror_at};
 use crate::kinds::{CopyState, Dataset, MigrateMode};
 
-/// Whether it is worthwhile to find out the settings of these ends for [`is_repeat`].
+/// A cheap test that precedes [`is_repeat`]: whether the command is a plain sync that involves a server, and a copy is
+/// already recorded at each of its targets.
 pub fn may_be_repeat(inputs: &Inputs<'_>, ends: &[End]) -> bool {
     // Only an ordinary sync is worth this shortcut. Followers, schedules and take-overs are started once, and
     // `deleteForeign` depends on whether the source is one file, which only a probe can tell.
@@ -24,8 +25,10 @@ pub fn may_be_repeat(inputs: &Inputs<'_>, ends: &[End]) -> bool {
         && ends.iter().all(is_known)
 }
 
-/// Whether a dataset has exactly the source of a sync, and an intact copy at each of its targets, with the same options and
-/// keys. Only the folders among the locations have been probed.
+/// Whether a sync only repeats an earlier one: a dataset has exactly its source, and an intact copy at each target with
+/// the same options and keys.
+///
+/// At this point agents have tried only the command's folders, not its servers.
 pub fn is_repeat(inputs: &Inputs<'_>) -> bool {
     let mut locations = inputs.sources.iter().chain(inputs.targets).filter_map(Argument::location);
     let are_usable = locations.all(|location| location.probed.problem.is_none() && !location.probed.is_file);

@@ -52,8 +52,8 @@ fn argument(location: &str) -> String {
     shell_word(location.strip_prefix("file://").unwrap_or(location))
 }
 
-/// For each target that was tried with the command's keys and lies in a registered Storage: the directory in which that
-/// Storage keeps restore points.
+/// Returns the directories in which a rule would keep restore points, so that an agent can try them. There is one for
+/// each target that has been tried and lies in an automatically registered Storage.
 pub fn restore_point_areas(targets: &[Argument], resolved: &Resolved) -> Vec<Location> {
     let area = |target: &Location| {
         let (storage, _) = resolved.storages.iter().find(|(storage, path)| {
@@ -71,7 +71,7 @@ pub fn restore_point_areas(targets: &[Argument], resolved: &Resolved) -> Vec<Loc
     tried.filter_map(area).collect()
 }
 
-/// Judges what an agent has found at one of the [`restore_point_areas`].
+/// Fails if the agent's findings (`probed`) show that restore points cannot be written to the directory `area`.
 pub fn check_area(area: &Uri, probed: &Probed) -> Result<(), String> {
     let Some(why) = probed.problem.as_deref().or(probed.is_file.then_some("it is a file")) else { return Ok(()) };
     Err(format!(
@@ -80,15 +80,15 @@ pub fn check_area(area: &Uri, probed: &Probed) -> Result<(), String> {
     ))
 }
 
-/// A place that the command names, and where the dataset has no copy yet.
+/// A target of the command at which the dataset has no copy yet.
 pub struct NewCopy {
     pub uri: String,
     /// The first sync that the rule would run there.
     pub sync: DataMigrateSpec,
 }
 
-/// The paths that the command names in Storages and at which the dataset has no copy yet, each with the first sync that
-/// a rule would run there.
+/// Lists the command's targets that have an explicit path and no copy of the dataset yet. Each comes with the first
+/// sync that a rule would run there.
 pub fn new_copies(resolved: &Resolved) -> Vec<NewCopy> {
     let new_copy = |(storage, path): &(Storage, String)| {
         let uri = Uri::parse(&storage.spec.uri).ok()?.join(path).ok()?.to_string();

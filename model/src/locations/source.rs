@@ -13,7 +13,7 @@ use crate::kinds::{Dataset, DatasetSpec, Mount};
 use crate::meta::ObjectMeta;
 use crate::source_filter::SourceFilter;
 
-/// The pattern that leaves out the claims and kept versions of the copies inside a source.
+/// The exclude pattern for Fluvial's own directory, which holds the ownership claims and kept versions of copies.
 fn own_files() -> String {
     format!("{DIRECTORY}/")
 }
@@ -47,8 +47,8 @@ fn filter_of(dataset: &Dataset) -> SourceFilter {
     dataset.sources().first().map(given_filter).unwrap_or_default()
 }
 
-/// Whether the dataset keeps its filter. It does if the command changes one of its rules and gives no filter, just as
-/// the rule keeps the settings that the command does not give.
+/// Whether a dataset's stored filter stays unchanged because the command edits one of the dataset's rules and gives no
+/// filter of its own.
 fn keeps_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     let Some(given) = &inputs.request.rule else { return false };
     let mut rules = inputs.known.rules.iter().filter(|rule| rule.metadata.namespace == dataset.metadata.namespace);
@@ -92,8 +92,9 @@ pub fn new_dataset(request: &LocationRequest, caller: &ObjectMeta, name: &str, l
     dataset
 }
 
-/// How a command differs from a dataset with the same source. Temporary keys count as a difference in behaviour if they
-/// would replace lasting keys that other work relies on.
+/// Lists the options and filter flags in which the command differs from a dataset with the same source.
+///
+/// Temporary keys count as a difference in behaviour if they would replace lasting keys that other work relies on.
 pub(super) fn difference(
     inputs: &Inputs<'_>,
     dataset: &Dataset,
@@ -117,13 +118,17 @@ fn copies_at_targets(inputs: &Inputs<'_>, dataset: &Dataset) -> usize {
     located.count() + homes.filter(|copy| copy.mirror && inputs.request.targets.contains(&copy.storage)).count()
 }
 
-/// Whether nothing but the command's own copies depends on a dataset.
+/// Whether the command may change a dataset freely: commands may edit it, no other work reads it, and all its copies
+/// are at the command's targets.
 pub(super) fn is_exclusive(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     let copies = dataset.status.as_ref().map_or(0, |status| status.homes.len());
     is_changeable(dataset) && !other_work::reads(inputs, dataset) && copies_at_targets(inputs, dataset) >= copies
 }
 
-/// The datasets with this source. Those that have copies at the command's targets come first.
+/// The datasets whose only source is `location`, best match first.
+///
+/// Datasets with copies at the command's targets are preferred, then those whose rule the command edits, then those
+/// with equal options.
 pub(super) fn candidates<'a>(inputs: &Inputs<'a>, location: &Location) -> Vec<(&'a Dataset, Stored<'a>)> {
     let is_current = |dataset: &&Dataset| {
         dataset.metadata.deletion_timestamp.is_none()
@@ -147,7 +152,7 @@ fn serves(inputs: &Inputs<'_>, dataset: &Dataset, source: &Stored<'_>, location:
     has_wanted_filter(inputs, dataset) && source.serves(inputs, location, is_changeable(dataset))
 }
 
-/// Whether the location is read as a dataset that has its own keys.
+/// Whether an existing dataset can read the location with its stored keys, so that the command's keys are not needed.
 pub(super) fn is_served(inputs: &Inputs<'_>, location: &Location) -> bool {
     candidates(inputs, location).first().is_some_and(|(dataset, source)| serves(inputs, dataset, source, location))
 }
@@ -156,6 +161,8 @@ pub(super) fn is_served(inputs: &Inputs<'_>, location: &Location) -> bool {
 /// match the command, or a new one.
 pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result<Dataset, Refusal> {
     let candidates = candidates(inputs, location);
+
+    // Warn if a dataset has this source with a filter, but the command gives none.
     if let Some((filtered, _)) = candidates.iter().find(|(dataset, _)| bypasses_filter(inputs, dataset)) {
         let SourceFilter { include, exclude, .. } = filter_of(filtered);
         let flag = |name: &'static str| move |pattern: &String| format!("--{name} '{pattern}'");
@@ -171,6 +178,8 @@ pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan)
             flags.join(" ")
         ));
     }
+
+    // Return the first dataset that fits as it is, or choose the first that may be changed to fit.
     let mut chosen = None;
     for (dataset, source) in &candidates {
         if serves(inputs, dataset, source, location) {
@@ -192,7 +201,8 @@ pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan)
         }
     }
     plan.use_identity(inputs, location)?;
-    // After a folder was renamed, its dataset goes on with its name, versions and tags.
+    // With --take-over, the dataset that owns the target's copy may get the new source. After a folder was renamed, it
+    // thus keeps its name, versions and tags.
     let is_renamed = |dataset: &&Dataset| {
         inputs.takes_over()
             && inputs.target_locations().any(|target| mirror_at(inputs, dataset, target).is_some())
@@ -270,6 +280,8 @@ fn register(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Datase
 /// Secret, to the plan.
 fn change(inputs: &Inputs<'_>, existing: &Dataset, location: &Location, plan: &mut Plan) -> Dataset {
     let name = &existing.metadata.name;
+
+    // Take the location, options and filter from the command, and the other settings from the old source.
     let mut wanted = new_dataset(inputs.request, inputs.caller, name, location);
     let Mount { mount_point, options, encrypt_options, include, exclude, follow_links, .. } =
         wanted.spec.mounts.remove(0);
@@ -288,6 +300,8 @@ fn change(inputs: &Inputs<'_>, existing: &Dataset, location: &Location, plan: &m
     let mut dataset = existing.clone();
     dataset.metadata.generation += i64::from(mount != *old);
     dataset.spec.mounts = vec![mount];
+
+    // Tell the user what changes. `difference` is `None` if the source is another location altogether.
     let object = format!("dataset {name}");
     let difference =
         source_at(inputs, existing, location).map(|source| difference(inputs, existing, &source, location));

@@ -20,14 +20,14 @@ pub(super) const SKIP_UNSUPPORTED: &str = "skip_unsupported";
 /// The options that only say where the server is.
 const ADDRESS: [&str; 3] = ["endpoint", "region", "account_name"];
 
-/// A dataset's only source, or a Storage.
+/// The location, options and secrets of a stored object, which is either a dataset's only source or a Storage.
 pub(super) struct Stored<'a> {
     meta: &'a ObjectMeta,
     pub uri: Uri,
     /// The cluster of a folder.
     cluster: &'a str,
     options: BTreeMap<String, String>,
-    /// The value is `None` if the caller may not read it.
+    /// The secret options by name. A value is `None` if the caller may not read it.
     secrets: BTreeMap<String, Option<&'a String>>,
 }
 
@@ -46,7 +46,7 @@ impl Difference {
     }
 }
 
-/// The server that options select, in one spelling.
+/// The address of the server that a URI and its options select, normalized so that addresses can be compared.
 pub(super) fn server(uri: &Uri, options: &BTreeMap<String, String>) -> String {
     place::server(&uri.to_string(), options, |_| false).replace("localhost", "127.0.0.1")
 }
@@ -88,7 +88,7 @@ pub(super) fn mirror_at<'a>(inputs: &Inputs<'_>, dataset: &'a Dataset, location:
         .map(|(copy, _)| copy)
 }
 
-/// The copy of a dataset of one file, if `location` is that file's place in the copy.
+/// Finds the copy of a single-file dataset in which that file lies at exactly `location`.
 pub(super) fn mirror_of_file<'a>(
     inputs: &Inputs<'_>,
     dataset: &'a Dataset,
@@ -105,7 +105,8 @@ pub(super) fn mirror_of_file<'a>(
 
 /// A dataset's only source, if that is this location.
 pub(super) fn source_at<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location: &Location) -> Option<Stored<'a>> {
-    // Under another name, a file is another source. Otherwise its sync would remove the copy that has the earlier name.
+    // A file that is copied under another name counts as another source. Otherwise its sync would remove the copy that
+    // has the earlier name.
     let has_name =
         |source: &Stored<'_>| source.options.get(FILE_NAME_OPTION) == location.end.options.get(FILE_NAME_OPTION);
     Stored::source(inputs, dataset).filter(|source| {
@@ -132,7 +133,8 @@ impl<'a> Stored<'a> {
         Some(Self { meta, cluster, options: dialect::options(uri.scheme(), options), secrets, uri })
     }
 
-    /// `None` unless the dataset consists of one source.
+    /// Describes a dataset's source. Returns `None` unless the dataset has exactly one source, which is mounted at its
+    /// root.
     pub(super) fn source(inputs: &Inputs<'a>, dataset: &'a Dataset) -> Option<Self> {
         let [mount] = dataset.sources() else { return None };
         if mount.path != "/" {
@@ -163,6 +165,8 @@ impl<'a> Stored<'a> {
         if !inputs.is_own_fleet && self.meta.namespace.is_empty() && !end.options.contains_key("endpoint") {
             return true;
         }
+
+        // If the address is stored only as a secret, it must be readable and equal the command's.
         match ["endpoint", "connection_string"].into_iter().find_map(|name| self.secrets.get_key_value(name)) {
             Some((name, value)) if !self.options.contains_key("endpoint") => {
                 value.is_some() && *value == end.secrets.0.get(name)
@@ -171,8 +175,8 @@ impl<'a> Stored<'a> {
         }
     }
 
-    /// Whether the object uses the identity in the agent's own environment, with the profile of `end`. Earlier
-    /// releases registered locations in this way.
+    /// Whether both this object and `end` use the agent's own cloud identity, with the same profile and no stored keys.
+    /// Earlier releases registered locations in this way.
     pub(super) fn has_agents_profile(&self, inputs: &Inputs<'_>, end: &End) -> bool {
         let profile = end.options.get("profile").or_else(|| inputs.request.environment.0.get("AWS_PROFILE"));
         lending::is_agent(&self.options)
@@ -190,7 +194,8 @@ impl<'a> Stored<'a> {
         self.is_on_server_of(inputs, location) || (is_unrecorded && self.has_agents_profile(inputs, &location.end))
     }
 
-    /// Whether this object's keys last, whereas those of `end` expire. Replacing them would later break its work.
+    /// Whether this object's keys are permanent while those of `end` expire. Replacing the stored keys would then make
+    /// the object's work fail later.
     pub(super) fn outlasts(&self, end: &End) -> bool {
         end.has_expiring_keys() && !["session_token", "sas_token"].iter().any(|name| self.secrets.contains_key(*name))
     }
@@ -204,7 +209,8 @@ impl<'a> Stored<'a> {
             self.options.get(*name) != end.options.get(*name)
                 || self.secrets.get(*name).copied() != end.secrets.0.get(*name).map(Some)
         };
-        // Without this option, a source that has unsupported entries cannot be read at all.
+        // Adding `skip_unsupported` counts as access, because it only makes a source readable that was unreadable
+        // before.
         let only_tolerates = |name: &str| name == SKIP_UNSUPPORTED && !self.options.contains_key(name);
         let is_access =
             |name: &String| is_identity_option(name) || ADDRESS.contains(&name.as_str()) || only_tolerates(name);
@@ -222,7 +228,8 @@ impl<'a> Stored<'a> {
         }
     }
 
-    /// The part of the difference that the user has asked for with options, apart from the address.
+    /// Like `difference`, but keeps only the options that the user gave explicitly, and omits those that give the
+    /// server's address.
     pub(super) fn explicit_difference(&self, inputs: &Inputs<'_>, end: &End) -> Difference {
         let mut difference = self.difference(end);
         let is_asked = |name: &String| {
@@ -235,9 +242,11 @@ impl<'a> Stored<'a> {
         difference
     }
 
-    /// Whether a command can use the dataset or Storage with the keys that are stored in it. An object that a user has
-    /// created is meant for that. On a shared fleet, so is an object that was registered for a location, because a
-    /// command does not send the keys of its environment there.
+    /// Whether a command can use this dataset or Storage as it is, with its stored keys. It must be on the same server,
+    /// and agree with the options that the user gave explicitly.
+    ///
+    /// This applies to an object that commands may not edit (`is_changeable` is false). On a shared fleet it also
+    /// applies to automatically registered buckets, because commands do not send their environment's keys there.
     pub(super) fn serves(&self, inputs: &Inputs<'_>, location: &Location, is_changeable: bool) -> bool {
         let end = &location.end;
         let is_shared = !inputs.is_own_fleet && !end.uri.is_folder() && self.difference(end).behaviour.is_empty();

@@ -51,7 +51,7 @@ fn is_free(plan: &Plan, name: &str) -> bool {
 
 /// The Storages that contain a location, the innermost first. A Storage at exactly that location comes last, because
 /// the copy would take up all of it.
-fn around<'a>(inputs: &Inputs<'a>, location: &Location, plan: &Plan) -> Vec<(&'a Storage, Stored<'a>)> {
+fn storages_containing<'a>(inputs: &Inputs<'a>, location: &Location, plan: &Plan) -> Vec<(&'a Storage, Stored<'a>)> {
     let uri = &location.end.uri;
     let all = inputs.known.storages.values();
     let free =
@@ -65,20 +65,24 @@ fn around<'a>(inputs: &Inputs<'a>, location: &Location, plan: &Plan) -> Vec<(&'a
     containing
 }
 
-/// Whether the location is written through a Storage that has its own keys.
+/// Whether the target is written with the stored keys of a Storage, so that the command's keys are not needed. This is
+/// always so if the caller may not register Storages.
 pub(super) fn is_served(inputs: &Inputs<'_>, location: &Location) -> bool {
-    let found = around(inputs, location, &Plan::default());
+    let found = storages_containing(inputs, location, &Plan::default());
     let serves =
         |(storage, stored): &(&Storage, Stored<'_>)| stored.serves(inputs, location, is_changeable(inputs, storage));
     !inputs.may_register_storages || (!found.is_empty() && found.iter().all(serves))
 }
 
-/// The Storage for a target at which the dataset has no copy yet.
+/// Chooses the Storage for a target at which the dataset has no copy yet: an existing one that fits as it is, or else
+/// one that is registered for the target.
+///
+/// A caller who may not register Storages gets the innermost one that contains the target, or a refusal.
 pub(super) fn for_new_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result<Storage, Refusal> {
     let uri = &location.end.uri;
     let root = paths::parent(uri).filter(|_| inputs.is_single() && location.probed.may_use_parent);
     let root = root.unwrap_or_else(|| uri.clone());
-    let candidates = around(inputs, location, plan);
+    let candidates = storages_containing(inputs, location, plan);
     for (storage, stored) in &candidates {
         if stored.serves(inputs, location, is_changeable(inputs, storage)) {
             return use_as_it_is(inputs, storage, stored, location, plan);
@@ -101,8 +105,11 @@ pub(super) fn for_new_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut 
     }
 }
 
-/// The Storage for a target that is already a copy of `owner`. If the copy's present Storage cannot be used, another
-/// one with the same root URI is chosen, so that the copy's claim and kept versions stay where they are.
+/// Chooses the Storage for a target that already holds a copy of dataset `owner`, and prefers the copy's present
+/// Storage.
+///
+/// If that cannot be used, another one with the same root URI is chosen, so that the copy's ownership claim and kept
+/// versions stay where they are.
 pub(super) fn for_copy<'a>(
     inputs: &Inputs<'a>,
     owner: &'a Dataset,
@@ -137,10 +144,14 @@ pub(super) fn for_copy<'a>(
             difference.behaviour.join(", ")
         ));
     }
+
+    // Give the present Storage the command's options and keys, if that harms no other copy.
     if is_free(plan, &copy.storage) && (difference.is_empty() || is_exclusive || may_renew_keys) {
         plan.use_identity(inputs, location)?;
         return Ok(change(inputs, storage, &stored, location, plan));
     }
+
+    // Otherwise the copy must move to another Storage, which is refused while other work uses the copy.
     if let Some(work) = work {
         // Check the keys first, because keys that do not work are a likelier mistake than a conflict with other work.
         require_usable(inputs.request, location)?;
@@ -156,7 +167,8 @@ pub(super) fn for_copy<'a>(
     at_root(inputs, &stored.uri, location, plan)
 }
 
-/// Uses a Storage that the command may not change, unless that would drop an option which matters to the copy.
+/// Plans to write through a Storage with its stored options and keys. Refuses if the user gave an option that changes
+/// what is written, and warns if the user's keys go unused.
 fn use_as_it_is(
     inputs: &Inputs<'_>,
     storage: &Storage,
@@ -187,10 +199,11 @@ fn use_as_it_is(
     Ok(storage.clone())
 }
 
-/// A Storage at exactly `root` with the command's options: an equal one, else an unused one, else a new one.
+/// Returns a Storage at exactly `root` with the command's options. It reuses one with equal options, or else changes
+/// one that is unused, or else registers a new one.
 fn at_root(inputs: &Inputs<'_>, root: &Uri, location: &Location, plan: &mut Plan) -> Result<Storage, Refusal> {
     plan.use_identity(inputs, location)?;
-    let mut candidates = around(inputs, location, plan);
+    let mut candidates = storages_containing(inputs, location, plan);
     candidates
         .retain(|(storage, stored)| stored.uri == *root && is_changeable(inputs, storage) && !storage.spec.draining);
     let equal = candidates.iter().find(|(_, stored)| stored.difference(&location.end).is_empty());

@@ -43,7 +43,7 @@ const IDENTITY_VARIABLES: [&str; 16] = [
     "ALIBABA_CLOUD_OIDC_TOKEN_FILE",
     "ALIBABA_CLOUD_PROFILE",
 ];
-/// The secret options of object stores, and the variables, that hold a token which nobody can renew.
+/// The secret options and environment variables that hold a temporary token, which the agent cannot renew.
 const TOKENS: [&str; 8] = [
     "session_token",
     "security_token",
@@ -70,7 +70,8 @@ pub struct End {
     pub secrets: SecretValues,
 }
 
-/// Whether an option says who signs requests or which servers are trusted, and not what is written.
+/// Whether an option concerns authentication: who signs requests, or which servers are trusted. Such an option does not
+/// affect what is written.
 pub fn is_identity_option(name: &str) -> bool {
     chooses_signer(name)
         || [ANONYMOUS, "profile", "ca_file", "ca_cert", "host_key"].contains(&name)
@@ -89,9 +90,10 @@ fn is_key(name: &str) -> bool {
 }
 
 impl End {
-    /// Adds the options that an agent has read from the user's cloud configuration. Unless the end uses the agent's
-    /// identity, the command's variables are not needed any more. They are then dropped, so that any cluster can open
-    /// it.
+    /// Adds the options (`settings`) that an agent has read from the user's cloud configuration.
+    ///
+    /// It also drops the command's environment variables, so that any cluster can open the location. They stay only if
+    /// the location uses the agent's identity, which depends on them.
     pub fn settle(&mut self, settings: BTreeMap<String, String>) {
         self.options.extend(settings);
         if !lending::is_agent(&self.options) {
@@ -136,17 +138,20 @@ impl End {
         }
     }
 
-    /// The command's variables, unless an option has chosen the identity.
+    /// The command's environment variables, if they decide the credentials. The map is empty if a profile is set or the
+    /// agent's identity is not used.
     fn identity_variables(&self) -> BTreeMap<String, String> {
         let are_used = lending::is_agent(&self.options) && !self.has("profile");
         let json = self.secrets.0.get(command_environment::OPTION).filter(|_| are_used);
         json.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 
+    /// The object store API of the URI's scheme; `None` if it is not an object store.
     pub(super) fn api(&self) -> Option<Api> {
         backends::store(self.uri.scheme()).map(|store| store.api)
     }
 
+    /// Whether the option `name` is set, as a plain or a secret option.
     pub(super) fn has(&self, name: &str) -> bool {
         self.options.contains_key(name) || self.secrets.0.contains_key(name)
     }

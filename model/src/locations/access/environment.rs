@@ -18,7 +18,7 @@ const KEYS: [(&str, &str); 3] = [
     ("secret_access_key", "AWS_SECRET_ACCESS_KEY"),
     ("session_token", "AWS_SESSION_TOKEN"),
 ];
-/// How the names of variables end whose value is a file or a directory.
+/// The name suffixes of environment variables whose value is the path of a file or directory.
 const PATH_ENDINGS: [&str; 6] =
     ["_FILE", "_CONFIG_DIR", "_CERTIFICATE_PATH", "_CA_BUNDLE", "_APPLICATION_CREDENTIALS", "CLOUDSDK_CONFIG"];
 
@@ -28,6 +28,8 @@ pub(super) fn complete(end: &mut End, all: &Variables, is_own_fleet: bool) -> Re
     if is_own_fleet && let Some(path) = end.options.get_mut("ca_file") {
         *path = absolute(path, all);
     }
+
+    // The rest applies only to object stores, and uses only the general variables and those of the store's cloud.
     let Some(api) = end.api().filter(|_| lending::takes_identity(&end.uri)) else { return Ok(()) };
     let mut variables = all.clone();
     variables.retain(|name, value| {
@@ -39,6 +41,8 @@ pub(super) fn complete(end: &mut End, all: &Variables, is_own_fleet: bool) -> Re
     // instead of the command's.
     let means_agent = end.has(lending::OPTION) && !variables.keys().any(|name| is_cloud_variable(name));
     let uses_variables = is_own_fleet && !means_agent;
+
+    // If no option chooses credentials, use AWS's keys from the variables, or else the agent's identity.
     if !(end.has_keys() || end.is_anonymous() || end.has(lending::OPTION)) {
         if uses_variables && !end.has("profile") && variables.contains_key("AWS_ACCESS_KEY_ID") {
             add_keys(end, &variables)?;
@@ -59,6 +63,8 @@ pub(super) fn complete(end: &mut End, all: &Variables, is_own_fleet: bool) -> Re
         // The end does not get its credentials from the profile, which only supplies the server and its settings.
         variables.insert("AWS_PROFILE".to_owned(), profile);
     }
+
+    // Pass the variables on to the agent in a secret option, with their paths made absolute.
     if uses_variables {
         for (name, value) in &mut variables {
             if PATH_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
@@ -94,8 +100,8 @@ fn add_keys(end: &mut End, variables: &Variables) -> Result<(), String> {
     Ok(())
 }
 
-/// Resolves a file name as the command would. The working directory itself is not stored, so that the same command has
-/// the same identity in every directory.
+/// Makes a path absolute, using the home or working directory from the command's `variables`. The path is returned
+/// unchanged if it is already absolute or that directory is unknown.
 fn absolute(path: &str, variables: &Variables) -> String {
     let (base, below) = match path.strip_prefix("~/") {
         Some(below) => ("HOME", below),
