@@ -46,8 +46,8 @@ pub fn endpoint(repository: &BackupRepository) -> Option<Endpoint> {
     Some(endpoint)
 }
 
-/// The location that a repository occupies, for overlap checks. `None` if the repository was itself refused for an
-/// overlap.
+/// Describes the location that a repository occupies, so that other writers can be checked for overlaps with it.
+/// Returns `None` if the repository was itself refused for an overlap.
 pub fn occupant(repository: &BackupRepository) -> Option<Occupant> {
     let mut conditions = repository.status.iter().flat_map(|status| &status.conditions);
     if conditions.any(|condition| condition.reason == Reason::Overlap.as_str()) {
@@ -76,7 +76,8 @@ fn retention_paused(repository: &BackupRepository) -> String {
     )
 }
 
-/// The repository endpoint of a running operation, updated with the repository's current options and Secrets.
+/// Updates a running operation's repository endpoint with the repository's current options and Secrets. Keeps the
+/// `assigned` endpoint if the repository is gone or has another URI now.
 fn refreshed_repository(assigned: &Endpoint, repository: Option<&BackupRepository>) -> Endpoint {
     repository.and_then(endpoint).filter(|current| current.uri == assigned.uri).unwrap_or_else(|| assigned.clone())
 }
@@ -95,7 +96,7 @@ fn as_storage(repository: &BackupRepository, cluster: &str) -> Storage {
     Storage::new("", &repository.metadata.name, spec)
 }
 
-/// Whether a cluster's agent can be assigned work.
+/// Whether a cluster's agent can be assigned work: the cluster is Ready or Suspect, and is not being deleted.
 fn answers(cluster: &Cluster) -> bool {
     cluster.metadata.deletion_timestamp.is_none()
         && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)
@@ -190,6 +191,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     if !spec.common.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
         return Plan { status, assignment: None, dataset: None };
     }
+
+    // The dataset and the repository must exist.
     if spec.repository.is_empty() {
         let message = format!("spec.backupPath {} is not a repository: name one in spec.repository", spec.backup_path);
         return fail(status, Reason::PathNotSupported, message);
@@ -202,6 +205,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     else {
         return fail(status, Reason::RepositoryNotFound, format!("there is no BackupRepository {}", spec.repository));
     };
+
+    // Wait until the dataset has been scanned, then choose the version to save.
     let mut dataset_status = dataset.status.clone().unwrap_or_default();
     let reads_sources = spec.version.is_empty() && dataset_status.rollback.is_none();
     if (reads_sources && dataset_status.observed_generation != dataset.metadata.generation)
@@ -228,6 +233,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
             dataset: Some(dataset_status).filter(|next| dataset.status.as_ref() != Some(next)),
         };
     }
+
+    // Choose where to read and which agent runs the backup, and wait until it can start.
     let (bytes_total, files_total, sources) = match chosen {
         Some(chosen) => (chosen.version.bytes, chosen.version.files, chosen.sources),
         None => (dataset_status.total_bytes, dataset_status.files, sources_to_save(dataset, inputs.storages)),
@@ -250,6 +257,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         status.operation.wait(format!("waiting until repository {} has been created", spec.repository));
         return Plan { status, assignment: None, dataset: None };
     }
+
+    // Record the start. A dry run ends here.
     status.operation.report = if reads_sources { dataset_status.report.clone() } else { None };
     status.reasons.clone_from(&route.reasons);
     status.infos = BackupInfos { path: endpoint.uri.to_string(), node: route.executor.clone() };
@@ -293,8 +302,10 @@ fn is_being_created(repository: &BackupRepository) -> bool {
     repository.spec.create && repository.status.as_ref().is_none_or(is_pending)
 }
 
-/// The places that a backup may read, best first. If the scan has left out unsupported entries, source folders are
-/// preferred over copies: those entries may be links, which a backup can save but the copies lack.
+/// The sources and copies from which a backup may read a dataset, best first.
+///
+/// If the scan has left out unsupported entries, source folders are preferred over copies: those entries may be links,
+/// which a backup can save but the copies lack.
 fn sources_to_save(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
     let mut sources = route::sources_to_copy(dataset, storages);
     let report = dataset.status.as_ref().and_then(|status| status.report.as_ref());
@@ -384,6 +395,8 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
         return finish(inputs, status, OperationPhase::Failed, Reason::ClusterRemoved, &message);
     };
+
+    // Record what holds the backup up, if anything, and refresh the assignment's options and keys.
     hold_up::record(
         &mut status.operation,
         executor,
@@ -403,6 +416,8 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
     };
     let problem = report.problem.as_ref();
     status.operation.record_progress(Reason::BackingUp, &report.progress, problem);
+
+    // The agent has written a snapshot: record it, and compose the final message.
     if let Some(written) = report.written.as_ref().or(report.incomplete.as_deref()) {
         status.bytes_read = written.bytes_read;
         status.forgotten = written.forgotten;
@@ -427,6 +442,8 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         operation.report = written.files.clone().or(scan_report);
         message.extend(operation.report.iter().map(Summary::remark));
         status.snapshot = Some(written.snapshot.clone());
+
+        // Despite the snapshot, the backup fails if the repository is damaged or some files could not be saved.
         let problems = written.check_problems.as_ref().filter(|problems| !problems.is_empty());
         let found_now = problems.map(|problems| format!("the check found: {}", problems.join("; ")));
         let plan = if let Some(why) = found_now.or_else(|| damage::distrust(inputs.repository?)) {

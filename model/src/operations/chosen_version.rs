@@ -11,15 +11,17 @@ use crate::reason::Reason;
 use crate::routing::reads;
 use crate::routing::route::Source;
 
-/// A version, and all places from which it can be read.
+/// A version to copy, and all sources, copies or caches from which it can be read.
 pub(crate) struct Chosen {
     pub version: Version,
     pub sources: Vec<Source>,
 }
 
-/// The version that `reference` names or, if `reference` is empty, the version that the dataset is rolled back to,
-/// or its current version if only caches have that.
-/// `resolved` is the number that the reference named in an earlier step. It takes precedence, because a tag may move.
+/// Chooses the version that an operation copies. Returns `None` if it simply copies the sources' current contents.
+///
+/// A non-empty `reference` names the version. `resolved` is the number that it named in an earlier step, and takes
+/// precedence because a tag may move. An empty `reference` means the version that the dataset is rolled back to, or the
+/// current version if only caches have it.
 ///
 /// # Errors
 /// The reason and message with which the operation fails.
@@ -54,8 +56,8 @@ fn is_only_cached(status: &DatasetStatus) -> bool {
     status.version_numbered(status.version).is_some_and(|version| version.only_cached)
 }
 
-/// Why an agent is too old to copy a chosen version. For a file without a digest, an old agent would accept any file of
-/// the right size.
+/// Returns a message if the agent of cluster `executor` is too old to copy a chosen version. For a file without a
+/// digest, an old agent would accept any file of the right size.
 pub(crate) fn too_old(executor: &str, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
     features::cluster_too_old(clusters.get(executor)?, &[features::KEPT_VERSIONS.to_owned()])
 }

@@ -39,8 +39,8 @@ pub struct QueuedOperation<'a> {
     pub pools: Vec<SlotPool<'a>>,
 }
 
-/// For each queued operation that cannot start yet, the reason, keyed by uid. Operations that can start are left out.
-/// `running` has one item per occupied slot, and `max` gives each resource's limit.
+/// Decides which queued operations must wait for a slot, and returns the message for each of them by uid. `running` has
+/// one item per occupied slot, and `max` returns each resource's limit.
 pub fn queue_reasons<'a>(
     running: impl IntoIterator<Item = SlotPool<'a>>,
     mut queue: Vec<QueuedOperation<'a>>,

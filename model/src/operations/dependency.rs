@@ -18,8 +18,11 @@ use crate::reason::Reason;
 /// How long after its creation an operation waits for missing objects that it refers to.
 pub const REFERENCE_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 
-/// If `planned` fails the operation only because an object is missing that may still be created, returns the operation
-/// with a waiting status instead.
+/// Turns a failure into a wait if the operation only lacks a dataset, Storage, repository or cluster that may still be
+/// created. Returns `None` if the failure in `planned` stands.
+///
+/// `current` is the operation before this step. It must be Pending, have the annotation that asks for waiting, and be
+/// younger than `REFERENCE_TIMEOUT`.
 pub fn await_references<O: Operation>(current: &O, planned: &O, now: Timestamp) -> Option<O> {
     const REASONS: [Reason; 4] =
         [Reason::DatasetNotFound, Reason::StorageNotFound, Reason::RepositoryNotFound, Reason::ClusterNotFound];
@@ -36,7 +39,7 @@ pub fn await_references<O: Operation>(current: &O, planned: &O, now: Timestamp) 
     })
 }
 
-/// The state of a predecessor, as its dependents need it.
+/// The state of an operation that another one runs after.
 #[derive(Debug, Clone)]
 pub struct Predecessor {
     pub phase: OperationPhase,
@@ -66,7 +69,8 @@ pub enum DependencyState {
     },
 }
 
-/// Decides whether the operation `own` may start. `find` looks up operations in its namespace.
+/// Decides whether the operation `own` (its kind and name) may start, given that it runs `after` another one. `find`
+/// looks up operations in its namespace.
 pub fn dependency_state(
     own: (OperationKind, &str),
     after: &RunAfter,
@@ -76,6 +80,8 @@ pub fn dependency_state(
     let kind = after.kind.as_str();
     let name = &after.name;
     let unsatisfiable = |reason, message| DependencyState::Unsatisfiable { reason, message };
+
+    // What an earlier step saw: `Some(true)` an unfinished predecessor, `Some(false)` a complete one, `None` none yet.
     let waiting = status.waits_for_predecessor();
     if waiting == Some(false) {
         // The predecessor was seen complete, and may have been deleted since.
@@ -137,6 +143,8 @@ fn has_cycle(
 pub fn check(status: &mut OperationStatus, dependency_state: Option<&DependencyState>, now: Timestamp) -> bool {
     let Some(dependency_state) = dependency_state else { return true };
     let waits = matches!(dependency_state, DependencyState::Waiting { .. });
+
+    // Remember that the predecessor has been seen. Despite its name, `operation_complete` is true while waiting for it.
     if !matches!(dependency_state, DependencyState::Waiting { known: false, .. }) {
         status.waiting_for = Some(WaitingFor { operation_complete: Some(waits) });
     }

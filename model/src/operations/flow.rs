@@ -45,7 +45,7 @@ pub struct Plan {
     pub cancel: Vec<(StepKind, String)>,
 }
 
-/// Decides the next state.
+/// Decides the next status of a DataFlow, and which of its steps' operations to create or cancel.
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let flow = inputs.flow;
     let now = inputs.now;
@@ -74,7 +74,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     next
 }
 
-/// Records that a step's operation was rejected, permanently or temporarily.
+/// Undoes the launch of a step because its operation could not be created. If `for_good`, the step fails; otherwise it
+/// is Pending again. `why` becomes its message.
 pub fn refuse(status: &mut DataFlowStatus, begin: &StepLaunch, why: &str, for_good: bool, now: Timestamp) {
     let Some(step) = status.steps.get_mut(begin.step) else { return };
     step.runs -= 1;
@@ -87,8 +88,8 @@ pub fn refuse(status: &mut DataFlowStatus, begin: &StepLaunch, why: &str, for_go
     }
 }
 
-/// Begins a requested attempt by resetting the unsuccessful steps and their dependents, unless one of them is running.
-/// Returns whether it reset any.
+/// If the user has raised `spec.attempt`, resets the unsuccessful steps and their dependents so that they run again.
+/// Does nothing while one of those is running. Returns whether it reset any step.
 fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) -> bool {
     if flow.spec.attempt <= status.attempt {
         return false;
@@ -140,7 +141,7 @@ fn advance(inputs: &Inputs<'_>, next: &mut Plan, number: usize) -> bool {
 }
 
 /// Returns the step with a new phase and message.
-fn ended(mut step: StepStatus, phase: StepPhase, message: impl Into<String>) -> StepStatus {
+fn with_phase(mut step: StepStatus, phase: StepPhase, message: impl Into<String>) -> StepStatus {
     step.phase = phase;
     step.message = message.into();
     step
@@ -150,8 +151,10 @@ fn is_stopped(flow: &DataFlow) -> bool {
     flow.spec.common.cancel || flow.metadata.deletion_timestamp.is_some()
 }
 
-/// The next status of a running step, from its operation's status. Has the operation cancelled if it times out or the
-/// flow is stopped. A failed step with retries left becomes Pending.
+/// Returns the next status of a running step, from its operation's status. If the step times out or the flow is
+/// stopped, adds the operation to `next.cancel`.
+///
+/// A failed step with retries left becomes Pending.
 fn running(inputs: &Inputs<'_>, next: &mut Plan, step: &FlowStep, mut current: StepStatus) -> StepStatus {
     let key = (step.kind, current.operation.clone());
     // The operation is only being created by this reconcile, so it has no status yet.
@@ -159,7 +162,7 @@ fn running(inputs: &Inputs<'_>, next: &mut Plan, step: &FlowStep, mut current: S
         return current;
     }
     let Some(status) = inputs.operations.get(&key) else {
-        return ended(current, StepPhase::Failed, "its operation was deleted");
+        return with_phase(current, StepPhase::Failed, "its operation was deleted");
     };
     let status: OperationStatus = serde_json::from_value(status.clone()).unwrap_or_default();
     current.message.clone_from(&status.message);
@@ -167,8 +170,10 @@ fn running(inputs: &Inputs<'_>, next: &mut Plan, step: &FlowStep, mut current: S
     let is_late =
         limit.is_some_and(|(seconds, started)| inputs.now.duration_since(started).as_secs() >= i64::from(seconds));
     match status.phase {
-        OperationPhase::Complete => ended(current, StepPhase::Complete, status.message),
-        OperationPhase::Cancelled if is_stopped(inputs.flow) => ended(current, StepPhase::Cancelled, status.message),
+        OperationPhase::Complete => with_phase(current, StepPhase::Complete, status.message),
+        OperationPhase::Cancelled if is_stopped(inputs.flow) => {
+            with_phase(current, StepPhase::Cancelled, status.message)
+        }
         OperationPhase::Failed | OperationPhase::Cancelled => {
             current.failures += 1;
             let why = match status.phase {
@@ -177,7 +182,7 @@ fn running(inputs: &Inputs<'_>, next: &mut Plan, step: &FlowStep, mut current: S
                 _ => format!("{}: {}", status.reason, status.full_message()),
             };
             let will_retry = current.failures <= step.retries.unwrap_or(0) && !is_stopped(inputs.flow);
-            ended(current, if will_retry { StepPhase::Pending } else { StepPhase::Failed }, why)
+            with_phase(current, if will_retry { StepPhase::Pending } else { StepPhase::Failed }, why)
         }
         OperationPhase::Pending | OperationPhase::Executing | OperationPhase::Paused => {
             if (is_late || is_stopped(inputs.flow)) && !next.cancel.contains(&key) {
@@ -194,8 +199,10 @@ fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, current: StepSta
     let flow = inputs.flow;
     let step = &inputs.flow.spec.steps[number];
     if is_stopped(flow) {
-        return ended(current, StepPhase::Cancelled, "stopped before it began");
+        return with_phase(current, StepPhase::Cancelled, "stopped before it began");
     }
+
+    // Wait for the dependencies, and check that their outcome is the one that `runWhen` asks for.
     let phase = |name: &String| next.status.steps.iter().find(|other| other.name == *name).map(|other| other.phase);
     let dependencies: Vec<StepPhase> = step.depends_on.iter().filter_map(phase).collect();
     if dependencies.iter().any(|phase| !phase.has_ended()) {
@@ -204,10 +211,10 @@ fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, current: StepSta
     let went_well = dependencies.iter().all(|phase| matches!(phase, StepPhase::Complete | StepPhase::Skipped));
     match step.run_when.unwrap_or_default() {
         RunWhen::Complete if !went_well => {
-            return ended(current, StepPhase::Omitted, "a step that it depends on did not succeed");
+            return with_phase(current, StepPhase::Omitted, "a step that it depends on did not succeed");
         }
         RunWhen::Failed if went_well => {
-            return ended(current, StepPhase::Skipped, "nothing has failed");
+            return with_phase(current, StepPhase::Skipped, "nothing has failed");
         }
         _ => {}
     }
@@ -215,6 +222,8 @@ fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, current: StepSta
     if next.begin.is_some() {
         return current;
     }
+
+    // Evaluate the step's conditions, and substitute the references in its spec.
     let steps = &next.status.steps;
     let lookup = |reference: &str| look_up(inputs, steps, reference);
     for condition in &step.conditions {
@@ -222,18 +231,20 @@ fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, current: StepSta
             Ok(true) => {}
             Ok(false) => {
                 let message = format!("its condition on {} does not hold", condition.value);
-                return ended(current, StepPhase::Skipped, message);
+                return with_phase(current, StepPhase::Skipped, message);
             }
-            Err(error) => return unfilled(current, &error),
+            Err(error) => return fail_substitution(current, &error),
         }
     }
     let mut spec = match fill(&Value::Object(step.spec.0.clone()), &lookup) {
         Ok(spec) => spec,
-        Err(error) => return unfilled(current, &error),
+        Err(error) => return fail_substitution(current, &error),
     };
     if flow.spec.common.dry_run {
         spec["dryRun"] = json!(true);
     }
+
+    // Launch the step's operation.
     let runs = current.runs + 1;
     let name = flow.operation_name(&step.name, runs);
     next.begin = Some(StepLaunch { step: number, kind: step.kind, name: name.clone(), spec });
@@ -248,12 +259,12 @@ fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, current: StepSta
 }
 
 /// Fails a step whose references cannot be substituted.
-fn unfilled(step: StepStatus, error: &FillError) -> StepStatus {
+fn fail_substitution(step: StepStatus, error: &FillError) -> StepStatus {
     let message = match error {
         FillError::Missing(_) => error.to_string(),
         FillError::TooLarge => format!("{}: {error}", Reason::TooLarge),
     };
-    ended(step, StepPhase::Failed, message)
+    with_phase(step, StepPhase::Failed, message)
 }
 
 /// Evaluates a step's condition, after substituting the references in its value.
@@ -287,7 +298,7 @@ fn look_up(inputs: &Inputs<'_>, steps: &[StepStatus], reference: &str) -> Option
     }
 }
 
-/// Computes the overall status from the steps.
+/// Sets the flow's progress to the sum of its steps' progress, and ends the flow once all steps have ended.
 fn sum_up(inputs: &Inputs<'_>, status: &mut DataFlowStatus) {
     let mut progress = Progress::default();
     for (step, step_spec) in status.steps.iter().zip(&inputs.flow.spec.steps) {
@@ -308,6 +319,8 @@ fn sum_up(inputs: &Inputs<'_>, status: &mut DataFlowStatus) {
             if step.phase == StepPhase::Running { step_progress.bytes_per_second } else { 0.0 };
     }
     status.operation.progress = progress;
+
+    // Report the running steps, or else the final outcome.
     let names_in = |phase: StepPhase| {
         let in_phase = status.steps.iter().filter(|step| step.phase == phase);
         in_phase.map(|step| step.name.as_str()).collect::<Vec<_>>()

@@ -6,12 +6,15 @@ use crate::kinds::{Cluster, ClusterState, OperationStatus};
 use crate::protocol::report::Problem;
 use crate::reason::Reason;
 
+/// The message for an operation whose agent is unreachable.
 pub(crate) fn silent_agent(cluster: &str) -> String {
     format!("the agent of {cluster} does not answer")
 }
 
-/// Records the problem that blocks the work of `executor`. An unreachable agent takes precedence over a reported
-/// problem, because the agent's last report is then out of date.
+/// Sets or clears the problem in an operation's status: the unreachable agent of cluster `executor`, or else a fault
+/// that the agent is retrying.
+///
+/// An unreachable agent takes precedence, because its last report is then out of date.
 pub(crate) fn record(status: &mut OperationStatus, executor: &Cluster, reported: Option<&Problem>, now: Timestamp) {
     if executor.state() == ClusterState::Unreachable {
         return status.set_problem(Some((Reason::AgentUnreachable, &silent_agent(&executor.metadata.name))), now);

@@ -40,7 +40,7 @@ pub struct Inputs<'a> {
     /// For each cluster that caches the version to load, that version's root. The version is the [`pinned_version`], or
     /// else the current version.
     pub caches: &'a BTreeMap<String, String>,
-    /// No source or copy has the pinned version.
+    /// Whether the pinned version is no longer in any source or copy.
     pub is_version_gone: bool,
     /// The cache reports, by cluster.
     pub cache_reports: &'a BTreeMap<String, &'a CacheReport>,
@@ -63,7 +63,8 @@ pub struct Plan {
     pub rescan: Option<String>,
 }
 
-/// The version that the load's `spec.version` names; `None` if the field is empty.
+/// Resolves the version that the load's `spec.version` names, or returns `None` if that field is empty. A number that
+/// an earlier step has recorded takes precedence, because a tag may move.
 ///
 /// # Errors
 /// If the dataset has no such version.
@@ -91,7 +92,7 @@ fn external_cache<'a>(dataset: &'a Dataset, cluster: &str) -> Option<&'a str> {
     }
 }
 
-/// Decides the next state.
+/// Decides the next status and assignments of a DataLoad.
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = inputs.operation.status.clone().unwrap_or_default();
     status.operation.observed_generation = inputs.operation.metadata.generation;
@@ -142,13 +143,16 @@ fn wait(mut status: DataLoadStatus, message: &str, rescan: Option<String>) -> Pl
     Plan { status, assignments: BTreeMap::new(), rescan }
 }
 
-/// Handles a load that is not assigned yet.
+/// Handles a load that is not assigned yet: waits for its dependency and for any needed scan, resolves the version, and
+/// assigns the load to the clusters that cache that version.
 fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     let spec = &inputs.operation.spec;
     let fail = |status, reason: Reason, message: &str| finish(inputs, status, OperationPhase::Failed, reason, message);
     if !spec.common.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
         return Plan { status, assignments: BTreeMap::new(), rescan: None };
     }
+
+    // The dataset and the named cluster must exist, and the dataset must have been scanned.
     let Some(dataset) = inputs.dataset else {
         return fail(status, Reason::DatasetNotFound, "the dataset does not exist");
     };
@@ -159,8 +163,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     if dataset_status.observed_generation != dataset.metadata.generation || dataset_status.root.is_none() {
         return wait(status, &unlisted::waiting_message(&dataset_status), None);
     }
-    // The request's id contains the load's uid, so the sources are listed once for this load, however often it is
-    // reconciled.
+    // With `loadMetadata`, request a new scan and wait for it. The request's id contains the load's uid, so the sources
+    // are listed only once, however often the load is reconciled.
     if spec.load_metadata && !spec.common.dry_run {
         let request = format!("{}{}", rescan::BY_LOAD, inputs.operation.metadata.uid);
         if dataset_status.scan.rescan_handled != request {
@@ -194,6 +198,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     {
         return wait(status, why, None);
     }
+
+    // Find the clusters that cache the version, each with the version's root.
     let holders: Vec<(&String, &String)> =
         inputs.caches.iter().filter(|(cluster, _)| spec.cluster.is_empty() || **cluster == spec.cluster).collect();
     if holders.is_empty() {
@@ -207,6 +213,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         let dry = spec.common.dry_run;
         return if dry { fail(status, Reason::NotHeld, &message) } else { wait(status, &message, None) };
     }
+
+    // An external cache engine cannot load a pinned version.
     if status.version.is_some()
         && let Some(engine) = holders.iter().find_map(|(cluster, _)| external_cache(dataset, cluster))
     {
@@ -262,7 +270,8 @@ fn assign(
     Plan { status, assignments, rescan: None }
 }
 
-/// The dry-run result for a cluster, from its cache report. The numbers cover the whole dataset.
+/// Builds one cluster's entry in the result of a dry run, from its cache report. The numbers cover the whole dataset,
+/// even if the load names only some paths.
 fn planned(inputs: &Inputs<'_>, cluster: &str) -> ClusterLoad {
     let (files_done, bytes_done) =
         inputs.cache_reports.get(cluster).map_or((0, 0), |report| (report.cached_files, report.cached_bytes));
@@ -287,7 +296,8 @@ fn planned(inputs: &Inputs<'_>, cluster: &str) -> ClusterLoad {
     }
 }
 
-/// Handles a load that is assigned.
+/// Advances an assigned load: applies each cluster's report, sums up the progress, and ends the load once all clusters
+/// have finished.
 fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     let mut assignments = inputs.assigned.clone();
     for load in &mut status.clusters {
@@ -365,8 +375,10 @@ fn finish_cluster(load: &mut ClusterLoad, phase: OperationPhase, reason: Reason,
     load.message = message;
 }
 
-/// Records the problem of the first unfinished (`open`) cluster that has one. An agent that retries reports no problem
-/// at first, so the previous problem stays until the progress exceeds `before`.
+/// Sets the load's problem to that of the first unfinished (`open`) cluster that has one.
+///
+/// An agent that retries reports no problem at first, so an earlier problem is cleared only when the progress exceeds
+/// `before`, or when an unreachable agent answers again.
 fn record_problem(inputs: &Inputs<'_>, status: &mut OperationStatus, open: &[&ClusterLoad], before: &Progress) {
     let problem_of = |load: &&ClusterLoad| {
         if inputs.unreachable.contains(&load.cluster) {

@@ -42,10 +42,13 @@ mod space;
 mod start;
 mod synced_claims;
 
-/// Decides the next state.
+/// Reconciles a DataMigrate once: tracks its assigned pass or begins the next one, and returns the new statuses and
+/// assignments.
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut state = State::new(inputs);
     follow::observe(&mut state);
+
+    // Handle the present pass, or a cancellation. `Next::Continue` means that a new pass may begin.
     let mut next = match inputs.assigned {
         // An agent may still hold the work; unassigning makes it drop its state.
         _ if state.status.operation.phase.is_final() => Next::Idle,
@@ -55,6 +58,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         None if state.is_stopping() => state.cancel("cancelled before it began"),
         None => Next::Continue,
     };
+
+    // Begin the next pass, and attach the checks that its agent must make before it writes.
     if next == Next::Continue {
         next = begin(&mut state);
         if let Next::Assign(executor, work) = &mut next
@@ -63,6 +68,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
             next = refusal;
         }
     }
+
+    // Record a sync that writes into a PersistentVolumeClaim.
     if let Next::Assign(cluster, work) = &next
         && work.updates_mirror()
         && work.target.uri.is_claim()
@@ -166,17 +173,22 @@ fn begin_copy(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
 }
 
-/// Tracks the assigned pass. Once the pass has ended, passes its result to the operation's mode.
+/// Tracks the pass that is assigned to `cluster`. Once the pass has ended, records its result and lets the operation's
+/// mode decide what happens next.
 fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     let mut work = running::refreshed(&state.inputs, cluster, work);
     if let Some((plan, path)) = state.status.plan.as_mut().zip(state.inputs.path(work.relay.as_ref(), cluster)) {
         plan.connection = path.describe();
     }
     protection::extend(state, cluster, &mut work);
+
+    // While there is no final report to handle, `Err` carries the next action.
     let report = match running::result(state, cluster, &work) {
         Ok(report) => report,
         Err(next) => return next,
     };
+
+    // The pass has ended. Record what all kinds of pass have in common.
     let report = modes::mirror::with_advice(state, &work, report);
     state.status.passes.ended = work.pass_number();
     state.status.passes.estimated = false;
@@ -236,7 +248,8 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     }
 }
 
-/// After the route of a pass has failed, keeps the files written so far, so that the next pass can continue from them.
+/// Prepares a new pass after this one's route has failed. Records the files that the agent has kept, so that the new
+/// pass can continue from them.
 fn fail_over(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     if matches!(work.task(), Task::Mirror { .. }) {
         running::interrupt_mirror(state, work, report.kept);

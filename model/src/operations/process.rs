@@ -62,7 +62,7 @@ pub struct Plan {
     pub datasets: Vec<Dataset>,
 }
 
-/// Decides the next state.
+/// Decides the next status, mounts and assignment of a DataProcess.
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = inputs.operation.status.clone().unwrap_or_default();
     status.operation.observed_generation = inputs.operation.metadata.generation;
@@ -101,7 +101,8 @@ fn finish(
     Plan { status, assignment, ..Plan::default() }
 }
 
-/// Handles a process for which no cluster has been chosen yet.
+/// Handles a process for which no cluster has been chosen yet: waits for its dependency and its dataset's scan, chooses
+/// the cluster, resolves the dataset versions, and starts the process.
 fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     let spec = &inputs.operation.spec;
     let fail = |status, reason: Reason, message: &str| finish(inputs, status, OperationPhase::Failed, reason, message);
@@ -112,6 +113,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if !spec.common.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
         return Plan { status, ..Plan::default() };
     }
+
+    // The job must be allowed to read its datasets, and the main one must exist and have been scanned.
     if let Some(Loss { reason, message }) = shared::first_loss(inputs, "") {
         return fail(status, reason, &message);
     }
@@ -133,6 +136,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if let Some(why) = inputs.clusters.get(&spec.cluster).and_then(permanent_refusal) {
         return fail(status, Reason::Invalid, &why);
     }
+
+    // Choose among the ranked clusters that the namespace may use. `refused` collects the reasons against the others.
     let mut refused = Vec::new();
     let eligible =
         inputs.ranked.iter().filter(|candidate| spec.cluster.is_empty() || candidate.cluster == spec.cluster);
@@ -159,6 +164,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         // result.
         return if spec.common.dry_run { fail(status, Reason::NoCluster, &message) } else { wait(status, message) };
     };
+
+    // Resolve the versions that the job will see, and record the start. A dry run ends here.
     let cluster = &chosen.cluster;
     let volumes = match volumes::resolve(inputs, cluster) {
         Ok(volumes) => volumes,
@@ -214,7 +221,7 @@ fn read_only_refusal(inputs: &Inputs<'_>, cluster: &Cluster) -> Option<String> {
     Some(format!("{why}; a job that only reads it can mount it with readOnly, or name a version"))
 }
 
-/// Why the job may not run in a cluster, if it could misuse that cluster's cloud identity.
+/// Returns a refusal if a job that no administrator created could misuse the cloud identity of `cluster`.
 fn identity_refusal(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
     let metadata = &inputs.operation.metadata;
     if metadata.trusted() == Some(true) {
@@ -239,6 +246,8 @@ fn mounts(inputs: &Inputs<'_>, status: &DataProcessStatus, cluster: &str) -> Vec
     let metadata = &inputs.operation.metadata;
     let mount = |(number, claim): (usize, &ClaimedDataset)| {
         let (namespace, name) = claim.shared().unwrap_or((&metadata.namespace, &claim.dataset));
+
+        // The main dataset's directory has no suffix. Those of the others end in `.0`, `.1` and so on.
         let suffix = number.checked_sub(1).map(|other| format!(".{other}")).unwrap_or_default();
         let pinned = status.volumes.get(number).filter(|volume| volume.mode == VolumeMode::Pinned);
         let spec = DatasetMountSpec {
@@ -261,6 +270,8 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         return finish(inputs, status, OperationPhase::Failed, Reason::DatasetNotFound, "the dataset was deleted");
     };
     let DataProcess { metadata, spec, .. } = inputs.operation;
+
+    // Without host mounts the job runs in pods, which get their datasets through PersistentVolumeClaims.
     let claimed: &[_] = if mounts.is_empty() { &status.volumes } else { &[] };
     let work = ProcessWork {
         dataset: DatasetKey {
@@ -300,7 +311,8 @@ fn process_mount((claim, mount): (ClaimedDataset, &JobMount)) -> ProcessMount {
     ProcessMount { directory: mount.spec.directory.clone(), mount_path, sub_path }
 }
 
-/// Handles a process whose datasets are being mounted on the chosen host.
+/// Handles a process whose datasets are being mounted on the chosen host. Assigns the work once all are mounted, and
+/// fails if a mount fails or the job may no longer run there.
 fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     let cluster = status.operation.executor.clone();
     if !inputs.clusters.contains_key(&cluster) {
@@ -316,6 +328,8 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if let Some(why) = inputs.clusters.get(&cluster).and_then(|chosen| shared::pods_refusal(inputs, chosen)) {
         return finish(inputs, status, OperationPhase::Failed, Reason::Invalid, &why);
     }
+
+    // Look up the status of each mount that the job needs.
     let wanted = mounts(inputs, &status, &cluster);
     let current = |spec: &DatasetMountSpec| {
         let mount = inputs.mounts.iter().find(|mount| mount.spec.directory == spec.directory);
@@ -348,7 +362,8 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     place(inputs, status)
 }
 
-/// Handles a process that is assigned.
+/// Advances an assigned process according to its agent's report. The job is cancelled if `stop` is set or it has lost
+/// access to a dataset.
 fn running(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: &str, work: &ProcessWork, stop: bool) -> Plan {
     if !inputs.clusters.contains_key(cluster) {
         let message = format!("cluster {cluster}, which ran it, was removed");
@@ -387,8 +402,10 @@ fn running(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: &str, wo
     Plan { status, mounts, assignment: Some((cluster.to_owned(), work)), ..Plan::default() }
 }
 
-/// Finishes a process that has exited, once its results have been listed. Its mounts stay until then, because they
-/// report whether it wrote.
+/// Finishes a process that has exited, once the datasets that it may have written are scanned. Its mounts stay until
+/// then, because they report whether it wrote.
+///
+/// `stop` means that the user has cancelled it, and `loss` that it has lost access to a dataset.
 fn exited(
     inputs: &Inputs<'_>,
     mut status: DataProcessStatus,

@@ -15,7 +15,7 @@ use crate::reason::Reason;
 
 /// The label that names a run's parent operation.
 pub const RUN_OF: &str = "fluvial.io/run-of";
-/// Maximum concurrent runs of one operation, even with `Allow`.
+/// The maximum number of concurrent runs of one recurring operation, even if its concurrency policy is `Allow`.
 const MAX_ACTIVE_RUNS: usize = 100;
 
 /// If the clock goes back by less than this, the schedule waits for the clock to catch up, so that no run is repeated.
@@ -64,7 +64,8 @@ pub struct Plan {
     pub forget: Vec<String>,
 }
 
-/// Decides the next state.
+/// Reconciles a recurring operation once: copies the latest run's status, and decides which run to start and which runs
+/// to cancel or delete.
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = inputs.status.clone();
     if has_lost_dataset(&status) && !inputs.cancel {
@@ -76,6 +77,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         status.runs = Some(RunsStatus { decided_time: Some(inputs.now), ..RunsStatus::default() });
     }
     status.observed_generation = inputs.generation;
+
+    // Delete the ended runs beyond the history limit, and show the newest run's status.
     let active: Vec<&str> = inputs.runs.iter().filter(|run| !run.has_ended()).map(|run| run.name).collect();
     let ended: Vec<&str> = inputs.runs.iter().filter(|run| run.has_ended()).map(|run| run.name).collect();
     let forget = ended[..ended.len().saturating_sub(inputs.repetition.history())].iter().map(|&name| name.into());
@@ -102,12 +105,14 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         }
         return next;
     }
+
+    // Find out whether a run is due. If so, start it, unless it must wait for the active runs.
     next.status.problem = problem(inputs);
     let mut runs = next.status.runs.take().unwrap_or_default();
     runs.active = active.iter().map(|&name| name.into()).collect();
     let due = match &inputs.repetition.schedule {
-        Some(schedule) => by_clock(inputs, schedule, &mut runs),
-        None => by_events(inputs, &mut runs),
+        Some(schedule) => due_by_clock(inputs, schedule, &mut runs),
+        None => due_by_events(inputs, &mut runs),
     };
     // A run is named after the second in which it was due, so the same time never starts two runs.
     let named = due.map(|due| (due, format!("{}-{}", inputs.name, due.as_second())));
@@ -134,7 +139,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         }
     }
     if inputs.runs.is_empty() && next.status.started_time.is_none() && next.begin.is_none() {
-        next.status.wait(idle(inputs, &runs));
+        next.status.wait(idle_message(inputs, &runs));
     }
     next.status.runs = Some(runs);
     next
@@ -178,7 +183,8 @@ pub fn without_dataset(status: &OperationStatus, why: &str, now: Timestamp) -> O
     ended
 }
 
-/// Whether [`without_dataset`] made this status, as opposed to a status that was copied from a run.
+/// Whether a recurring operation has stopped because its dataset was deleted. A run that failed for that reason does
+/// not count: the status then still has `runs`.
 fn has_lost_dataset(status: &OperationStatus) -> bool {
     status.reason == Reason::DatasetDeleted && status.runs.is_none()
 }
@@ -198,7 +204,7 @@ fn copy_run_status(status: &mut OperationStatus, newest: &Run<'_>) {
 }
 
 /// The status message of a recurring operation that has had no run yet.
-fn idle(inputs: &Inputs<'_>, runs: &RunsStatus) -> String {
+fn idle_message(inputs: &Inputs<'_>, runs: &RunsStatus) -> String {
     match (inputs.repetition.trigger.suspend, runs.next_schedule_time) {
         (true, _) => "suspended".to_owned(),
         (false, Some(at)) => format!("the first run is at {at}"),
@@ -208,7 +214,7 @@ fn idle(inputs: &Inputs<'_>, runs: &RunsStatus) -> String {
 
 /// Returns the scheduled time that is due and not yet handled, if any, and updates the next schedule time. A time that
 /// is past its starting deadline is skipped.
-fn by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Option<Timestamp> {
+fn due_by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Option<Timestamp> {
     let trigger = &inputs.repetition.trigger;
     // Drop runs that were due under a previous schedule or while suspended.
     let trigger_key = if trigger.suspend { String::new() } else { format!("{schedule} {}", trigger.time_zone) };
@@ -236,8 +242,9 @@ fn by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Optio
     due
 }
 
-/// Returns the current time if there is an unhandled event.
-fn by_events(inputs: &Inputs<'_>, runs: &mut RunsStatus) -> Option<Timestamp> {
+/// Returns the current time if an event has occurred that no run has handled yet. If the event rules have changed or
+/// are suspended, marks all events as seen instead.
+fn due_by_events(inputs: &Inputs<'_>, runs: &mut RunsStatus) -> Option<Timestamp> {
     runs.next_schedule_time = None;
     let rules = &inputs.repetition.trigger.events;
     let trigger_key = serde_json::json!(rules).to_string();
@@ -252,7 +259,7 @@ fn by_events(inputs: &Inputs<'_>, runs: &mut RunsStatus) -> Option<Timestamp> {
         runs.trigger_key = trigger_key;
         return None;
     }
-    // A threshold event is re-armed when the level rises above the threshold.
+    // Forget a `CacheBelow` event once the cache is above its threshold again, so that the next drop starts a run.
     let rules = inputs.repetition.trigger.events.iter().map(|rule| rule.event == EventKind::CacheBelow);
     for ((seen, current), by_level) in runs.seen.iter_mut().zip(inputs.events).zip(rules) {
         if by_level && current.is_empty() {

@@ -4,9 +4,11 @@ use crate::kinds::{BackupRepository, BackupRepositoryStatus, CheckResult};
 use crate::meta::{Condition, ConditionStatus};
 use crate::reason::Reason;
 
-/// A condition that is false from a check that found damage until a check proves the repair. At other times it is absent.
+/// The type of a repository's condition that records damage. A check that finds damage sets it to false, and a check
+/// that proves the repair removes it.
 const INTACT: &str = "Intact";
-/// The reason of [`INTACT`] if the check read the data. A check that does not read it cannot see such damage.
+/// The reason of the condition [`INTACT`] if a check that read the data found the damage. Only another check that reads
+/// the data can clear it.
 const DATA_DAMAGED: &str = "DataDamaged";
 
 /// Records a check's result, unless the check could not have seen the damage that is already known.
@@ -35,7 +37,8 @@ pub(super) fn known(status: &BackupRepositoryStatus) -> Option<&Condition> {
     status.conditions.iter().find(|condition| condition.kind == INTACT)
 }
 
-/// Why a new snapshot in this repository cannot be trusted, and what to do. `None` unless a check has found damage.
+/// Returns a message that says why a new snapshot in this repository cannot be trusted and how to repair it, if a check
+/// has found damage.
 pub(super) fn distrust(repository: &BackupRepository) -> Option<String> {
     let damage = known(repository.status.as_ref()?)?;
     let flag = if damage.reason == DATA_DAMAGED { " --read-data" } else { "" };

@@ -47,13 +47,18 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     if repository.metadata.deletion_timestamp.is_some() {
         return Plan { status, assignment: None };
     }
+
+    // Bring the status up to date.
     if let (Some((_, work)), Some(report)) = (inputs.assigned, inputs.report)
         && report.request == work.request
     {
-        fold(inputs, &mut status, work, report);
+        apply_report(inputs, &mut status, work, report);
     }
-    show_retention(inputs, &mut status);
-    status.outside = outside(inputs, &status);
+    set_retention_condition(inputs, &mut status);
+    status.outside = ungranted_namespaces(inputs, &status);
+
+    // Choose the next task and its cluster. Unless the spec names one, keep the assigned cluster or take the first
+    // available.
     let Some((request, task)) = next_task(inputs, &status) else { return Plan { status, assignment: None } };
     let chosen = match repository.spec.cluster.as_str() {
         "" => {
@@ -79,9 +84,11 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
             "" => "waiting for a Ready cluster".to_owned(),
             named => format!("there is no cluster {named}"),
         };
-        ready(inputs, &mut status, ConditionStatus::Unknown, Reason::NoCluster.as_str(), &message);
+        set_ready(inputs, &mut status, ConditionStatus::Unknown, Reason::NoCluster.as_str(), &message);
         return Plan { status, assignment: None };
     };
+
+    // Before a repository is first created, check that its location overlaps no source or copy.
     let mut preconditions = None;
     if task == (RepositoryTask::List { create: true }) && status.observed_generation == 0 {
         let advice = "choose another location, or set spec.create to false to open a repository that is there";
@@ -90,7 +97,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         match overlaps::preconditions(target, others, inputs.clusters) {
             Ok(found) => preconditions = Some(Box::new(found)),
             Err(why) => {
-                ready(inputs, &mut status, ConditionStatus::False, Reason::Overlap.as_str(), &why);
+                set_ready(inputs, &mut status, ConditionStatus::False, Reason::Overlap.as_str(), &why);
                 return Plan { status, assignment: None };
             }
         }
@@ -101,7 +108,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
 }
 
 /// The namespaces that have snapshots in the repository without being granted it, each with the refusal message.
-fn outside(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> BTreeMap<String, String> {
+fn ungranted_namespaces(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> BTreeMap<String, String> {
     let grants = &*inputs.registry.grants;
     let BackupRepository { metadata, spec, .. } = inputs.repository;
     let is_local =
@@ -119,7 +126,7 @@ fn outside(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> BTreeMap<Str
 
 /// Sets the condition that says that the retention is paused after a hub restore, or removes it once the pause has
 /// ended.
-fn show_retention(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus) {
+fn set_retention_condition(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus) {
     const CONDITION: &str = "RetentionApplied";
     let repository = inputs.repository;
     if !repository.is_retention_paused() {
@@ -177,11 +184,17 @@ fn list_request(inputs: &Inputs<'_>) -> String {
     format!("list/{}/{backup}/{}", repository.metadata.generation, repository.annotation(LIST_REQUESTED))
 }
 
-/// Applies an agent's report to the status.
-fn fold(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, work: &RepositoryWork, report: &RepositoryReport) {
+/// Applies an agent's report to the repository's status. Once the task has succeeded or failed for good, marks its
+/// request as handled.
+fn apply_report(
+    inputs: &Inputs<'_>,
+    status: &mut BackupRepositoryStatus,
+    work: &RepositoryWork,
+    report: &RepositoryReport,
+) {
     if let Some(problem) = &report.problem {
         let message = format!("{}: {}", problem.reason, problem.message);
-        ready(inputs, status, ConditionStatus::False, problem.reason.as_str(), &message);
+        set_ready(inputs, status, ConditionStatus::False, problem.reason.as_str(), &message);
         if problem.retrying {
             return;
         }
@@ -196,17 +209,17 @@ fn fold(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, work: &Reposit
     match &work.task {
         RepositoryTask::List { .. } => status.list_handled.clone_from(&work.request),
         RepositoryTask::Prune { .. } => {
-            status.prune_handled = handled(&work.request);
+            status.prune_handled = annotation_of_request(&work.request);
             if report.found.is_some() {
                 status.last_prune_time = Some(inputs.now);
                 status.restored_generation = None;
             }
         }
         RepositoryTask::Check { read_data } => {
-            status.check_handled = handled(&work.request);
+            status.check_handled = annotation_of_request(&work.request);
             // A check that could not run has no findings, and says nothing about damage.
             if let Some(problems) = report.problems.clone() {
-                let request = handled(&work.request);
+                let request = annotation_of_request(&work.request);
                 let check = CheckResult { request, read_data: *read_data, time: inputs.now, problems };
                 damage::record_check(status, check, inputs.repository.metadata.generation);
             }
@@ -214,19 +227,25 @@ fn fold(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, work: &Reposit
     }
     if report.found.is_some() {
         match damage::known(status).map(|damage| damage.message.clone()) {
-            Some(damage) => ready(inputs, status, ConditionStatus::False, Reason::Damaged.as_str(), &damage),
-            None => ready(inputs, status, ConditionStatus::True, "Opened", "the repository can be used"),
+            Some(damage) => set_ready(inputs, status, ConditionStatus::False, Reason::Damaged.as_str(), &damage),
+            None => set_ready(inputs, status, ConditionStatus::True, "Opened", "the repository can be used"),
         }
     }
 }
 
-/// Extracts the annotation value from a request ID.
-fn handled(request: &str) -> String {
+/// Extracts the annotation value from a request ID of the form `prune/VALUE` or `check/VALUE`.
+fn annotation_of_request(request: &str) -> String {
     request.split_once('/').map_or(request, |(_, text)| text).to_owned()
 }
 
 /// Sets the repository's `Ready` condition.
-fn ready(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, is: ConditionStatus, reason: &str, message: &str) {
+fn set_ready(
+    inputs: &Inputs<'_>,
+    status: &mut BackupRepositoryStatus,
+    is: ConditionStatus,
+    reason: &str,
+    message: &str,
+) {
     let condition = Condition {
         kind: "Ready".to_owned(),
         status: is,

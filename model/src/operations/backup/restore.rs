@@ -43,7 +43,7 @@ pub struct Inputs<'a> {
     pub assigned: Option<(&'a str, &'a RestoreWork)>,
     /// The assigned agent's report.
     pub report: Option<&'a RestoreReport>,
-    /// The places that others occupy near the target. They are needed for the overlap check when the restore begins.
+    /// The sources, copies and repositories near the target, for the overlap check when the restore begins.
     pub registry: &'a Registry,
     pub now: Timestamp,
 }
@@ -60,7 +60,7 @@ pub struct Plan {
     pub remove_finalizer: bool,
 }
 
-/// Decides the next state.
+/// Decides the next status and assignment of a restore.
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = inputs.operation.status.clone().unwrap_or_default();
     status.operation.observed_generation = inputs.operation.metadata.generation;
@@ -120,6 +120,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
         Ok(target) => target,
         Err((reason, message)) => return fail(status, reason, message),
     };
+
+    // Selected paths of a snapshot may not become the version of an existing dataset.
     if !spec.storage.is_empty() && !spec.paths.is_empty() && inputs.dataset.is_some() {
         let message = format!(
             "dataset {} already exists: part of a snapshot cannot become its version; name a new dataset or a \
@@ -128,6 +130,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
         );
         return fail(status, Reason::PartOfVersion, message);
     }
+
+    // Route the restore like a copy whose source is the repository.
     let cluster = Some(repository.spec.cluster.clone()).filter(|cluster| !cluster.is_empty());
     let what = format!("repository {}", repository.metadata.name);
     let source = Source {
@@ -208,7 +212,8 @@ fn restore_work(
     }
 }
 
-/// The preconditions of the restore: the places that the target must not overlap and, for a new copy, its claim.
+/// Builds what the agent must check before it writes: the locations that the target must not overlap and, for a new
+/// copy, its ownership claim. Fails if an overlap is already certain.
 fn preconditions(inputs: &Inputs<'_>, storage: &Storage, endpoint: &Endpoint) -> Result<Preconditions, String> {
     let spec = &inputs.operation.spec;
     let meta = &inputs.operation.metadata;
@@ -234,15 +239,16 @@ fn preconditions(inputs: &Inputs<'_>, storage: &Storage, endpoint: &Endpoint) ->
     Ok(preconditions)
 }
 
-/// The catalog entry for the copy that the restore makes. The restore writes the copy's first claim, so the counter is
-/// 1.
+/// Builds the dataset's record of the copy that the restore makes. The restore writes the copy's first ownership claim,
+/// so the claim's counter is 1.
 fn new_copy_record(inputs: &Inputs<'_>, storage: &Storage, target: &Endpoint) -> DatasetCopy {
     let mut copy = DatasetCopy::new(storage, &target.uri, &inputs.operation.metadata.uid, false, inputs.now);
     copy.claim.counter = 1;
     copy
 }
 
-/// The restore target: a Storage for routing, and the exact endpoint.
+/// Determines where the snapshot is restored to: the named directory, or a new directory in the named Storage. Returns
+/// a Storage for routing (synthetic for a directory) and the exact endpoint.
 fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (Reason, String)> {
     let spec = &inputs.operation.spec;
     if let Some(directory) = &spec.directory {
@@ -265,8 +271,8 @@ fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (Reason, String)> 
     Ok((storage.clone(), route::storage_endpoint(storage, copy)))
 }
 
-/// Handles an assigned restore by its agent's report. With `stop`, the user has cancelled or deleted it, so the agent
-/// must remove its output before the restore ends.
+/// Advances an assigned restore according to its agent's report. `stop` means that the user has cancelled or deleted
+/// it, so the agent must remove its output before the restore ends.
 fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, work: &RestoreWork, stop: bool) -> Plan {
     // The Storage or the repository may have been edited since the work was assigned, for example to change a Secret.
     let mut work = work.clone();
@@ -275,6 +281,8 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
         *source = refreshed_repository(source, inputs.repository);
     }
     let work = &work;
+
+    // Keeps the assignment. With `cancel` set, the agent removes what it has written.
     let keep_assigned = |status: DataRestoreStatus, cancel: bool| {
         let work = RestoreWork { copy: MigrateWork { cancel, ..work.copy.clone() }, ..work.clone() };
         Plan { status, assignment: Some((cluster.to_owned(), work)), dataset: None, remove_finalizer: false }
@@ -352,6 +360,8 @@ fn complete(
     status.snapshot.clone_from(&report.snapshot);
     status.root = Some(version.root.clone());
     status.operation.record_progress(Reason::CuttingOver, &report.copy.progress, None);
+
+    // Word the result. A snapshot that lacks files is restored, but the operation fails as Incomplete.
     let id: String = report.snapshot.as_ref().map_or("", |snapshot| &snapshot.id).chars().take(8).collect();
     let files = report.copy.result.as_ref().map(|result| result.files.clone()).unwrap_or_default();
     let is_incomplete = files.failed > 0;
@@ -375,6 +385,8 @@ fn complete(
     let storage = inputs.storages.get(&spec.storage);
     let storage =
         storage.ok_or_else(|| (Reason::StorageNotFound, format!("Storage {} was deleted meanwhile", spec.storage)))?;
+
+    // Build the record of the restored copy, in a Storage that must still be the same one.
     let mut copy = new_copy_record(inputs, storage, &work.copy.target);
     copy_state::completed(&mut copy, &version, inputs.now);
     if !copy.is_in(storage) {
@@ -398,7 +410,7 @@ fn complete(
             }
             dataset_status.homes.retain(|other| other.uri != copy.uri);
             let others = dataset_status.homes.clone();
-            let mut dataset_status = filled(dataset_status, &version, copy.clone());
+            let mut dataset_status = with_restored_copy(dataset_status, &version, copy.clone());
             // A Storage holds one version, so an older copy there is removed.
             for other in others.iter().filter(|other| other.storage == copy.storage && !other.mirror) {
                 if !dataset.has_source_in(other) {
@@ -434,14 +446,16 @@ fn complete(
 }
 
 /// Adds the restored copy to a dataset's status, and makes its version the current one.
-fn filled(mut status: DatasetStatus, version: &Found<'_>, copy: DatasetCopy) -> DatasetStatus {
+fn with_restored_copy(mut status: DatasetStatus, version: &Found<'_>, copy: DatasetCopy) -> DatasetStatus {
     status.homes.push(copy);
     records::make_current(&mut status, version);
     status
 }
 
-/// Recreates a dataset from the metadata in a snapshot, or without mounts if there is none. Its version is the restored
-/// one; its mounts are scanned only on request.
+/// Recreates a missing dataset from the JSON that the snapshot has saved (`catalog`), or without sources if there is
+/// none.
+///
+/// The restored version is its current one, and its sources are scanned only on request.
 fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found<'_>, copy: DatasetCopy) -> Dataset {
     let metadata = &inputs.operation.metadata;
     let entry = catalog.and_then(|text| Dataset::from_bytes(text.as_bytes()).ok());
@@ -463,6 +477,6 @@ fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found
     dataset.metadata.generation = 1;
     dataset.metadata.creation_timestamp = Some(inputs.now);
     let known = DatasetStatus { observed_generation: 1, scanned_time: Some(inputs.now), ..DatasetStatus::default() };
-    dataset.status = Some(filled(known, version, copy));
+    dataset.status = Some(with_restored_copy(known, version, copy));
     dataset
 }

@@ -1,4 +1,5 @@
-//! ③⑧ Keeps the account of a pass in the statuses of its operation and of its copy, and words verdicts from it.
+//! ③⑧ Stores the account of a pass, which counts what became of the entries at both ends, in the statuses of its
+//! operation and of its copy. The operation's final message is worded from it.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use crate::kinds::dataset::CopyAccount;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
 
-/// Copies the counts, the account and the file report of a pass into the statuses, and begins its notes anew.
+/// Stores a pass's result in the statuses of the operation and its copy: the changes, the entry counts (`account`) and
+/// the report on files. Clears the notes of earlier passes.
 pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
     let result = report.result.as_deref();
     let status = &mut state.status;
@@ -38,8 +40,8 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     count_entries_of_directories(state);
 }
 
-/// Raises the counts of the report's causes to those of the account. They can differ because the report has a single
-/// row for a directory that only the target has, whereas the account counts each entry in that directory.
+/// Makes the file report count every entry of a directory that only the target has. The report has a single row for
+/// such a directory, so its counts are raised to the full ones in `status.account`.
 fn count_entries_of_directories(state: &mut State<'_>) {
     let Some((account, report)) = state.status.account.zip(state.status.operation.report.as_mut()) else { return };
     let classes = [
@@ -54,7 +56,8 @@ fn count_entries_of_directories(state: &mut State<'_>) {
     }
 }
 
-/// Advises `--delete-foreign` for the entries that Fluvial did not write.
+/// If the file report lists target entries that Fluvial did not write, adds the advice to remove them with
+/// `--delete-foreign`.
 pub(super) fn advise_exact_mirror(state: &mut State<'_>) {
     let mut causes = state.status.operation.report.iter_mut().flat_map(|report| &mut report.causes);
     if let Some(cause) = causes.find(|cause| cause.has_reason(FileReason::Foreign)) {
@@ -62,7 +65,9 @@ pub(super) fn advise_exact_mirror(state: &mut State<'_>) {
     }
 }
 
-/// Stores the account that [`record`] has made in the catalog entry of the pass's copy, where it outlasts the operation.
+/// Stores the pass's entry counts (`status.account`) in the record of its copy, where they outlast the operation.
+///
+/// If the pass changed files but has no counts, marks the copy's earlier counts as outdated.
 pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
     let Some(result) = report.result.as_ref() else { return };
     let Some(counts) = state.status.account else {
@@ -85,7 +90,8 @@ pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: 
     }
 }
 
-/// The attributes that the copy which a pass has read lacks already, and so cannot pass on.
+/// If a pass has read from another copy, returns how many attributes that copy had already lost. The counts are keyed
+/// by the root hash of the report that lists the losses.
 fn inherited_losses(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> BTreeMap<String, u64> {
     let is_read = |copy: &&DatasetCopy| {
         work.root.is_some()
@@ -102,7 +108,7 @@ fn inherited_losses(state: &State<'_>, work: &MigrateWork, result: &PassResult) 
     losses
 }
 
-/// A verdict such as "is up to date", with the reservations of the last pass's account.
+/// Adds the exceptions of the last pass, such as left-out entries, to a verdict such as "is up to date".
 pub(super) fn verdict(state: &State<'_>, verdict: &str) -> String {
     state.status.account.unwrap_or_default().qualify(verdict)
 }

@@ -31,8 +31,10 @@ pub(super) fn with_options(spec: &DataMigrateSpec, target: Endpoint) -> Endpoint
     with_class(target, if keeps_classes(spec) { CLASS_OF_SOURCE } else { &spec.storage_class })
 }
 
-/// Like [`with_options`], for the sources. If the target is a PersistentVolumeClaim, the sources also list the symbolic
-/// links that versions leave out, because the claim's files do not become a version.
+/// Returns the sources with the options that the operation needs: the one that keeps storage classes and, if the target
+/// is a PersistentVolumeClaim, the listing of all symbolic links.
+///
+/// Versions leave some links out, but the files in a claim do not become a version.
 pub(super) fn sources_with_options(spec: &DataMigrateSpec, sources: &[Endpoint]) -> Vec<Endpoint> {
     let class = if keeps_classes(spec) { CLASS_OF_SOURCE } else { "" };
     let is_for_claim =
@@ -41,7 +43,8 @@ pub(super) fn sources_with_options(spec: &DataMigrateSpec, sources: &[Endpoint])
     sources.iter().map(|source| with_class(with_links(source), class)).collect()
 }
 
-/// Why `keepLocks` cannot be honoured on a route.
+/// Returns an error message if the operation asks for `keepLocks` and the route cannot honour it. One agent must reach
+/// both the original source and the target over S3.
 pub(super) fn lock_refusal(spec: &DataMigrateSpec, route: &Route, target: &Uri) -> Option<String> {
     if !spec.copy.keep_locks {
         return None;
@@ -55,7 +58,8 @@ pub(super) fn lock_refusal(spec: &DataMigrateSpec, route: &Route, target: &Uri) 
     Some(format!("--keep-locks needs an agent that reaches the source and the target over S3, but {why}"))
 }
 
-/// Why a repeated cutover cannot honour `keepLocks`: the dataset no longer reads the source that has the locks.
+/// Returns a remark for a repeated cutover that asks for `keepLocks`. No locks can be copied then, because the dataset
+/// no longer reads the source that has them.
 pub(super) fn too_late_for_locks(spec: &DataMigrateSpec, dataset: &Dataset) -> Option<String> {
     spec.copy.keep_locks.then(|| {
         format!(
@@ -81,7 +85,8 @@ pub(super) fn lost_locks(spec: &DataMigrateSpec, result: &PassResult) -> Vec<Str
     locked.map(|(uri, _)| warning(uri)).collect()
 }
 
-/// Describes, for a plan, what the sources of an estimate have that will not be copied.
+/// Lists, as phrases for the user, the bucket features that an estimate has found at the sources and that will not be
+/// copied.
 pub(super) fn stays_behind(spec: &DataMigrateSpec, estimate: &PassResult) -> Vec<String> {
     let of_bucket = |(uri, settings): &(String, BucketSettings)| {
         let object_lock = if spec.copy.keep_locks { Some(false) } else { settings.object_lock };

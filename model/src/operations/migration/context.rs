@@ -55,7 +55,7 @@ pub struct Inputs<'a> {
     pub watches: &'a [ReportedWatch<'a>],
     /// The state of the dependency, if the migration runs after another operation.
     pub dependency_state: Option<&'a DependencyState>,
-    /// The places that others occupy near the target. They are needed for the overlap check when a pass begins.
+    /// The sources, copies and repositories near the target, for the overlap check when a pass begins.
     pub registry: &'a Registry,
     pub now: Timestamp,
 }
@@ -70,11 +70,13 @@ pub struct ReportedWatch<'a> {
 }
 
 impl<'a> Inputs<'a> {
+    /// The grants that decide which clusters and Storages the operation's namespace may use.
     pub(super) fn scope(&self) -> Scope<'a> {
         Scope::of(&self.registry.grants, &self.operation.metadata)
     }
 
-    /// How `executor` is connected to the relay of its pass, if the pass has one.
+    /// Returns the network path between the cluster `executor`, which runs a pass, and the relay cluster through which
+    /// it reads. `None` if the pass has no relay.
     pub(super) fn path(&self, relay: Option<&Relay>, executor: &str) -> Option<Path> {
         Some(Path::current(&relay?.cluster, executor, self.clusters, self.scope()))
     }
@@ -111,7 +113,7 @@ pub(super) struct State<'a> {
     pub(super) inputs: Inputs<'a>,
     pub(super) action: MigrateAction<'a>,
     pub(super) status: DataMigrateStatus,
-    /// The dataset's status.
+    /// A working copy of the dataset's status, which this step may edit.
     pub(super) known: DatasetStatus,
     /// The version that a pass beginning in this step copies instead of the sources' current contents.
     pub(super) chosen: Option<Chosen>,
@@ -158,8 +160,11 @@ impl<'a> State<'a> {
         }
     }
 
-    /// Records in the mirror's entry whether this operation is updating the mirror. Tagging a version and starting a
-    /// pass therefore both write the Dataset, so whichever comes second sees the other.
+    /// Marks the copy that `work` updates as being written by this operation, and clears that mark from all other
+    /// copies.
+    ///
+    /// The mark is in the Dataset, as tags are. Tagging a version and starting a pass therefore conflict, so whichever
+    /// comes second sees the other.
     fn mark_pass(&mut self, work: Option<&MigrateWork>) {
         let name = &self.inputs.operation.metadata.name;
         for copy in &mut self.known.homes {
@@ -237,7 +242,7 @@ impl<'a> State<'a> {
         self.inputs.storages.get(name)
     }
 
-    /// The dataset's copy at the target of a pass.
+    /// The record of the dataset's copy that a pass writes to, unless that copy is being removed.
     pub(super) fn home_of(&mut self, work: &MigrateWork) -> Option<&mut DatasetCopy> {
         let storage = self.storage()?;
         let uri = work.target.uri.to_string();
@@ -247,7 +252,7 @@ impl<'a> State<'a> {
             .find(|copy| copy.uri == uri && copy.is_in(storage) && copy.state != CopyState::Removing)
     }
 
-    /// Whether a source is one of the dataset's copies, and not its own sources.
+    /// Whether `source` reads one of the dataset's copies rather than the dataset's original sources.
     pub(super) fn is_copy(&self, source: &route::Source) -> bool {
         let is_in =
             |copy: &DatasetCopy| source.endpoints.iter().all(|endpoint| endpoint.place(&copy.cluster) == copy.place());
@@ -267,6 +272,7 @@ impl<'a> State<'a> {
 
     /// Whether the version that a pass has copied is no longer the dataset's current version.
     pub(super) fn is_superseded(&self, work: &MigrateWork, report: &MigrateReport) -> bool {
+        // A pass that was given a root copied a fixed version. Any other pass listed the sources itself.
         let (Some(dataset), None) = (self.inputs.dataset, &work.root) else {
             // This pass may itself have given the version a new root, so compare with the reported root too.
             return self.known.root != work.root
@@ -278,11 +284,14 @@ impl<'a> State<'a> {
         // The last scan takes precedence over the pass if it ran later, or if the pass listed only some paths.
         let was_listed_since =
             work.pass.as_ref().is_some_and(|pass| self.known.scanned_time > Some(pass.assigned) || !knows_all(pass));
+
+        // The version is superseded if the dataset has other sources now, or a better listing has found other contents.
         route::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
             || (was_listed_since && !is_same)
     }
 
-    /// The manifest under which a complete pass's copy is recorded, so that all copies of a version share one root.
+    /// Returns the manifest under which a complete pass's copy is recorded. It may differ from the reported `manifest`,
+    /// so that all copies of one version have the same root hash.
     pub(super) fn share_root(&mut self, work: &MigrateWork, report: &MigrateReport, manifest: &Version) -> Version {
         let result = report.result.as_deref();
         let listed_as = result.and_then(|result| result.listed_as.as_deref());
@@ -295,7 +304,8 @@ impl<'a> State<'a> {
         shared_root::share_root(&mut self.known, &found, pass)
     }
 
-    /// Describes the manifest of a pass for the history, and first records any files that the pass found rewritten.
+    /// Builds the entry for the version history from a pass's manifest. If the manifest is new and the pass found
+    /// rewritten files, first records the rewrite in the dataset's status.
     fn found<'r>(&mut self, report: &'r MigrateReport, manifest: &'r Version) -> Found<'r> {
         if report.result.as_ref().is_some_and(|result| result.has_rewrites)
             && self.known.version_of(&manifest.root).is_none()
@@ -334,13 +344,13 @@ impl<'a> State<'a> {
         }
     }
 
-    /// The report of the sources' last listing, if the operation has read a copy in their place and so lacks the entries
-    /// that this report names.
+    /// Returns the last scan's report of left-out entries, if the pass read the current version from a copy. That copy
+    /// lacks these entries, so the target does too.
     pub(super) fn left_out_by_scan(&self, is_from_copy: bool) -> Option<Summary> {
         self.known.report.clone().filter(|scan| is_from_copy && !self.copies_other_version() && scan.left_out > 0)
     }
 
-    /// Adds a sentence to the result.
+    /// Adds a note for the user to the operation's status, unless it is there already.
     pub(super) fn note(&mut self, note: impl Into<String>) {
         let note = note.into();
         if !self.status.operation.notes.contains(&note) {
@@ -348,9 +358,11 @@ impl<'a> State<'a> {
         }
     }
 
-    /// Adds a note on which version was copied, if it was chosen or read from a copy, and reports the source's entries
-    /// that this version lacks. Returns a remark on the files that were left out, unless the verdict already names
-    /// them.
+    /// Adds notes to the operation's status on which version was copied and which source entries it lacks. Returns a
+    /// remark on left-out files for the final message.
+    ///
+    /// The remark is empty if the status has entry counts (`account`), because the final message then names those files
+    /// anyway.
     pub(super) fn remarks(&mut self, is_from_copy: bool) -> String {
         let left_out = self.left_out_by_scan(is_from_copy);
         if let Some(version) = self.status.version.and_then(|number| self.known.version_numbered(number)) {
@@ -362,6 +374,8 @@ impl<'a> State<'a> {
         {
             self.note(remark);
         }
+
+        // The scan's report becomes the operation's, or is shown beside it if the pass has a different one.
         let report = &mut self.status.operation.report;
         if report.is_none() {
             *report = left_out;
@@ -380,6 +394,8 @@ impl<'a> State<'a> {
         let Some((source, dataset)) = self.known.homes.iter_mut().find(is_source).zip(self.inputs.dataset) else {
             return String::new();
         };
+
+        // A copy that is being synced, or that serves as a source, may change without being damaged.
         let may_change = source.mirror && (source.keeping.pass.is_some() || dataset.has_source_in(source));
         if *reason != Reason::SourceChanged
             || may_change
@@ -391,6 +407,7 @@ impl<'a> State<'a> {
         format!("; the copy in {} is damaged, so the next run reads another", source.storage)
     }
 
+    /// Whether the user has cancelled or deleted the operation.
     pub(super) fn is_stopping(&self) -> bool {
         self.inputs.operation.spec.common.cancel || self.inputs.operation.metadata.deletion_timestamp.is_some()
     }
@@ -427,8 +444,7 @@ impl<'a> State<'a> {
     }
 }
 
-/// Whether a pass accounts for all paths of the sources: it lists them all, or a folder watch has reported every
-/// change.
+/// Whether a pass covers all paths of the sources: it lists them all, or a folder watch has reported every change.
 fn knows_all(pass: &Pass) -> bool {
     pass.follows.as_ref().is_none_or(|follows| follows.is_watched || !follows.is_partial())
 }
@@ -441,7 +457,8 @@ pub(super) fn failure(report: &MigrateReport) -> (Reason, &str) {
     }
 }
 
-/// The relay's assignment for serving the sources of `work` to `executor`.
+/// Builds the assignment with which the relay cluster serves the sources of `work` to `executor`, and returns it with
+/// the relay's name. `None` if the pass has no relay or is being cancelled.
 fn serving(inputs: &Inputs<'_>, work: &MigrateWork, executor: &str) -> Option<(String, ServeWork)> {
     if work.cancel {
         return None;

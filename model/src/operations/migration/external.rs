@@ -30,12 +30,14 @@ pub(super) fn declared(operation: &DataMigrate) -> impl Iterator<Item = (Endpoin
     ends.filter_map(|outside| Some((endpoint(operation, outside)?, Site::in_cloud(&outside.cloud, &outside.region))))
 }
 
+/// The endpoint of an external location; `None` if its URI is invalid.
 fn endpoint(operation: &DataMigrate, outside: &ExternalStorage) -> Option<Endpoint> {
     let storage = storage(operation, outside);
     Some(route::storage_endpoint(&storage, Uri::parse(&storage.spec.uri).ok()?))
 }
 
-/// Represents an external location as a Storage that is not in the catalog. Only a claim has a cluster.
+/// Represents an external location as a synthetic Storage, for routing. It has a cluster only if the location is a
+/// PersistentVolumeClaim.
 fn storage(operation: &DataMigrate, outside: &ExternalStorage) -> Storage {
     let ExternalStorage { uri, cluster, options, .. } = outside.normalized();
     let encrypt_options = with_secrets_of(&operation.metadata.namespace, &outside.encrypt_options);
@@ -67,7 +69,8 @@ pub(super) fn source(operation: &DataMigrate) -> Option<Source> {
     })
 }
 
-/// The target as a synthetic Storage; `None` if the target is a real Storage.
+/// Builds a synthetic Storage for a target that is an external location or a path in the dataset's own sources. Returns
+/// `None` if the target is a real Storage.
 ///
 /// # Errors
 /// The reason why the target is not writable.
@@ -79,6 +82,8 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
         }
         return Ok(Some(target));
     }
+
+    // The target is a path in the dataset. Refuse the datasets and paths that cannot be written.
     let Some(into) = &operation.spec.to.dataset else { return Ok(None) };
     if let Some(engine) = dataset.status.iter().flat_map(|status| &status.engines).find(|engine| engine.source) {
         return Err(format!(
@@ -103,6 +108,8 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
     if let Some(why) = crate::tenancy::detached::refusal(dataset) {
         return Err(why);
     }
+
+    // Describe the directory below that mount as a Storage, with the mount's options and keys.
     let parts = rest.split('/').filter(|part| !part.is_empty());
     let uri = parts.into_iter().try_fold(uri, |uri, part| uri.join(part)).map_err(|error| error.to_string())?;
     let owner = dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
@@ -119,14 +126,14 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
     Ok(Some(on_behalf_of(&source_borrower(&operation.metadata, dataset), Storage::new("", "", spec))))
 }
 
-/// The remainder of `path` under `above`.
+/// Returns the rest of `path` after the directory `above`, or `None` if `path` is not in that directory.
 fn below<'a>(path: &'a str, above: &str) -> Option<&'a str> {
     let rest = path.strip_prefix(above)?;
     (above.is_empty() || rest.is_empty() || rest.starts_with('/')).then_some(rest)
 }
 
-/// The dataset's status with a source change recorded, if an import has just completed. `before` is the operation's
-/// previous phase.
+/// If an import into a dataset has just completed, returns the dataset's status with a change of its sources recorded,
+/// so that they are scanned again. `before` is the operation's previous phase.
 pub fn arrived(operation: &DataMigrate, before: OperationPhase, dataset: &Dataset) -> Option<DatasetStatus> {
     let is_complete = operation.phase() == OperationPhase::Complete && before != OperationPhase::Complete;
     let has_arrived = is_complete && !operation.spec.common.dry_run && operation.spec.to.dataset.is_some();

@@ -31,7 +31,8 @@ use crate::routing::pricing::Prices;
 use crate::routing::route;
 use crate::tenancy::budget::{self};
 
-/// The changes to the parts. They are applied in the same transaction that stores the status.
+/// The child operations (parts) to create, cancel and delete for a migration with several targets. These changes are
+/// applied in the same transaction that stores its status.
 #[derive(Debug, Default)]
 pub struct PartChanges {
     pub create: Vec<DataMigrate>,
@@ -40,7 +41,8 @@ pub struct PartChanges {
     pub delete: Vec<String>,
 }
 
-/// Decides the next state. `parts` are the DataMigrates that `status.targets` names.
+/// Reconciles a DataMigrate with several targets once. `parts` are its child DataMigrates, one for each started target.
+/// Returns its plan, and the changes to those children.
 pub fn step(inputs: &Inputs<'_>, parts: &[&DataMigrate], quotas: &[Quota]) -> (Plan, PartChanges) {
     let mut state = State::new(inputs);
     follow::observe(&mut state);
@@ -55,7 +57,7 @@ pub fn step(inputs: &Inputs<'_>, parts: &[&DataMigrate], quotas: &[Quota]) -> (P
     (state.into_plan(next), changes)
 }
 
-/// Fails the target whose part was not admitted.
+/// Marks a target as failed because admission has refused its child DataMigrate, which is named `part`.
 pub fn refuse(status: &mut DataMigrateStatus, part: &str, why: &str) {
     for target in status.targets.iter_mut().filter(|target| target.operation.as_deref() == Some(part)) {
         target.operation = None;
@@ -63,6 +65,8 @@ pub fn refuse(status: &mut DataMigrateStatus, part: &str, why: &str) {
     }
 }
 
+/// The working state of one reconcile of a migration with several targets. A round copies to each target once, through
+/// one child DataMigrate (a part) per target.
 struct Round<'a> {
     state: State<'a>,
     targets: Vec<TargetStatus>,
@@ -83,8 +87,8 @@ fn part_of<'a>(parts: &[&'a DataMigrate], target: &TargetStatus) -> Option<&'a D
     parts.iter().copied().find(|part| Some(&part.metadata.name) == target.operation.as_ref())
 }
 
-/// The options that a part gets. There is no `..` here, so a new option does not compile until it is passed on or left
-/// out.
+/// The copy options that a child DataMigrate inherits from the whole operation. The fields are listed without `..`, so
+/// that a new option does not compile until it is handled here.
 fn options_of_part(whole: CopyOptions) -> CopyOptions {
     // Validation refuses `keepLocks` with several targets.
     let CopyOptions { server_side, keep_owners, restore_archived, keep_locks: _ } = whole;
@@ -121,7 +125,7 @@ impl Round<'_> {
         self.copy(&dataset)
     }
 
-    /// Copies the status of each part into the status of its target.
+    /// Copies the status of each child DataMigrate (part) into the status of its unfinished target.
     fn observe(&mut self) {
         let Inputs { operation, now, .. } = self.state.inputs;
         for target in self.targets.iter_mut().filter(|target| target.operation.is_some() && !target.phase.is_final()) {
@@ -148,7 +152,8 @@ impl Round<'_> {
         }
     }
 
-    /// Cancels the parts, and ends the operation once they have all ended.
+    /// Cancels the child DataMigrates, because the user has stopped the operation or its dataset is gone. Ends the
+    /// operation once they have all ended.
     fn stop(&mut self) -> Next {
         for target in self.targets.iter_mut().filter(|target| !target.phase.is_final()) {
             match &target.operation {
@@ -168,7 +173,8 @@ impl Round<'_> {
         }
     }
 
-    /// Begins a round if one is due.
+    /// Begins a round of copies to all targets, if one is due. `bad_version` is the error from choosing the version, if
+    /// any. `Err` carries the next action if the operation must wait or has failed.
     fn begin(&mut self, bad_version: Option<&(Reason, String)>) -> Result<(), Next> {
         let state = &mut self.state;
         let Inputs { operation, storages, dependency_state, now, .. } = state.inputs;
@@ -201,8 +207,10 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Estimates the targets. Returns `Ok` once every target has a plan, and the total cost is within the limits.
+    /// Estimates the cost of each target with dry runs. Returns `Ok` once every target has a plan and the total is
+    /// within the limits. Otherwise `Err` carries the next action.
     fn estimate(&mut self, prices: &Prices<'_>, dataset: &Dataset) -> Result<(), Next> {
+        // Start a dry run for each target that reads the dataset directly, and wait for them all.
         for index in 0..self.targets.len() {
             if is_unstarted(&self.targets[index]) && self.targets[index].after.is_none() {
                 self.start(index, dataset, None);
@@ -215,6 +223,8 @@ impl Round<'_> {
         if !running.is_empty() || self.targets.iter().any(is_stranded) {
             return Err(self.state.wait(format!("waiting for estimates: {running}")));
         }
+
+        // Derive the plan of each other target from the estimate at the head of its chain of copies.
         for index in 0..self.targets.len() {
             let chain = std::iter::successors(Some(&self.targets[index]), |target| self.upstream(target));
             let first = chain.take(self.targets.len()).last();
@@ -227,6 +237,8 @@ impl Round<'_> {
                 self.targets[index].changes = changes;
             }
         }
+
+        // Compare the total with `maxCost` and the Quotas. A dry run ends with this result.
         let Inputs { operation, now, .. } = self.state.inputs;
         let plan = summary::plan(&self.state, &self.targets);
         let over_quota =
@@ -245,6 +257,8 @@ impl Round<'_> {
                 failures => self.state.fail(Reason::Incomplete, &failures),
             });
         }
+
+        // Reset the targets for the real copies, keeping their plans.
         for target in self.targets.iter_mut().filter(|target| !has_failed(target)) {
             let TargetStatus { storage, after, plan, .. } = std::mem::take(target);
             *target = TargetStatus { storage, after, plan, ..TargetStatus::default() };
@@ -258,7 +272,8 @@ impl Round<'_> {
         self.targets.iter().find(|other| Some(&other.storage) == target.after.as_ref())
     }
 
-    /// Starts the parts that can start, and ends the round once all parts have ended.
+    /// Starts the child DataMigrate of each target whose source is ready, and ends the round once all of them have
+    /// ended.
     fn copy(&mut self, dataset: &Dataset) -> Next {
         for index in 0..self.targets.len() {
             let upstream = self.upstream(&self.targets[index]);
@@ -273,6 +288,8 @@ impl Round<'_> {
                 self.start(index, dataset, version);
             }
         }
+
+        // Sum up the targets in the operation's status, and wait until all have ended.
         let mut message = summary::message(&self.targets);
         self.state.status.plan = Some(summary::plan(&self.state, &self.targets));
         let inputs = self.state.inputs;
@@ -288,6 +305,8 @@ impl Round<'_> {
             let message = format!("{failed} of {} targets failed: {message}", self.targets.len());
             return self.finish(OperationPhase::Failed, Reason::Incomplete, &message);
         }
+
+        // All targets are complete. A move now removes the other copies, once no other migration may be reading them.
         let mode = inputs.operation.spec.mode;
         if mode == MigrateMode::Move {
             let mut running = inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);
@@ -316,8 +335,8 @@ impl Round<'_> {
         follow::end_pass(&mut self.state, phase, reason, message)
     }
 
-    /// For a move: retires the copies in other Storages, provided that this round has verified a copy at one of the
-    /// targets.
+    /// For a move: schedules the removal of the copies in other Storages, provided that this round has verified a copy
+    /// at one of the targets. Returns a remark for the result message.
     fn retire_others(&mut self, dataset: &Dataset) -> String {
         let is_verified = |copy: &&DatasetCopy| Some(copy.verified_time) >= self.state.status.passes.round_time;
         let homes = self.targets.iter().filter_map(|target| tree::existing(&self.state, &target.storage));
@@ -328,9 +347,9 @@ impl Round<'_> {
         new_copy::retire_others(&mut self.state, dataset, &new, is_superseded)
     }
 
-    /// A target's share of the cost limit: its planned cost, plus a part of the spare budget in proportion to that
-    /// cost.
-    fn share(&self, index: usize, max: f64) -> f64 {
+    /// Returns the part of the cost limit `max` that the target at `index` may spend: its planned cost, plus a
+    /// proportional part of the spare budget.
+    fn cost_share(&self, index: usize, max: f64) -> f64 {
         let cost = |target: &TargetStatus| summary::counted_plan(target).and_then(|plan| plan.cost).unwrap_or_default();
         let committed = |target: &TargetStatus| {
             if target.phase.is_final() { cost(target) } else { target.max_cost.unwrap_or_default() }
@@ -364,7 +383,8 @@ impl Round<'_> {
         location::target_uri(&single, dataset, storage).is_ok_and(|uri| cutover.source.mount_point == uri.to_string())
     }
 
-    /// Creates the part for a target, or its estimate. `version` is that of the copy which the part is to read.
+    /// Creates the child DataMigrate for the target at `index`, which is a dry run while the round is estimating.
+    /// `version` is the version of the copy that the child is to read.
     fn start(&mut self, index: usize, dataset: &Dataset, version: Option<u64>) {
         let spec = &self.state.inputs.operation.spec;
         // This comes first, because a target that has become the source is complete whether it has a route or not.
@@ -380,14 +400,15 @@ impl Round<'_> {
         }
         let version = if spec.version.is_empty() { version } else { version.or(self.state.status.version) };
         let part = self.new_part(index, version);
-        // Mark the target as started only after `new_part`. That calls `share`, which divides the cost limit among the
-        // unstarted targets and must still count this one.
+        // Mark the target as started only after `new_part`. That calls `cost_share`, which divides the cost limit among
+        // the unstarted targets and must still count this one.
         self.targets[index].operation = Some(part.metadata.name.clone());
         self.targets[index].max_cost = part.spec.max_cost;
         self.changes.create.push(part);
     }
 
-    /// Why a target has no route, if its part would wait for one.
+    /// Returns why a target has no route at present, if its child DataMigrate would wait for one. Returns `None` if
+    /// there is a route, or if the child would fail by itself.
     fn missing_route(&self, index: usize, dataset: &Dataset) -> Option<String> {
         let Inputs { storages, clusters, .. } = self.state.inputs;
         let storage = storages.get(&self.targets[index].storage)?;
@@ -396,7 +417,7 @@ impl Round<'_> {
         no_route.may_change.then(|| no_route.reasons.join("; "))
     }
 
-    /// A target's part, with the metadata that ties it to this operation.
+    /// Builds the child DataMigrate (part) for the target at `index`, with the metadata that ties it to this operation.
     fn new_part(&self, index: usize, version: Option<u64>) -> DataMigrate {
         let operation = self.state.inputs.operation;
         let meta = &operation.metadata;
@@ -430,7 +451,8 @@ impl Round<'_> {
         operation.spec.mode == MigrateMode::Move && index == 0 && operation.targets().all(has_version)
     }
 
-    /// The spec of a target's part. It is a dry run until the round has its estimates.
+    /// Builds the spec of the child DataMigrate for the target at `index`. It is a dry run until the round has its
+    /// estimates.
     fn spec_of_part(&self, index: usize, version: Option<u64>) -> DataMigrateSpec {
         let Inputs { operation, storages, .. } = self.state.inputs;
         let spec = &operation.spec;
@@ -444,7 +466,7 @@ impl Round<'_> {
             mode: if spec.mode.makes_new_copy() { MigrateMode::Copy } else { spec.mode },
             version: version.map(|number| number.to_string()).unwrap_or_default(),
             verify: if self.is_only_proof(index) { MigrateVerify::ReadBack } else { spec.verify },
-            max_cost: if dry_run { None } else { spec.max_cost.map(|max| self.share(index, max)) },
+            max_cost: if dry_run { None } else { spec.max_cost.map(|max| self.cost_share(index, max)) },
             max_delete: spec.max_delete,
             allow_empty: spec.allow_empty,
             allow_stale: spec.allow_stale,

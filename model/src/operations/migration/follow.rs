@@ -34,6 +34,7 @@ fn seconds(from: Timestamp, to: Timestamp) -> u64 {
     to.duration_since(from).as_secs().max(0).unsigned_abs()
 }
 
+/// The time `seconds` after `time`; `None` on overflow.
 fn after(time: Timestamp, seconds: u64) -> Option<Timestamp> {
     time.checked_add(Duration::from_secs(seconds)).ok()
 }
@@ -48,8 +49,8 @@ fn quiet_seconds(follow: &FollowStatus, now: Timestamp) -> u64 {
     follow.quiet_time.map_or(0, |since| seconds(since, now))
 }
 
-/// The pause between the occasional passes that still run while polls are active. These passes keep the times in the
-/// catalog recent, and charge for the polls.
+/// The seconds between the occasional passes that still run while polls replace them: six times the longest ordinary
+/// pause. These passes keep the catalog's times recent, and charge for the polls.
 fn pause_beside_polls(pause: u64) -> u64 {
     6 * pause.max(MAX_PAUSE)
 }
@@ -59,8 +60,9 @@ fn merge(recorded: &mut Vec<String>, more: &[String]) {
     *recorded = prefixes::bounded(recorded.iter().chain(more).map(String::as_str));
 }
 
-/// A key that changes with each rescan, cutover and spec edit, but not with the passes of other followers.
-fn triggers(operation: &DataMigrate, known: &DatasetStatus) -> String {
+/// Returns a key whose change makes a follower start a full pass. It changes with each rescan, cutover and spec edit,
+/// but not with the passes of other followers.
+fn trigger_key_of(operation: &DataMigrate, known: &DatasetStatus) -> String {
     let DatasetStatus { observed_generation, cutover, .. } = known;
     let rescan_handled = &known.scan.rescan_handled;
     let cutover = cutover.as_ref().map_or("", |cutover| &cutover.storage);
@@ -76,6 +78,8 @@ pub(super) fn observe(state: &mut State<'_>) {
     }
     let observed = Observations::of(state);
     let follow = state.status.follow.get_or_insert_default();
+
+    // Collect the paths that the folder watch has reported. Before its first report, anything may have changed.
     if let Some(report) = observed.folders {
         let is_first = follow.watch_cursor.is_empty() && report.problem.is_none();
         let mut changed = report.read(&mut follow.watch_cursor);
@@ -89,6 +93,9 @@ pub(super) fn observe(state: &mut State<'_>) {
         (None, Some(remark)) => format!("the folders are watched; {remark}"),
         (None, None) => "the folders are watched".to_owned(),
     });
+
+    // While polls replace passes, a changed listing starts a pass immediately, and any other trouble resumes the
+    // passes.
     if let Some(polls) = follow.polls.as_mut().filter(|polls| polls.replace_passes) {
         if polls.fingerprint != observed.fingerprint {
             polls.replace_passes = false;
@@ -110,7 +117,8 @@ fn resume_passes(operation: &DataMigrate, follow: &mut FollowStatus, now: Timest
     follow.full_pass_time = follow.full_pass_time.min(next);
 }
 
-/// Whether the next pass may begin.
+/// Returns whether the next pass may begin now. For a follower, changes at the source can make it due early; the
+/// changed paths are then handed to that pass.
 pub(super) fn is_due(state: &mut State<'_>) -> bool {
     let operation = state.inputs.operation;
     let now = state.inputs.now;
@@ -128,10 +136,11 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
         .map(|condition| condition.last_transition_time);
     let since = operation.metadata.creation_timestamp.map(|created| created.max(scanned.unwrap_or(created)));
     let is_new = since.is_some_and(|since| seconds(since, now) < WATCH_PATIENCE_SECONDS);
-    let trigger_key = triggers(operation, &state.known);
+    let trigger_key = trigger_key_of(operation, &state.known);
     let listed = state.known.scan.listed_changes;
     let status = &mut state.status;
     let follow = status.follow.get_or_insert_default();
+    // Before the first pass, wait briefly for the first report of the folder watch.
     if is_new
         && follow.passes == 0
         && observed.has_folders
@@ -141,6 +150,9 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
         status.operation.wait("waiting until the dataset's folders are watched".to_owned());
         return false;
     }
+
+    // Reported changes, rescans and spec edits end the pause. Changes that need a full listing wait until
+    // `rested_time`.
     let lists_all = follow.changed_prefixes == [ANYWHERE]
         || follow.copied_changes.is_none()
         || status.plan.as_ref().is_some_and(|plan| !plan.through.is_empty());
@@ -156,6 +168,8 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
     if status.passes.next_time.is_some() {
         return false;
     }
+
+    // The pass is due: give it the changed paths, and remember the polls' fingerprint from before it.
     merge(&mut follow.pass_prefixes, &std::mem::take(&mut follow.changed_prefixes));
     if let Some(polls) = &mut follow.polls {
         polls.fingerprint = observed.fingerprint;
@@ -163,10 +177,13 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
     true
 }
 
-/// The paths that a follower's next pass has to list. `None` if the operation is not a follower.
+/// The path prefixes that a follower's next pass has to list; an empty list means a full listing. Returns `None` if the
+/// operation is not a follower.
 pub(super) fn changes(state: &State<'_>) -> Option<Follows> {
     let follow = state.status.follow.as_ref()?;
     let listed_changes = state.known.scan.listed_changes;
+
+    // `copied` counts the source changes that earlier passes have copied. It is `None` if a full pass is due.
     let copied = if follow.full_pass_time > Some(state.inputs.now) { follow.copied_changes } else { None };
     let mut prefixes = copied.map(|copied| changes::prefixes(&state.known, copied, listed_changes)).unwrap_or_default();
     if !follow.pass_prefixes.is_empty() && (copied == Some(listed_changes) || !prefixes.is_empty()) {
@@ -217,6 +234,8 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     if let Some(storage) = operation.target() {
         rules::record(follow, storage, &reason, status.changes, now);
     }
+
+    // Show the result, with a remark if the folder watch has a problem.
     let fell_back =
         is_complete && observed.folders.is_some_and(|folders| folders.problem.is_some() || folders.remark.is_some());
     let remark = match &follow.watch {
@@ -238,7 +257,8 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
         follow.rested_time = after(now, Pace { interval_seconds: None, ..pace }.pause(0));
         status.operation.reason = reason.clone();
     }
-    // Notifications can be lost, so a pass that only lists notified paths does not postpone the next full pass.
+    // Schedule the next full pass. Notifications can be lost, so a pass that lists only notified paths does not
+    // postpone it.
     if follows.is_some_and(Follows::is_partial) && follow.full_pass_time.is_some() {
         if !is_quiet {
             resume_passes(operation, follow, now);
@@ -284,6 +304,8 @@ fn rest_quietly(follow: &mut FollowStatus, pace: Pace, observed: &Observations<'
 pub(super) fn conclude(state: &mut State<'_>) {
     let operation = state.inputs.operation;
     let now = state.inputs.now;
+
+    // Estimate once what a month without changes costs.
     if operation.spec.follow.is_some() && state.status.plan.as_ref().is_some_and(|plan| plan.idle_month.is_none()) {
         let pause = pace(operation, 0).pause(u64::MAX);
         let month = cost::idle_month(state, pause, pause_beside_polls(pause));
@@ -296,6 +318,8 @@ pub(super) fn conclude(state: &mut State<'_>) {
     let follow = state.status.follow.get_or_insert_default();
     let quiet = quiet_seconds(follow, now);
     let polls = follow.polls.as_ref().map(|polls| (pace(operation, polls.pass_seconds), polls.replace_passes));
+
+    // The lag has a bound only if everything is copied, and a watch or polls would notice the next change.
     let has_copied_all = follow.failures == 0 && follow.changed_prefixes.is_empty() && follow.pass_prefixes.is_empty();
     let bound = match polls {
         _ if !(has_copied_all && observed.is_in_order) => None,
@@ -304,6 +328,8 @@ pub(super) fn conclude(state: &mut State<'_>) {
         _ => None,
     };
     set_lag_bound(follow, bound, observed.silent_since.unwrap_or(now));
+
+    // When a pass or round begins, charge for the polls since the last one.
     let was_in_round = operation.status.as_ref().is_some_and(|status| status.passes.round_time.is_some());
     if let Some(((pace, _), since)) = polls.zip(follow.synced_time)
         && (state.charge.is_some() || (state.status.passes.round_time.is_some() && !was_in_round))

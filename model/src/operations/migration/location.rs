@@ -26,6 +26,8 @@ pub(super) fn target_uri(operation: &DataMigrate, dataset: &Dataset, target: &St
     let uris: Vec<&str> = homes.filter(is_continued).map(|copy| copy.uri.as_str()).collect();
     let namespace = &dataset.metadata.namespace;
     let name = &dataset.metadata.name;
+
+    // An explicit path wins, then the one copy that can be continued, then a default directory.
     match uris[..] {
         _ if !to.path.is_empty() => join(to.path.trim_matches('/')),
         [uri] => Uri::parse(uri).map_err(|error| error.to_string()),

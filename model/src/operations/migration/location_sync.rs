@@ -21,8 +21,8 @@ pub(super) fn applies(operation: &DataMigrate) -> bool {
     operation.spec.mode == MigrateMode::Sync && is_registered(&operation.metadata)
 }
 
-/// A sync with several targets runs one part for each. If the `whole` is a sync between locations, marks the `part` as
-/// one too, and copies the annotations that the command has set.
+/// Copies the label and annotations that mark a sync of folders or URIs from an operation with several targets
+/// (`whole`) to its child operation for one target (`part`).
 pub(super) fn mark_part(whole: &ObjectMeta, part: &mut ObjectMeta) {
     part.labels.extend(whole.labels.get(REGISTERED).map(|value| (REGISTERED.to_owned(), value.clone())));
     for key in [CONTINUES, UMASK, UNTRIED, NAMES_CHANGES] {
@@ -30,8 +30,8 @@ pub(super) fn mark_part(whole: &ObjectMeta, part: &mut ObjectMeta) {
     }
 }
 
-/// The extra settings for a pass of a sync between locations, or of a rule's sync of a registered dataset. `None` for
-/// any other operation.
+/// The extra pass settings for a sync that a command on folders or URIs has created, or for a rule's sync of a dataset
+/// that such a command has registered. `None` for any other operation.
 pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<LocationPass> {
     // A CopyRule's sync of a dataset that was registered for a location gets these settings too, so that unreadable
     // files fail its pass instead of being skipped.
@@ -43,8 +43,8 @@ pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<Locatio
         filters: route::mount_endpoints(dataset).into_iter().map(|source| (source.path, source.filter)).collect(),
         gives_up: !operation.follows() && !is_for_rule,
         is_untried: operation.metadata.annotations.contains_key(UNTRIED),
-        // For a registered dataset, the hub and not a user has set `skip_unsupported`. So nobody has agreed to do
-        // without unreadable files.
+        // Unreadable files must fail the pass of a registered dataset, because the hub has set its `skip_unsupported`
+        // and no user has agreed to skip them.
         needs_readable: is_registered(&dataset.metadata),
         umask: operation.metadata.annotations.get(UMASK).and_then(|text| modes::parse_umask(text)),
     })

@@ -10,9 +10,10 @@ pub struct Peer<'a> {
     pub is_running: bool,
 }
 
-/// Whether two operations must not run at the same time. Independent are: mirrors in different Storages, a mirror and a
-/// new copy, and new copies in different places. An operation with several targets never waits itself, because its
-/// parts do.
+/// Whether two DataMigrates of one dataset must not run at the same time.
+///
+/// Syncs to different Storages may run together, and so may a sync and a new copy, or new copies at different targets.
+/// An operation with several targets never conflicts, because its child operations wait instead.
 fn conflict(one: &DataMigrate, other: &DataMigrate) -> bool {
     use MigrateMode::{Copy, Cutover, Move, Sync, Verify};
     let same_storage = one.target().zip(other.target()).is_none_or(|(one, other)| one == other);

@@ -19,7 +19,8 @@ use crate::routing::route;
 use crate::tenancy::folders;
 use crate::uri::Uri;
 
-/// The preconditions for writing to `endpoint`, or the refusal message if the location overlaps another place.
+/// Checks that `endpoint` overlaps no source, copy or repository that must not be overwritten. Returns the checks that
+/// are left to the agent, or a refusal message.
 fn preconditions(
     state: &State<'_>,
     dataset: &Dataset,
@@ -29,6 +30,8 @@ fn preconditions(
     let inputs = state.inputs;
     let meta = &dataset.metadata;
     let spec = &inputs.operation.spec;
+
+    // Choose the advice that a refusal gives.
     let is_in_source = |storage: &Storage| {
         dataset.sources().iter().any(|source| crate::uri::contains(&source.mount_point, &storage.spec.uri))
     };
@@ -42,6 +45,8 @@ fn preconditions(
         MigrateMode::Copy | MigrateMode::Move => "choose another Storage",
         MigrateMode::Verify => "it is not repaired while that is so",
     };
+
+    // Find the dataset's copy at this very target, which is no obstacle.
     let only_checks = spec.mode == MigrateMode::Verify || state.action.replaces_lost_source();
     let storage = if only_checks { checked_storage(state) } else { state.storage() };
     let is_itself = |copy: &&DatasetCopy| {
@@ -50,6 +55,10 @@ fn preconditions(
     };
     let copy = state.known.homes.iter().find(is_itself);
     let itself = copy.map(DatasetCopy::id);
+
+    // Collect the other occupied locations. A mirror that has completed a pass ignores overlapping sources, because
+    // they were created later. Such a mirror, or a target that the user has spelt out, may also overlap the namespace's
+    // locations that only commands have synced (`gives_way`).
     let own = overlaps::of_dataset(dataset, inputs.storages);
     let others = inputs.registry.occupants.iter().filter(|occupant| !occupant.is_of(&meta.namespace, &meta.name));
     let target = Target { endpoint, cluster, dataset: (&meta.namespace, &meta.name), advice };
@@ -78,8 +87,8 @@ fn checked_storage<'a>(state: &State<'a>) -> Option<&'a Storage> {
     state.status.copies.last().map_or_else(|| state.storage(), |copy| state.inputs.storages.get(&copy.storage))
 }
 
-/// Refuses a pass. If the claim belongs to someone else, a follower keeps running and tries again, even in its first
-/// pass.
+/// Refuses a pass, which fails the operation. A follower instead retries later if it has already ended a pass, or if
+/// the copy belongs to another owner.
 fn refuse(state: &mut State<'_>, reason: Reason, message: &str) -> Next {
     if reason == Reason::NotOwner {
         follow::end_pass(state, OperationPhase::Failed, reason, message)
@@ -88,7 +97,8 @@ fn refuse(state: &mut State<'_>, reason: Reason, message: &str) -> Next {
     }
 }
 
-/// Refuses a copy at `uri` if the path is reserved, or is known to overlap another place.
+/// Refuses a copy at `uri` if the path is reserved for Fluvial's own files, or is known to overlap a source, copy or
+/// repository. `Err` carries the next action.
 pub(super) fn check_place(state: &mut State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri) -> Result<(), Next> {
     let is_mirror = !state.inputs.operation.spec.mode.makes_new_copy();
     let inside = Uri::parse(&storage.spec.uri).ok().and_then(|base| uri.path().strip_prefix(base.path()));
@@ -118,14 +128,17 @@ pub(super) fn takes_over(state: &State<'_>) -> bool {
     state.action.takes_over() && !state.status.passes.took_over
 }
 
-/// Whether a sync between locations retries a copy whose claim is known to conflict. A retry raises the claim's
-/// counter, so it is not allowed after a hub restore, when the stored claim may be ahead of the hub.
+/// Whether a sync of folders or URIs may try again to write a copy whose ownership claim is known to conflict.
+///
+/// A retry raises the claim's counter, so it is not allowed after a hub restore, when the stored claim may be ahead of
+/// the hub.
 fn asks_again(state: &State<'_>, copy: &DatasetCopy) -> bool {
     let was_restored = state.inputs.registry.fleet.epoch > 1;
     location_sync::applies(state.inputs.operation) && !was_restored && copy.kept.is_empty()
 }
 
-/// Makes the operation wait or fail unless the copy's claim is known to belong to the dataset.
+/// Makes the operation wait or fail, unless the ownership claim at the copy is known to be the dataset's or the user
+/// takes the copy over. `Err` carries the next action.
 pub(super) fn check_claim(state: &mut State<'_>, copy: &DatasetCopy) -> Result<(), Next> {
     if takes_over(state) {
         return Ok(());
@@ -139,7 +152,8 @@ pub(super) fn check_claim(state: &mut State<'_>, copy: &DatasetCopy) -> Result<(
     }
 }
 
-/// Attaches the preconditions to a pass that begins, and increases the counter in the claim of its copy.
+/// Adds to a new pass the checks that its agent must make before it writes: the source folders, overlaps, and the
+/// copy's ownership claim. For a writing pass, increases the claim's counter.
 pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWork) -> Result<(), Next> {
     let (inputs, Some(dataset)) = (state.inputs, state.dataset()) else { return Ok(()) };
     if work.root.is_none() {
@@ -160,6 +174,8 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
             return Err(refuse(state, Reason::Overlap, &why));
         }
     };
+
+    // A target in a Storage also has an ownership claim. Build the token with which the agent checks and updates it.
     let storage = if *work.task() == Task::Check { checked_storage(state) } else { state.storage() };
     if let Some(storage) = storage {
         let uri = work.target.uri.to_string();
@@ -204,8 +220,8 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
 /// After a pass has ended, records what its agent found out about the copy's claim and the source folders.
 pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, report: &MigrateReport) {
     let refusal = report.problem.as_ref().filter(|problem| problem.reason == Reason::NotOwner);
-    // A refused repair or dry run does not mean that the copy is lost. They do not increase the claim's counter, so the
-    // claim may have advanced since they were assigned.
+    // If the agent found another owner's claim, record that the dataset has lost the copy. Repairs and dry runs are
+    // exempt: they do not increase the claim's counter, so the claim may have advanced since they were assigned.
     if let Some(problem) = refusal
         && *work.task() != Task::Check
         && !work.is_dry_run()
@@ -216,6 +232,8 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
         // counter would in time catch up with a claim that is ahead of the hub.
         copy.claim.counter = copy.claim.counter.saturating_sub(work.location().is_some().into());
     }
+
+    // A sync of folders or URIs that has a result was accepted at its target, so any earlier conflict is over.
     if work.updates_mirror()
         && work.location().is_some()
         && report.result.is_some()

@@ -9,7 +9,7 @@ use crate::protocol::desired::{Keep, MigrateWork};
 use crate::protocol::features;
 use crate::protocol::report::{MigratePhase, MigrateReport};
 
-/// The annotation on one target's part of an operation, if the hub and not the user has chosen the version to copy.
+/// The annotation that marks a child DataMigrate whose version the hub has chosen, rather than the user.
 pub(super) const UPSTREAM_VERSION: &str = "fluvial.io/upstream-version";
 
 /// Whether a pass restores a version that a user has named, to a mirror that no rule maintains.
@@ -21,7 +21,8 @@ fn restores(state: &State<'_>, copy: &DatasetCopy) -> bool {
     operation.spec.mode == MigrateMode::Sync && !operation.spec.version.is_empty() && !is_by_hub && !is_maintained
 }
 
-/// Tells a new pass which versions to keep, and removes all other versions from the mirror's list of kept versions.
+/// Tells a new sync pass which versions its mirror must keep, and drops all others from the mirror's list of kept
+/// versions.
 pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
     let Some(copy) = state.home_of(work).cloned() else { return };
     let known = &state.known;
@@ -37,7 +38,9 @@ pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
     {
         kept::add(&mut roots, &copy.root);
     }
-    assign(state, work, roots);
+    set_kept_versions(state, work, roots);
+
+    // Update the mirror's record. A mirror to which a user restores a version no longer belongs to a rule.
     let is_restored = restores(state, &copy);
     let Some(copy) = state.home_of(work) else { return };
     copy.keeping.restored = is_restored;
@@ -66,14 +69,16 @@ pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWor
     let mut roots = work.keep().map(|keep| keep.roots.clone()).unwrap_or_default();
     if kept::is_requested(&state.known, &copy, &copy.root) && !roots.contains(&copy.root) {
         roots.push(copy.root);
-        assign(state, work, roots);
+        set_kept_versions(state, work, roots);
+
+        // A higher pass number makes the agent start the pass anew.
         work.pass.iter_mut().filter(|pass| pass.keep.is_some()).for_each(|pass| pass.number += 1);
     }
 }
 
-/// Makes a pass keep the versions with these roots, and records that the mirror may have set-aside files for them. Does
-/// nothing if the mirror has no place for such files.
-fn assign(state: &mut State<'_>, work: &mut MigrateWork, roots: Vec<String>) {
+/// Makes a pass keep the versions with these root hashes, and records that the mirror may have set-aside files for
+/// them. Does nothing if the mirror has no directory for such files.
+fn set_kept_versions(state: &mut State<'_>, work: &mut MigrateWork, roots: Vec<String>) {
     if !roots.is_empty()
         && let Some(storage) = state.storage()
         && let Some(copy) = state.home_of(work)

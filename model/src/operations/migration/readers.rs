@@ -10,8 +10,8 @@ use crate::protocol::report::PassResult;
 use crate::reason::Reason;
 use crate::transfer::Changes;
 
-/// Records what a pass before the switch has found: the tables, and warnings about locks and about files that refer
-/// to the old location.
+/// Stores the tables that a pass has found in the operation's status. For a cutover that has not switched yet, also
+/// adds warnings about locks and about files that refer to the old location.
 pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) {
     if let Some(tables) = &result.tables {
         state.status.tables.clone_from(tables);

@@ -16,9 +16,11 @@ use crate::transfer::{Changes, Limit, MirrorRules, Refusal};
 /// The advice that messages give about files in tables that Fluvial did not write.
 pub(super) const DELETE_FOREIGN: &str =
     "--delete-foreign removes them with all other files that the source lacks, and lists them with --dry-run";
+/// For how many hours a follower's removals count against the deletion limit of its later passes.
 const WINDOW_HOURS: i64 = 6;
 
-/// The rules for the operation's next pass.
+/// Derives from the operation's spec and annotations the rules for what its next pass may remove or replace in the
+/// target.
 pub(super) fn of(state: &State<'_>) -> MirrorRules {
     let operation = state.inputs.operation;
     let spec = &state.inputs.operation.spec;
@@ -103,7 +105,8 @@ pub(super) fn record(
     }
 }
 
-/// The reason and message of a pass that breaks its rules.
+/// The failure reason and message if the planned changes break a sync's rules on removals or foreign files; `None` if
+/// they do not.
 pub(super) fn refusal(rules: &MirrorRules, plan: &Changes) -> Option<(Reason, String)> {
     rules.refusal(plan).map(|refusal| explain(refusal, rules, plan))
 }
@@ -154,8 +157,10 @@ pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> 
     }
 }
 
-/// Notes for a result about files that Fluvial did not write, and about postponed removals.
-/// A pass that was `stopped_by` a limit before its first change has only planned these changes.
+/// Builds the notes for a pass's result: on files that Fluvial did not write, postponed removals, and tables.
+///
+/// A pass that was `stopped_by` a limit before its first change gets only the notes on tables, because it has merely
+/// planned the rest.
 pub(super) fn remarks(done: &Changes, stopped_by: Option<Limit>) -> Vec<String> {
     if matches!(stopped_by, Some(Limit::Bytes | Limit::Deletions)) {
         return table_remarks(done);
@@ -163,14 +168,14 @@ pub(super) fn remarks(done: &Changes, stopped_by: Option<Limit>) -> Vec<String> 
     let held_back = format!("{} will be removed once every file is copied", count(done.held_back, "file", "files"));
     let steps =
         [("replaced", done.replaced_foreign), ("removed", done.removed_foreign), ("took over", done.taken_over)];
-    let mut remarks = Vec::from_iter(of_others("the sync", steps));
+    let mut remarks = Vec::from_iter(foreign_files_sentence("the sync", steps));
     remarks.extend((done.held_back > 0).then_some(held_back));
     remarks.extend(table_remarks(done));
     remarks
 }
 
 /// A sentence about files that Fluvial did not write. Each of the `steps` is a verb and a number of files.
-fn of_others(start: &str, steps: [(&str, u64); 3]) -> Option<String> {
+fn foreign_files_sentence(start: &str, steps: [(&str, u64); 3]) -> Option<String> {
     let steps = steps.iter().filter(|(_, files)| *files > 0);
     let parts: Vec<String> = steps.map(|(verb, files)| format!("{verb} {}", count(*files, "file", "files"))).collect();
     (!parts.is_empty()).then(|| format!("{start} {} that Fluvial did not write", parts.join(" and ")))
@@ -195,7 +200,8 @@ fn table_remarks(changes: &Changes) -> Vec<String> {
     all.map(|(files, what)| format!("{} {what}", number(files))).collect()
 }
 
-/// Like [`remarks`], for a plan. `failed` is the number of files that are already known to fail.
+/// Builds the notes for a dry run's plan: on files that Fluvial did not write, postponed removals, and tables. `failed`
+/// is the number of files that are already known to fail.
 pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> Vec<String> {
     let held_back = format!("{} would not be removed until every file is copied", count(plan.removed, "file", "files"));
     let steps = [
@@ -203,13 +209,13 @@ pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> Vec<String> {
         ("remove", plan.removed_foreign),
         ("compare, and then take over or replace,", plan.taken_over),
     ];
-    let mut remarks = Vec::from_iter(of_others("the real run would", steps));
+    let mut remarks = Vec::from_iter(foreign_files_sentence("the real run would", steps));
     remarks.extend((failed > 0 && plan.removed > 0).then_some(held_back));
     remarks.extend(table_remarks(plan));
     remarks
 }
 
-/// Names the first tables that cannot be relocated, and why.
+/// Lists up to five tables that cannot be relocated, each with its reason. `None` if there are none.
 pub(super) fn table_problems(state: &State<'_>) -> Option<String> {
     let mut all =
         state.status.tables.iter().filter_map(|table| Some(format!("{:?} ({})", table.path, table.problem.as_ref()?)));

@@ -12,14 +12,15 @@ use crate::protocol::report::{MigratePhase, MigrateReport, Problem};
 use crate::reason::Reason;
 use crate::routing::route;
 
-/// How long a dry run or a check may fail to start before it is given up. A relay needs a moment to come up, but a
-/// store may be gone for good.
+/// How long a dry run or a check may keep reporting a problem before it starts. After that it fails: a relay needs only
+/// a moment to come up, but a store may be gone for good.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
 
 pub(super) const STOPPED_RELOCATION: &str =
     "the dataset was cut over, but its tables may still read the old place: run the cutover again to relocate them";
 
-/// The work with the current addresses and Secrets of its relay, sources and target.
+/// Returns a running pass's assignment, updated with the current addresses and Secrets of its relay, sources and
+/// target.
 pub(super) fn refreshed(inputs: &Inputs<'_>, executor: &str, work: &MigrateWork) -> MigrateWork {
     let reads_old_sources = inputs.operation.spec.action().reads_old_sources();
     let is_import = external::source(inputs.operation).is_some();
@@ -34,10 +35,14 @@ pub(super) fn refreshed(inputs: &Inputs<'_>, executor: &str, work: &MigrateWork)
     }
 }
 
-/// Returns the final report of a pass that has ended without being cancelled. Otherwise `Err` says what to do next.
+/// Tracks an assigned pass, and returns its final report once it has ended without being cancelled.
+///
+/// Otherwise it updates the operation's progress or ends the operation, and `Err` carries the next action.
 pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Result<MigrateReport, Next> {
     let inputs = state.inputs;
     let stop = state.is_stopping();
+
+    // Keeps the assignment. With `cancel` set, the agent stops the pass and removes a partial new copy.
     let keep_assigned = |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, ..work.clone() }));
     // Dry runs and checks leave no partial copy to remove, so they end without waiting for the agent.
     if stop && (work.is_dry_run() || *work.task() == Task::Check) {
@@ -87,6 +92,8 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         interrupt_mirror(state, work, true);
         return Err(state.finish(phase, Reason::NotCleanedUp, &message));
     }
+
+    // A dry run or check that has been unable to start for too long counts as failed.
     let cannot_begin = (work.is_dry_run() || (*work.task() == Task::Check && report.progress.files_total == 0))
         && problem.is_some()
         && work.pass.as_ref().is_some_and(|pass| inputs.now.duration_since(pass.assigned) > PATIENCE);

@@ -7,12 +7,13 @@ use crate::protocol::desired::{Follows, MigrateWork, Task};
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 
-/// The failure of a pass, or of its estimate, that has listed the sources and selected none of their files.
+/// Returns a failure reason and message if a sync or its estimate has listed the sources and the user's filter selected
+/// none of their files, unless `allowEmpty` is set.
 pub(super) fn refusal(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> Option<(Reason, String)> {
     let result = report.result.as_deref()?;
     let files = match &report.version {
-        // The account also counts the keys that no version can hold. Entries that were left out do not count as
-        // selected: one may be a directory that could not be entered, so that the filter never saw its files.
+        // The pass's counts also include object keys that are in no version, such as `a//b`. Left-out entries do not
+        // count as selected: one may be an unreadable directory, whose files the filter never saw.
         Some(version) => version.totals.files.max(result.account().source.saturating_sub(result.account().left_out)),
         // An estimate for a few changed paths does not count the others.
         None if work.pass.as_ref()?.follows.as_ref().is_some_and(Follows::is_partial) => return None,

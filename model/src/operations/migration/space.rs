@@ -19,7 +19,8 @@ pub(super) fn should_restart(state: &mut State<'_>, work: &MigrateWork, report: 
     is_full && work.updates_mirror() && (removes_first_now || fewer_roots(state, work).is_some())
 }
 
-/// The versions that the pass still has to keep. `None` unless they are fewer than its assignment lists.
+/// Returns the root hashes of the versions that a pass must still keep, if some in its assignment are no longer needed.
+/// Otherwise returns `None`.
 fn fewer_roots(state: &mut State<'_>, work: &MigrateWork) -> Option<Vec<String>> {
     let keep = work.keep()?;
     let copy = state.home_of(work)?.clone();

@@ -29,7 +29,7 @@ use crate::uri::Uri;
 /// The note in a plan that counts every file, although the target already has some of them.
 pub(super) const UPPER_BOUND: &str = "at most: the files that the target has already are not transferred";
 
-/// A pass that is yet to be routed.
+/// A pass (one agent's run over a dataset's files) whose target and task are known, but whose route is not chosen yet.
 pub(super) struct Request<'a> {
     pub(super) dataset: &'a Dataset,
     pub(super) target: &'a Storage,
@@ -52,6 +52,9 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
             format!("{} is not in an object store, so it has no storage class {}", request.uri, spec.storage_class);
         return state.fail(Reason::Invalid, &message);
     }
+
+    // Route the pass, preferring the sources that are known to be readable. It has a fallback if it reads a copy and
+    // another source could take over.
     let prices = cheapest::prices(state, request.dataset, request.verify);
     let readable = outage::readable(state, sources);
     let best = |sources: &[Source]| cheapest::route(state, &prices, sources, request.target);
@@ -65,12 +68,15 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
         Ok(route) => route,
         Err(no_route) => return wait_or_fail(state, request, no_route),
     };
+
+    // Check that the pass can start, and price it.
     let rate = prices.rate(&route, request.target);
     if let Err(next) = check_can_start(state, &prices, request, &route, rate) {
         return next;
     }
     let PricedPass { estimate, is_priced, over_budget, max_bytes } = price(state, &prices, request, &route, rate);
 
+    // Build the assignment. If an estimate is needed first, it is sent as a dry run.
     let mut work = work(state, request, &route);
     if let Some(pass) = &mut work.pass {
         pass.max_bytes = if state.status.passes.estimated { max_bytes } else { None };
@@ -93,6 +99,8 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
             return Next::Assign(route.executor, Box::new(work));
         }
     }
+
+    // Assign the real pass, unless it would break a rule on removals or exceed the budget.
     let broken_rule = match (&request.task, &estimate) {
         (Task::Mirror { rules: mirror_rules, .. }, Some(changes)) => rules::refusal(mirror_rules, changes),
         _ => None,
@@ -131,8 +139,10 @@ fn wait_or_fail(state: &mut State<'_>, request: &Request<'_>, no_route: NoRoute)
     }
 }
 
-/// Holds back a routed pass whose agent is too old, that needs a scan first, that does not fit into its Storage, or
-/// that will soon have a cheaper copy to read.
+/// Checks that a routed pass can start now. Otherwise `Err` carries the next action.
+///
+/// The pass fails if its route cannot keep locks or the dataset does not fit into the Storage. It waits if the agent is
+/// too old, a scan is needed, or a cheaper copy will soon exist.
 fn check_can_start(
     state: &mut State<'_>,
     prices: &Prices<'_>,
@@ -191,6 +201,8 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
         state.status.plan.as_ref().is_none_or(|old| (&old.from_uri, &old.executor) == (&plan.from_uri, &plan.executor));
     let estimate = if state.status.passes.estimated { state.status.changes } else { None };
     let traffic = measure(state, prices, request, route, estimate, &mut plan);
+
+    // Add the prices and the notes for the user to the plan.
     let files = estimate.map_or(plan.files, |estimate| estimate.at_source());
     plan.room = Room::for_files(files).filter(|_| estimate.is_some() || !state.size_is_unknown());
     prices.fill(&mut plan, route, request.target, &traffic, files);
@@ -218,13 +230,15 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
         plan.unpriced.push(format!("the size of {} is not known: {why}", plan.from_uri));
         plan.cost = None;
     }
+
+    // Convert the unspent part of `maxCost` into the bytes that the pass may read beyond its plan.
     let over_budget = budget::over_limit(&plan, spec.max_cost);
-    let spare = match (spec.max_cost, plan.cost) {
+    let spare_cost = match (spec.max_cost, plan.cost) {
         (Some(max), Some(cost)) if rate.per_gb > 0.0 => Some(max - cost),
         _ => None,
     };
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the conversion saturates")]
-    let max_bytes = spare.map(|spare| plan.bytes.saturating_add((spare * 1e9 / rate.per_gb) as u64));
+    let max_bytes = spare_cost.map(|spare| plan.bytes.saturating_add((spare * 1e9 / rate.per_gb) as u64));
     state.status.operation.progress = if state.size_is_unknown() {
         Progress::default()
     } else {
@@ -311,7 +325,8 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
     })
 }
 
-/// For a CopyRule's pass: how many bytes it may set aside before its Storage exceeds its capacity.
+/// Returns how many bytes of replaced files a CopyRule's sync may set aside before its Storage exceeds its capacity.
+/// `None` for other passes, a new copy, or a Storage without a capacity.
 fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<u64> {
     state.action.sync().max_replace?;
     let existing_copy = state.known.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string())?;
@@ -319,16 +334,18 @@ fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> 
     Some(target.spec.capacity_bytes?.saturating_sub(others).saturating_sub(state.total_bytes()))
 }
 
-/// For a CopyRule's pass: the root of the version that the rule has accepted. Changes at the sources are measured
-/// against that version.
+/// Returns the root hash of the version that the dataset's CopyRule has accepted, against which changes at the sources
+/// are measured. `None` unless a rule has started this operation.
 fn accepted_root(state: &State<'_>) -> Option<String> {
     state.inputs.operation.metadata.annotations.get(FOR_RULE)?;
     let accepted = state.known.version_numbered(state.known.protection.as_ref()?.version)?;
     (!accepted.lacks_manifest).then(|| accepted.root.clone())
 }
 
-/// What the pass does about tables. Without `relocateTables`, only the first pass of a cutover reads their metadata
-/// files, because the later passes must finish before the deadline.
+/// Decides whether a pass checks that tables can be relocated, only warns about them, or ignores them.
+///
+/// Without `relocateTables`, only the first pass of a cutover reads their metadata files, because the later passes must
+/// finish before the deadline.
 fn relocation_step(state: &State<'_>) -> Option<Relocation> {
     if state.action.cutover().relocate_tables {
         return Some(Relocation::Check { checked: state.status.root.clone() });
@@ -411,6 +428,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         cancel: false,
         preconditions: None,
         folders: FolderCheck::default(),
+        // An agent that is too old for passes gets a plain new copy, if no option needs more.
         pass: (request.task != Task::Create || has_options || knows_passes(state, &route.executor))
             .then(|| Box::new(pass)),
     }
@@ -439,12 +457,12 @@ fn measure(
     }
     let spec = &state.inputs.operation.spec;
     let traffic = estimate.and(state.status.passes.traffic.clone()).unwrap_or_else(|| {
-        let may_copy = if spec.mode.makes_new_copy() {
+        let allows_server_side = if spec.mode.makes_new_copy() {
             state.known.digested
         } else {
             spec.copy.server_side && request.verify == MigrateVerify::Checksum && proves_copies(&request.uri)
         };
-        expected_traffic(prices, request, route, Payload::of_totals(plan.bytes, plan.files), may_copy, plan)
+        expected_traffic(prices, request, route, Payload::of_totals(plan.bytes, plan.files), allows_server_side, plan)
     });
     if traffic.copied.bytes > 0 {
         plan.reasons.insert(0, format!("server-side copy, directed by {}", plan.executor));
@@ -482,13 +500,14 @@ fn server_side_note(is_asked: bool, request: &Request<'_>, route: &Route, traffi
     Some(format!("{inside} copied inside the store, and {through} through the agent{why}"))
 }
 
-/// The traffic of a pass that no agent has estimated. `may_copy` says whether a server-side copy is allowed.
+/// Predicts the traffic of a pass that no agent has estimated: `payload` is either copied inside the store, or sent
+/// through the agent. May add a reason to `plan`.
 pub(super) fn expected_traffic(
     prices: &Prices<'_>,
     request: &Request<'_>,
     route: &Route,
     payload: Payload,
-    may_copy: bool,
+    allows_server_side: bool,
     plan: &mut MigratePlan,
 ) -> Traffic {
     let inside = route::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
@@ -496,12 +515,15 @@ pub(super) fn expected_traffic(
     // own files, without set-aside ones.
     let is_plain_copy =
         route.source.root.is_some() && route.source.endpoints.iter().all(|endpoint| endpoint.version.is_none());
-    let may_copy = may_copy && (is_plain_copy || matches!(request.task, Task::Mirror { .. }));
+    let allows_server_side = allows_server_side && (is_plain_copy || matches!(request.task, Task::Mirror { .. }));
+
+    // `Some(true)`: the store can copy by itself. `Some(false)`: it can only if both ends turn out to have the same
+    // keys.
     match inside {
-        Some(true) if may_copy => {
+        Some(true) if allows_server_side => {
             return Traffic { copied: Payload { requests: plan.files, ..payload }, ..Traffic::default() };
         }
-        Some(false) if may_copy => {
+        Some(false) if allows_server_side => {
             plan.reasons.push("if both ends use the same keys, the store performs the copy itself".to_owned())
         }
         _ => {}

@@ -1,7 +1,8 @@
-//! ③ Remembers which files the syncs into a claim have written, so that they are still removed after the agent was replaced.
+//! ③ Remembers which files the syncs into a PersistentVolumeClaim have written, so that later syncs can remove them
+//! even after the agent was replaced.
 //!
-//! A write-ahead log that stays beside a newer database destroys it. So a sync that cannot tell its own leftovers from other
-//! people's files fails, and leaves the decision to the user.
+//! Leftovers are dangerous: an old write-ahead log beside a newer database destroys that database. So a sync that
+//! cannot tell its own leftovers from other people's files fails, and leaves the decision to the user.
 
 use super::context::State;
 use crate::kinds::MigrateMode;
@@ -11,10 +12,11 @@ use crate::protocol::report::MigrateReport;
 use crate::text::count;
 use crate::uri::Uri;
 
-/// How many claims a dataset remembers.
+/// How many synced PersistentVolumeClaims a dataset's status remembers.
 const MAX_CLAIMS: usize = 100;
 
-/// The manifest of the last finished pass into a claim.
+/// The root hash of the manifest that the last finished sync wrote into the PersistentVolumeClaim at `uri` in
+/// `cluster`.
 pub(super) fn previous_root(state: &State<'_>, cluster: &str, uri: &Uri) -> Option<String> {
     state.known.synced_claims.iter().find(|claim| is_at(claim, cluster, uri))?.root.clone()
 }
@@ -23,7 +25,9 @@ fn is_at(claim: &SyncedClaim, cluster: &str, uri: &Uri) -> bool {
     claim.cluster == cluster && claim.uri == uri.to_string()
 }
 
-/// Records that the agent of `cluster` has an assignment that writes to the claim, and returns the claim's record.
+/// Records that the agent of `cluster` is syncing into a PersistentVolumeClaim, and returns that volume's record.
+///
+/// If another agent process had left a sync unfinished there, the volume is marked as possibly holding leftover files.
 pub(super) fn begin<'a>(state: &'a mut State<'_>, cluster: &str, work: &MigrateWork) -> &'a mut SyncedClaim {
     let status = state.inputs.clusters.get(cluster).and_then(|known| known.status.as_ref());
     let process = status.map(|status| status.process.clone()).unwrap_or_default();
@@ -40,10 +44,10 @@ pub(super) fn begin<'a>(state: &'a mut State<'_>, cluster: &str, work: &MigrateW
     claim
 }
 
-/// Records the end of a pass, whose account must be in the status.
+/// Records the end of a sync into a PersistentVolumeClaim. The pass's entry counts must already be in `status.account`.
 ///
 /// # Errors
-/// Why the pass must not count as complete, although it has copied every file.
+/// If the volume has extra files that an interrupted sync may have left, so that this sync must not count as complete.
 pub(super) fn end(
     state: &mut State<'_>,
     cluster: &str,

@@ -43,6 +43,7 @@ pub struct Inputs<'a> {
 }
 
 impl<'a> Inputs<'a> {
+    /// The process's main dataset, if it exists.
     pub(super) fn dataset(&self) -> Option<&'a Dataset> {
         self.datasets.get(&self.operation.main_claim().dataset)
     }
@@ -52,6 +53,8 @@ impl<'a> Inputs<'a> {
     }
 }
 
+/// Whether a cluster runs jobs directly on its machines rather than in pods. That is assumed while its platform is
+/// unknown.
 pub(super) fn runs_jobs_on_hosts(cluster: &Cluster) -> bool {
     cluster.status.as_ref().is_none_or(|status| status.platform.is_empty() || status.platform == HOST)
 }

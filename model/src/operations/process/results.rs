@@ -16,16 +16,18 @@ use crate::kinds::{DataProcess, DataProcessStatus, Dataset};
 use crate::protocol::report::ProcessPhase;
 use crate::reason::Reason;
 
-/// A mount reports writes two seconds after the last write. If it reports none for this long, the job only read from
-/// it.
+/// How long after a job's exit the hub waits for a mount to report writes, before it concludes that the job only read.
+/// A mount reports two seconds after the last write.
 const WRITE_REPORT_TIMEOUT: SignedDuration = SignedDuration::from_secs(8);
 /// How long the scan of a job's output may keep failing before the job fails.
 const SCAN_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
+/// What the hub has found out about the datasets of a job that has exited.
 #[derive(Default)]
 pub(super) struct Results {
     /// The job's datasets, updated with scan requests or with the job's lineage.
     pub datasets: Vec<Dataset>,
+    /// The status message, if the job must still wait for a scan.
     pub waits_for: Option<String>,
     /// The reason and message with which the job fails, if it does.
     pub failure: Option<(Reason, String)>,
@@ -33,7 +35,8 @@ pub(super) struct Results {
     pub warnings: String,
 }
 
-/// Requests a scan of each writable dataset. Once the scans are done, records the job's inputs and outputs.
+/// Works out what an exited job has read and written. Requests a scan of each writable dataset and, once the scans are
+/// done, records the job's input and output versions.
 pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on_host: bool) -> Results {
     let exited = *status.exited_time.get_or_insert(inputs.now);
     let waited = inputs.now.duration_since(exited);
@@ -105,7 +108,8 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
     Results { datasets: datasets.into_values().collect(), ..results }
 }
 
-/// The message for a job whose volume follows its dataset, if the dataset's version has changed since the job started.
+/// Returns a failure message for a job if a dataset's `current` version differs from the one with which the job
+/// started.
 pub fn version_change(VersionId { dataset, version: start, .. }: &VersionId, current: u64) -> Option<String> {
     (current != *start).then(|| {
         format!(
@@ -115,8 +119,8 @@ pub fn version_change(VersionId { dataset, version: start, .. }: &VersionId, cur
     })
 }
 
-/// The failure of a job whose mount could not read a file. Even if the job ignored the error, it has not seen its whole
-/// version.
+/// Returns a failure if one of the job's mounts could not read a file of its pinned version. Even if the job ignored
+/// the error, it has not seen that whole version.
 fn unreadable_input(inputs: &Inputs<'_>) -> Option<(Reason, String)> {
     inputs.mounts.iter().find_map(|mount| {
         let status = mount.status.as_ref().filter(|status| status.version.is_some())?;

@@ -21,7 +21,8 @@ pub(super) fn first_loss(inputs: &Inputs<'_>, cluster: &str) -> Option<Loss> {
     inputs.operation.all_claims().iter().find_map(|claim| loss(inputs, claim, cluster))
 }
 
-/// Why the job may not read this dataset of another namespace. `None` if it may.
+/// Returns why the job may not read a dataset of another namespace: it is no longer shared, or its namespace may not
+/// use `cluster`. `None` if it may, or if the dataset is in the job's namespace.
 pub(super) fn loss(inputs: &Inputs<'_>, claim: &ClaimedDataset, cluster: &str) -> Option<Loss> {
     let (namespace, name) = claim.shared()?;
     if inputs.unshared.contains(&claim.dataset) {
@@ -33,11 +34,16 @@ pub(super) fn loss(inputs: &Inputs<'_>, claim: &ClaimedDataset, cluster: &str) -
         );
         return Some(Loss { reason: Reason::AccessDenied, message });
     }
-    let message = if cluster.is_empty() { None } else { ungranted(inputs, claim, cluster, true) }?;
+    if cluster.is_empty() {
+        return None;
+    }
+    let is_named = true;
+    let message = ungranted(inputs, claim, cluster, is_named)?;
     Some(Loss { reason: Reason::NotGranted, message })
 }
 
-/// Why the grants of a shared dataset's own namespace do not allow the dataset in this cluster.
+/// Returns a refusal if the namespace that owns a shared dataset may not use `cluster`. `is_named` says that the
+/// cluster was named explicitly, rather than picked by the hub.
 fn ungranted(inputs: &Inputs<'_>, claim: &ClaimedDataset, cluster: &str, is_named: bool) -> Option<String> {
     let (namespace, _) = claim.shared()?;
     let scope = Scope { namespace, ..Scope::of(inputs.grants, &inputs.operation.metadata) };
@@ -45,7 +51,8 @@ fn ungranted(inputs: &Inputs<'_>, claim: &ClaimedDataset, cluster: &str, is_name
     (!scope.may_use(cluster, is_named)).then(why)
 }
 
-/// Why a cluster must not be chosen for the job's shared datasets.
+/// Returns why `cluster` cannot run a job that reads datasets of other namespaces: it uses pods, or one of those
+/// namespaces may not use it.
 pub(super) fn refusal(inputs: &Inputs<'_>, cluster: &Cluster) -> Option<String> {
     let name = &cluster.metadata.name;
     let is_named = *name == inputs.operation.spec.cluster;
@@ -53,7 +60,8 @@ pub(super) fn refusal(inputs: &Inputs<'_>, cluster: &Cluster) -> Option<String> 
     pods_refusal(inputs, cluster).or_else(|| claims.iter().find_map(|claim| ungranted(inputs, claim, name, is_named)))
 }
 
-/// Why the job cannot run in the pods of a cluster.
+/// Returns a refusal if `cluster` runs jobs in pods and this job reads a dataset of another namespace, which only hosts
+/// can mount.
 pub(super) fn pods_refusal(inputs: &Inputs<'_>, cluster: &Cluster) -> Option<String> {
     inputs.operation.pods_refusal().filter(|_| !runs_jobs_on_hosts(cluster))
 }

@@ -21,7 +21,8 @@ pub(super) enum Unresolved {
     Fails(Reason, String),
 }
 
-/// Resolves the job's datasets for a cluster, in the order of the job's mounts.
+/// Resolves each of the job's datasets to the version and volume mode that it gets in `cluster`, the main dataset
+/// first.
 pub(super) fn resolve(inputs: &Inputs<'_>, cluster: &str) -> Result<Vec<JobVolume>, Unresolved> {
     let cluster_object =
         inputs.clusters.get(cluster).ok_or_else(|| Unresolved::Waits(format!("waiting for cluster {cluster}")))?;
@@ -36,9 +37,10 @@ pub(super) fn resolve(inputs: &Inputs<'_>, cluster: &str) -> Result<Vec<JobVolum
         .collect()
 }
 
-/// The first of the job's datasets that has no PersistentVolumeClaim in this Kubernetes cluster, because it is not
-/// placed there. An existing claim with the dataset's name would hold unrelated data, unless it is the dataset's own
-/// source.
+/// Returns the first of the job's datasets that is not cached in this Kubernetes cluster, and so has no
+/// PersistentVolumeClaim there.
+///
+/// An existing claim with the dataset's name would hold unrelated data, unless it is the dataset's own source.
 pub(super) fn first_unplaced(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
     let needs_cache = |claim: &ClaimedDataset| {
         let Some(dataset) = inputs.datasets.get(&claim.dataset) else { return false };
@@ -89,6 +91,8 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
     if claim.shared().is_some() {
         return pinned(name.clone(), id(version));
     }
+
+    // Only the native cache can pin a version. Other caches follow the dataset.
     let is_native = status.engine_in(&cluster.metadata.name).is_none()
         && !registration::is_served_by_fluid(dataset, &cluster.metadata.name);
     let mode = if !claim.read_only && status.rollback.is_none() && is_writable(dataset, cluster, is_native) {
@@ -113,13 +117,16 @@ pub(super) fn reaches_named_versions(inputs: &Inputs<'_>, cluster: &str) -> bool
     inputs.operation.all_claims().iter().all(|claim| reaches(claim) != Some(false))
 }
 
-/// Why a job's pods could not write to a dataset that is writable in another cluster, if that is so.
+/// Returns a hint for a failed job if one of its writable datasets is read-only in `cluster`, because the dataset's
+/// Secret stays in another cluster.
 pub(super) fn read_only_hint(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
     first_read_only(inputs, cluster, inputs.operation.claims().into_iter().chain([inputs.operation.main_claim()]))
 }
 
-/// Like [`read_only_hint`], but checks only the additional volumes, where jobs put their results. The main dataset is
-/// skipped because most jobs only read it, and a job has no way to declare that.
+/// Returns a message if one of the job's additional volumes, where jobs put their results, cannot be written in
+/// `cluster`.
+///
+/// The main dataset is skipped because most jobs only read it, and a job has no way to declare that.
 pub(super) fn read_only_results(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
     first_read_only(inputs, cluster, inputs.operation.claims().into_iter())
 }
@@ -159,9 +166,10 @@ pub(super) fn read(volumes: &[JobVolume], outputs: &[VersionId]) -> Vec<VersionI
     inputs.map(|(_, volume)| &volume.start).filter(|id| seen.insert(*id)).cloned().collect()
 }
 
-/// The number of each pinned version, by claim name. The job's main dataset has the empty name.
+/// Maps the name of each PersistentVolumeClaim that is pinned to a version to that version's number. The job's main
+/// dataset has the empty name.
 pub(super) fn pinned_claims(volumes: &[JobVolume]) -> BTreeMap<String, u64> {
-    // One claim may be mounted read-only at one path, and writable at another.
+    // A claim may be mounted read-only at one path and writable at another. Such a claim is left out.
     let is_written =
         |claim: &str| volumes.iter().skip(1).any(|volume| volume.claim == claim && volume.mode == VolumeMode::Writable);
     let pinned = volumes.iter().enumerate().filter(|(_, volume)| volume.mode == VolumeMode::Pinned);

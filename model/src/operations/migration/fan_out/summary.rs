@@ -6,7 +6,8 @@ use crate::kinds::Progress;
 use crate::kinds::datamigrate::{MigratePlan, TargetStatus};
 use crate::routing::bandwidth;
 
-/// The plan of a target, unless the target failed before it copied any bytes.
+/// A target's plan, if it counts towards the migration's totals. The plan of a target that failed before it copied any
+/// bytes does not.
 pub(super) fn counted_plan(target: &TargetStatus) -> Option<&MigratePlan> {
     if has_failed(target) && target.progress.bytes_done == 0 { None } else { target.plan.as_ref() }
 }
@@ -35,6 +36,7 @@ pub(super) fn plan(state: &State<'_>, targets: &[TargetStatus]) -> MigratePlan {
     }
 }
 
+/// Sorts the texts and removes duplicates.
 fn distinct<'a>(texts: impl Iterator<Item = &'a String>) -> Vec<String> {
     std::collections::BTreeSet::from_iter(texts).into_iter().cloned().collect()
 }

@@ -11,6 +11,7 @@ use crate::routing::pricing::{Prices, Rate};
 use crate::routing::{route, sites};
 use crate::transfer::{Changes, Payload, Traffic};
 
+/// Whether a target has ended without completing, which includes a cancellation.
 pub(super) fn has_failed(target: &TargetStatus) -> bool {
     target.phase.is_final() && target.phase != OperationPhase::Complete
 }
@@ -19,7 +20,8 @@ pub(super) fn is_unstarted(target: &TargetStatus) -> bool {
     target.operation.is_none() && !target.phase.is_final()
 }
 
-/// The copy in a Storage that the operation would update or replace.
+/// The dataset's Ready copy in a target Storage that the operation would update or replace: a synced copy (mirror) for
+/// a sync, and a migrated one otherwise.
 pub(super) fn existing<'s>(state: &'s State<'_>, storage: &str) -> Option<&'s DatasetCopy> {
     let spec = &state.inputs.operation.spec;
     let path = spec.to.storages.iter().find(|target| target.name == storage)?.path.trim_matches('/');
@@ -31,8 +33,8 @@ pub(super) fn existing<'s>(state: &'s State<'_>, storage: &str) -> Option<&'s Da
     })
 }
 
-/// Chooses for each unstarted target the cheapest copy to read, and stores it in `after`. Every step does this again,
-/// so a failed target is bypassed.
+/// Chooses the cheapest source for each unstarted target: the dataset, or another target's copy, which is then named in
+/// `after`. Each reconcile chooses again, so a failed target is bypassed.
 pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset, targets: &mut [TargetStatus]) {
     let storages = state.inputs.storages;
     // Prefer the dataset's own sources: copies that seem current may turn out to be outdated once the sources are
@@ -42,6 +44,8 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
         None if state.known.is_scanned() => route::own_sources(dataset, storages),
         None => route::sources(dataset, storages),
     };
+
+    // `unplaced` has the unstarted targets with their best price so far. `placed` has the targets that others may read.
     let mut unplaced = Vec::<(&mut TargetStatus, &Storage, Option<Rate>)>::new();
     let mut placed = Vec::new();
     for target in targets.iter_mut().filter(|target| !has_failed(target)) {
@@ -57,6 +61,7 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
     // Among equally cheap copies, prefer a complete one, because nothing has to wait for it.
     placed.sort_by_key(|(is_complete, _)| !is_complete);
     loop {
+        // Let each unplaced target read a newly placed one if that is cheaper.
         for (_, from) in placed.drain(..) {
             for (target, storage, rate) in &mut unplaced {
                 if let Some((_, onward)) = cheapest::onward(state, prices, from, storage)
@@ -67,8 +72,8 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
                 }
             }
         }
-        // Targets with a recent copy go first, because they need the fewest bytes. At equal prices a bucket goes first,
-        // because only a bucket passes on the attributes of objects.
+        // Place one more target. Those with a recent copy go first, because they need the fewest bytes. At equal prices
+        // a bucket goes first, because only a bucket passes on the attributes of objects.
         let rank = |index: usize| {
             let (target, storage, rate) = &unplaced[index];
             let version = existing(state, &target.storage).and_then(|copy| state.known.version_of(&copy.root));
@@ -89,9 +94,10 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
     }
 }
 
-/// The plan of a target that will read another target's copy, which does not exist yet. `first` is the Storage at the
-/// head of the chain, and `estimate` is its estimate. A target that has the same version as `first` needs the same
-/// changes.
+/// Estimates the plan and changes of a target that will read another target's copy, which does not exist yet. Returns
+/// `None` if the target reads no such copy or has no route.
+///
+/// `first` is the Storage at the head of the chain of copies, and `estimate` is the status of its dry run.
 pub(super) fn plan_onward(
     state: &State<'_>,
     prices: &Prices<'_>,
@@ -111,6 +117,8 @@ pub(super) fn plan_onward(
         verify: spec.verify,
     };
     let mut plan = start::plan(&request, &route);
+
+    // A target that has the same version as `first` needs the same changes. Otherwise assume that all files are copied.
     let root = |storage| existing(state, storage).map(|copy| &copy.root);
     let is_alike = |changes: &Changes| {
         root(first) == root(&target.storage) && (root(first).is_some() || changes.compared + changes.unchanged == 0)
@@ -122,6 +130,8 @@ pub(super) fn plan_onward(
     if changes.is_none() && root(&target.storage).is_some() {
         plan.reasons.push(start::UPPER_BOUND.to_owned());
     }
+
+    // Price the expected traffic.
     let payload = if upstream_traffic.written.bytes == plan.bytes {
         upstream_traffic.written
     } else {

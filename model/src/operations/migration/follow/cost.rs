@@ -7,7 +7,7 @@ use crate::routing::{route, sites};
 
 const MONTH_SECONDS: u64 = 30 * 24 * 3600;
 
-/// The requests for listing all sources and targets `count` times.
+/// The storage requests, with their cost, that are needed to list all sources and targets `count` times.
 fn listings(state: &State<'_>, count: u64) -> Vec<Requests> {
     let (inputs, Some(dataset)) = (state.inputs, state.inputs.dataset) else { return Vec::new() };
     let prices = cheapest::prices(state, dataset, inputs.operation.spec.verify);

@@ -10,17 +10,20 @@ use crate::manifest::short_hash;
 use crate::protocol::desired::WatchWork;
 use crate::protocol::watch::WatchReport;
 
+/// What a follower's folder watch and polls have reported, and whether its agents and copies are healthy.
 #[derive(Default)]
 pub(super) struct Observations<'a> {
-    /// Whether an agent should watch source folders, and (`has_only_folders`) whether all sources are such folders.
+    /// Whether an agent should watch any source folders.
     pub(super) has_folders: bool,
+    /// Whether all sources are such watched folders.
     pub(super) has_only_folders: bool,
+    /// The latest report of the folder watch.
     pub(super) folders: Option<&'a WatchReport>,
     /// A hash over the listings of all sources and mirrors. `None` unless every poll has reported a listing.
     pub(super) fingerprint: Option<String>,
-    /// If an agent of a source or a mirror is not Ready: when the hub last heard from that agent.
+    /// When the hub last heard from an agent of a source or mirror that is not Ready. `None` if all of them are Ready.
     pub(super) silent_since: Option<Timestamp>,
-    /// According to the catalog, a pass would succeed and find no changes.
+    /// Whether the catalog suggests that a pass would succeed and find no changes.
     pub(super) is_in_order: bool,
 }
 

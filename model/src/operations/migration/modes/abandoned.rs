@@ -17,13 +17,15 @@ use crate::protocol::report::{MigrateReport, PassResult};
 use crate::reason::Reason;
 use crate::transfer::Changes;
 
-/// The root of the version that was cut over. If the cutover has no record of it, that is the mirror's last manifest.
+/// The root hash of the dataset's version at the time of the cutover. If the cutover did not record it, the last root
+/// of the copy that became the source is used.
 fn cut_over_root<'a>(state: &'a State<'_>, cutover: &'a Cutover) -> Option<&'a String> {
     let of_mirror = || state.known.homes.iter().find(|copy| is_mirror(cutover, copy)).map(|copy| &copy.root);
     cutover.old_sources.as_ref().map(|old| &old.root).or_else(of_mirror).filter(|root| !root.is_empty())
 }
 
-/// The roots of the version that was cut over and of the current one, if these are two versions.
+/// The root hashes of the version at the cutover and of the current version, for an agent to compare. `None` if they
+/// are the same version, or if one is unknown.
 fn roots(state: &State<'_>, cutover: &Cutover) -> Option<[String; 2]> {
     let before = cut_over_root(state, cutover)?;
     let current = state.known.current_version().filter(|current| !current.has_root(before))?;
@@ -31,8 +33,10 @@ fn roots(state: &State<'_>, cutover: &Cutover) -> Option<[String; 2]> {
     Some([before.clone(), with_digests.map_or(&current.root, |known| &known.root).clone()])
 }
 
-/// Scans the new source and assigns the pass that counts its changes since the cutover. Returns `Ok` once they have
-/// been counted and the undo may go ahead.
+/// Counts the changes in the new source since a cutover, which an undo would abandon: first scans that source, then
+/// assigns a comparing pass.
+///
+/// Returns `Ok` once the undo may go ahead. Until then, `Err` carries the next action.
 pub(crate) fn count(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover) -> Result<(), Next> {
     let inputs = state.inputs;
     let has_consent = state.action.cutover().abandon_changes;
@@ -59,7 +63,8 @@ pub(crate) fn count(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover)
     Err(next)
 }
 
-/// Handles the pass that has listed the old sources, and found them fit to go back to.
+/// Decides whether the undo of a cutover may go on, after a pass has found the old sources usable. Refuses if the new
+/// source has changed since the cutover, unless the user abandons those changes.
 pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let inputs = state.inputs;
     let Some((cutover, result)) = inputs.dataset.and_then(Dataset::cutover).zip(report.result.as_deref()) else {
@@ -75,6 +80,8 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         format!("; warning: changes in {source} since {time} could not be counted, because it cannot be listed ({why})")
     });
     state.status.passes.remark = unlisted.or_else(|| uncounted(state, source)).unwrap_or_default();
+
+    // Describe the changes. If there are none, the undo goes on.
     let odd_entry = || format!("at least one entry was added that no version can hold{}", state.status.passes.remark);
     let odd_entry = (has_odd_entry && !state.action.cutover().abandon_changes).then(odd_entry);
     let Some(what) = odd_entry.or_else(|| describe(state, cutover, work, result)) else { return Next::Continue };
@@ -97,7 +104,8 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     state.fail(Reason::SourceChanged, &format!("nothing was changed, because {why}"))
 }
 
-/// A warning if the scan of the new source has left entries out, since no version shows their changes.
+/// Returns a warning if the scan of the new source has left out unsupported entries. Changes to those entries cannot be
+/// counted, because no version records them.
 fn uncounted(state: &State<'_>, source: &str) -> Option<String> {
     let left_out = state.known.report.as_ref()?.unsupported()?;
     Some(format!(
@@ -107,7 +115,8 @@ fn uncounted(state: &State<'_>, source: &str) -> Option<String> {
     ))
 }
 
-/// Describes the changes that the old sources lack, and records them in the status. `None` if there are none.
+/// Describes the changes since the cutover that the old sources lack, and records them in the operation's status.
+/// Returns `None` if there are none, or if the pass compared no versions.
 fn describe(state: &mut State<'_>, cutover: &Cutover, work: &MigrateWork, result: &PassResult) -> Option<String> {
     work.pass.as_ref()?.compared_versions.as_ref()?;
     let current = state.known.current_version()?.clone();

@@ -21,9 +21,12 @@ use crate::text::number;
 use crate::transfer::{Payload, Traffic};
 use crate::uri::Uri;
 
-/// Mode `verify`: checks the selected copies one after another.
+/// Advances an operation of mode `verify`: checks the selected copies one after another, repairs them if `repair` is
+/// set, and ends with a message on each.
 pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> Next {
     let operation = state.inputs.operation;
+
+    // Select the copies by the operation's Storage and path.
     let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
     let named_copy = named_copy(state, dataset);
     let is_chosen = |dataset_copy: &&DatasetCopy| {
@@ -64,6 +67,8 @@ pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
             return next;
         }
     }
+
+    // All copies are done. Describe them, the damaged ones first.
     let copies = &state.status.copies;
     let mut faults_first: Vec<&CheckedCopy> = copies.iter().collect();
     faults_first.sort_by_key(|copy| (copy.result == CheckResult::Intact, copy.result == CheckResult::NotChecked));
@@ -113,7 +118,8 @@ fn named_copy(state: &State<'_>, dataset: &Dataset) -> Option<String> {
     state.known.homes.iter().any(|copy| copy.uri == uri).then_some(uri)
 }
 
-/// What the last pass could not put into a copy. A check compares the copy only with what that pass has recorded.
+/// Returns a note if the last sync left entries or metadata out of a copy. A check cannot notice those gaps, because it
+/// compares the copy only with what that sync recorded.
 fn describe_lack(copy: &DatasetCopy) -> Option<String> {
     let counts = copy.account.as_ref()?.counts;
     let lacks = [(counts.left_out, "left out"), (counts.lost_attributes, "without some of their metadata")];
@@ -122,8 +128,8 @@ fn describe_lack(copy: &DatasetCopy) -> Option<String> {
     (!lacks.is_empty()).then(|| format!("the last sync to {} ended with {}", copy.uri, lacks.join(" and ")))
 }
 
-/// A note on the keys that the last pass copied although no version can hold them. A check reads only the version's
-/// files, so it misses these keys.
+/// Returns a note if a copy has object keys that are not part of its version, such as directory markers or `a//b`. A
+/// check reads only the version's files, so it misses those keys.
 fn describe_unchecked(copy: &DatasetCopy) -> Option<String> {
     let counts = copy.account.as_ref()?.counts;
     let keys = (counts.equal + counts.copied).checked_sub(copy.files).filter(|keys| *keys > 0)?;
@@ -176,8 +182,10 @@ pub(crate) fn describe(state: &State<'_>, copy: &CheckedCopy) -> String {
     text
 }
 
-/// Returns the result of checking one copy, or as `Err` the next action, such as a pass that must run first. The last
-/// entry of `status.copies` is the copy that is currently being checked.
+/// Checks one copy, and repairs it if `repair` is set. Returns the result once it is known. Until then, `Err` carries
+/// the next action, such as a pass to assign.
+///
+/// The last entry of `status.copies` is the copy that is currently being checked.
 pub(crate) fn check(
     state: &mut State<'_>,
     dataset: &Dataset,
@@ -187,6 +195,8 @@ pub(crate) fn check(
 ) -> Result<CheckedCopy, Next> {
     let private = private_stores::found(state);
     let inputs = state.inputs;
+
+    // Find or add the copy's entry in the status.
     let copies = &mut state.status.copies;
     let index = copies
         .iter()
@@ -204,6 +214,8 @@ pub(crate) fn check(
     let Some((target, uri)) = inputs.storages.get(&dataset_copy.storage).zip(Uri::parse(&dataset_copy.uri).ok()) else {
         return Ok(copy.clone());
     };
+
+    // Route a check if the copy has no result yet, or a repair if it is damaged. Otherwise the result is final.
     let route = match copy.result {
         CheckResult::NotChecked if is_last && copy.report.is_none() && copy.message.is_none() => {
             reader(&inputs, dataset_copy)
@@ -220,6 +232,8 @@ pub(crate) fn check(
             return Ok(copy.clone());
         }
     };
+
+    // Price the pass, and refuse it if it exceeds `maxCost`.
     let request = Request { dataset, target, uri, task: Task::Check, verify };
     let damaged = copy.report.as_ref().map_or(0, |report| report.failed);
     let prices = cheapest::prices(state, dataset, verify);
@@ -236,6 +250,8 @@ pub(crate) fn check(
     if let Some(why) = budget::over_limit(state.status.plan.insert(plan), inputs.operation.spec.max_cost) {
         return Err(state.fail(Reason::OverBudget, &why));
     }
+
+    // Assign the pass. A plain verification also checks the earlier versions that the copy keeps.
     let mut work = MigrateWork { root: Some(dataset_copy.root.clone()), ..start::work(state, &request, &route) };
     let reads_kept =
         inputs.operation.spec.mode == MigrateMode::Verify && work.sources.is_empty() && !dataset_copy.kept.is_empty();
@@ -269,8 +285,10 @@ fn reader(inputs: &Inputs<'_>, copy: &DatasetCopy) -> Result<Route, String> {
     })
 }
 
-/// The route from the next source to try for a repair. A copy of any version may supply a file, because each file is
-/// checked by its digest.
+/// Chooses the next source for repairing `copy`, skipping those in `tried`, and returns its route or the reason why
+/// there is none.
+///
+/// A copy of any version may supply a file, because each file is checked by its digest.
 fn repair_route(
     inputs: &Inputs<'_>,
     dataset: &Dataset,
@@ -293,6 +311,8 @@ fn repair_route(
                 .to_owned(),
         );
     }
+
+    // The candidates are the other copies, then the dataset's own sources.
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
     let others = homes.filter(|other| *other != copy && other.state != CopyState::Removing);
     let mut sources: Vec<Source> = others.filter_map(|other| route::copy_source(other, inputs.storages)).collect();
@@ -313,7 +333,7 @@ fn repair_route(
     route.ok_or_else(|| "no other copy or source that can be reached has these files in this version".to_owned())
 }
 
-/// Records the result of a check or a repair.
+/// Records the result of a check or repair pass, in the operation's status and in the dataset's record of the copy.
 pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let source_lost = state.action.replaces_lost_source();
     if source_lost && let Some(result) = &report.result {
@@ -339,6 +359,8 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         failed if failed == files.count(FileReason::Archived) => CheckResult::NotChecked,
         _ => CheckResult::Damaged,
     };
+
+    // Update the dataset's record of the copy, if it still has the version that was checked.
     let is_checked = |dataset_copy: &&mut DatasetCopy| {
         (&dataset_copy.uri, &dataset_copy.storage, Some(&dataset_copy.root))
             == (&copy.uri, &copy.storage, work.root.as_ref())
@@ -363,7 +385,7 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
             (CheckResult::Damaged, _) => copy_state::distrusted(dataset_copy),
             _ => {}
         }
-        // A copy that was made before claims existed gets its claim written now.
+        // A copy that is older than ownership claims has none, so its claim is scheduled to be written.
         if dataset_copy.claim.counter == 0 {
             claims::outdate(dataset_copy);
         }

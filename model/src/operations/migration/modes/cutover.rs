@@ -31,13 +31,13 @@ use crate::source_filter::literal_pattern;
 use crate::text::count;
 use crate::uri::Uri;
 
-/// The pause before each pass that may prove equality.
+/// The pause before each cutover pass that may prove the source and the copy equal.
 const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(QUIET_SECONDS.cast_signed());
 /// How long a small source may keep changing after the first pass. A large one gets the time of three listings.
 const DEFAULT_DEADLINE_SECONDS: u32 = 30;
 
-/// Begins the next pass of a cutover, after checking that no engine, damage alarm or running mount stands in the way.
-/// Before a pass that may prove equality, it pauses Fluvial's writers.
+/// Begins the next pass of a cutover, unless a cache engine, a rule's alarm or a running mount prevents it. Before a
+/// pass that may prove source and copy equal, it pauses Fluvial's writers.
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
         let message = format!("{} holds the dataset's files: sync, then create a dataset on the copy", engine.name);
@@ -66,12 +66,14 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         state.status.passes.result = Some(result);
         return await_scan(state);
     }
+    // Fail early if the switch would break a running mount.
     if let Some(storage) = state.storage()
         && let Ok(uri) = location::target_uri(state.inputs.operation, dataset, storage)
         && let Err(next) = check_mounts(state, dataset, &switched(state, dataset, storage, &uri, &[]))
     {
         return next;
     }
+    // The deadline is set after the first pass. Every later pass may be the proof, so the writers must be paused.
     if state.status.passes.deadline.is_some()
         && follow::is_due(state)
         && let Err(next) = hold_writers(state, dataset)
@@ -118,16 +120,18 @@ fn start_deadline(state: &mut State<'_>) {
     state.status.passes.deadline = state.status.passes.deadline.or(deadline.ok());
 }
 
+/// Whether the cutover's deadline has passed.
 fn is_late(state: &State<'_>) -> bool {
     state.status.passes.deadline.is_some_and(|deadline| state.inputs.now >= deadline)
 }
 
-/// The dataset's request that its writers pause, if this operation made it.
+/// The request to pause the dataset's writers, if this operation has made it.
 fn own_hold<'a>(state: &'a State<'_>) -> Option<&'a WriteHold> {
     state.known.write_hold.as_deref().filter(|hold| hold.operation == state.inputs.operation.metadata.uid)
 }
 
-/// Asks Fluvial's writers to pause. Returns `Ok` once every writer has confirmed, or if there are no writers to pause.
+/// Asks Fluvial's own writers, such as writable mounts, to pause. Returns `Ok` once all have confirmed or if there are
+/// none. Otherwise `Err` carries a wait, or a failure at the deadline.
 fn hold_writers(state: &mut State<'_>, dataset: &Dataset) -> Result<(), Next> {
     if !hold::is_needed(dataset, state.inputs.mounts) {
         return Ok(());
@@ -181,11 +185,17 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     let now = state.inputs.now;
     let result = report.result.as_deref().cloned().unwrap_or_default();
     let seconds = deadline_seconds(state);
-    let was_equal = matches!(work.task(), Task::Mirror { previous_root, .. } if *previous_root == state.status.root)
+
+    // The ends are proved equal if a pass after the first changed nothing, the copy has the current version, and no
+    // file vanished meanwhile.
+    let is_unchanged = matches!(work.task(), Task::Mirror { previous_root, .. } if *previous_root == state.status.root)
         && result.changes.is_empty()
         && state.status.passes.deadline.is_some();
-    let is_equal = was_equal && state.known.root == state.status.root && result.files.count(FileReason::Vanished) == 0;
+    let is_equal =
+        is_unchanged && state.known.root == state.status.root && result.files.count(FileReason::Vanished) == 0;
     let pass_counts = result.changes.counts();
+
+    // Refuse a cutover that would lose entries or break the dataset's readers.
     if !state.action.cutover().allow_left_out
         && let Some(why) = left_out(state, work, &result)
     {
@@ -200,6 +210,8 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     {
         return state.fail(reason, &format!("the dataset is read and written as before, because {why}"));
     }
+
+    // Switch, give up at the deadline, or schedule another pass.
     match state.status.passes.deadline {
         _ if is_equal && was_held(state, work) => return switch(state, work, &result),
         Some(deadline) if now >= deadline && !was_held(state, work) => return give_up(state),
@@ -257,6 +269,8 @@ fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<ForeignPath
     };
     let (mut excluded, included): (Vec<String>, Vec<String>) =
         foreign.partition(|path| earlier.iter().any(|directory| is_within(path, directory)));
+
+    // The earlier exclusions stay if the pass listed only some paths, or if they lie inside an included directory.
     let may_remain = |path: &&String| !lists_all_paths || included.iter().any(|directory| is_within(path, directory));
     if !lists_all_paths {
         excluded.clear();
@@ -265,7 +279,8 @@ fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<ForeignPath
     Some(ForeignPaths { excluded, included })
 }
 
-/// The dataset's status with the mirror as its source.
+/// Returns the status that the dataset would have after a cutover to its copy at `uri` in `storage`. The paths in
+/// `foreign` belong to others, and are excluded from the new source.
 pub(crate) fn switched(
     state: &State<'_>,
     dataset: &Dataset,
@@ -285,6 +300,8 @@ pub(crate) fn switched(
         ..Mount::default()
     };
     exclude_reserved(&mut source, storage);
+
+    // Remember the old sources for an undo. After an earlier cutover, that cutover's record of them is kept.
     let patterns = |mount: &Mount| Patterns { include: mount.include.clone(), exclude: mount.exclude.clone() };
     let old_sources = OldSources {
         root: state.status.root.clone().unwrap_or_default(),
@@ -313,6 +330,8 @@ pub(crate) fn switched(
 /// waits for a scan if the switch changes the dataset's files.
 fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Next {
     let Some((dataset, storage)) = state.inputs.dataset.zip(state.storage()) else { return Next::Continue };
+
+    // Work out the new source's exclusions, and check that its filter and the running mounts would work.
     let earlier = state.home_of(work).and_then(|copy| copy.keeping.excluded_as_source.clone());
     let Some(ForeignPaths { mut excluded, included }) = divide(result, earlier.as_deref()) else {
         let message = "the copy has too many other files to leave out of the dataset; move them away";
@@ -327,6 +346,8 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     if let Err(next) = check_mounts(state, dataset, &status) {
         return next;
     }
+
+    // Switch, and record the result.
     state.known = status;
     if let Some(copy) = state.home_of(work) {
         copy.keeping.excluded_as_source = None;
@@ -402,6 +423,7 @@ pub(crate) fn await_scan(state: &mut State<'_>) -> Next {
 pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     if let Some(cutover) = dataset.cutover() {
+        // Prepare the status without the cutover, and check that no mount breaks and no change is lost unnoticed.
         let mut status = DatasetStatus { write_hold: None, ..state.known.clone() };
         end(&mut status);
         if let Err(next) = check_mounts(state, dataset, &status) {
@@ -418,6 +440,8 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
             );
             return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
         }
+
+        // Pause the writers, then switch back.
         start_deadline(state);
         if let Err(next) = hold_writers(state, dataset) {
             return next;

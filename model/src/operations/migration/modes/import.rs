@@ -16,8 +16,8 @@ use crate::routing::route::{self, NoRoute};
 use crate::tenancy::budget;
 use crate::transfer::Payload;
 
-/// Assigns the pass that reads the chosen version from another copy, and adds it to the versions that the target mirror
-/// keeps.
+/// Assigns a pass that reads the chosen version from another copy, and stores it among the earlier versions that the
+/// target's synced copy (mirror) keeps.
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     let Some((target, version)) = state.storage().zip(state.chosen.as_ref().map(|chosen| chosen.version.clone()))
@@ -28,6 +28,9 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Ok(uri) => uri,
         Err(why) => return state.fail(Reason::Invalid, &why),
     };
+
+    // The target must be a Ready mirror that has a directory for earlier versions, is ours, and is not being
+    // maintained.
     let mut homes = state.known.homes.iter().filter(|copy| copy.state == CopyState::Ready);
     let copy = homes.find(|copy| copy.is_in(target) && copy.uri == uri.to_string()).cloned();
     let Some((area, copy)) = copy.and_then(|copy| Some((kept::area(&copy, target)?, copy))) else {
@@ -40,6 +43,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(task) = &copy.keeping.maintenance {
         return state.wait(format!("waiting until {} has maintained the kept files", task.cluster));
     }
+
+    // Find the other copies that have the version.
     let suppliers = state.known.homes.iter().filter(|other| other.id() != copy.id() && other.supplies(&version));
     let mut sources: Vec<_> =
         suppliers.clone().filter_map(|supplier| kept_source(state, supplier, &version.root)).collect();
@@ -51,6 +56,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Some(bytes) if !sources.is_empty() => bytes,
         _ => return state.fail(Reason::VersionGone, &reads::version_gone(dataset, &version)),
     };
+
+    // Route and price the pass, then assign it.
     let prices = cheapest::prices(state, dataset, MigrateVerify::Checksum);
     let route = match cheapest::route(state, &prices, &sources, target) {
         Ok(route) => route,
@@ -78,15 +85,17 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     next
 }
 
-/// A source that reads a version from a copy. If the copy can set files aside, the source includes them, so that it
-/// stays valid while passes update the copy.
+/// Builds a source that reads the version `root` from a copy. If the copy sets replaced files aside, the source
+/// includes those, so that it stays valid while syncs update the copy.
 fn kept_source(state: &State<'_>, copy: &DatasetCopy, root: &str) -> Option<route::Source> {
     let storages = state.inputs.storages;
     route::version_source(copy, storages, root).or_else(|| route::copy_source(copy, storages))
 }
 
-/// Records which versions the mirror keeps now. If a file was missing, it is also recorded as lost in the copy that was
-/// read, so the next import reads another copy.
+/// Ends the import of an earlier version into a mirror, and records which versions the mirror keeps now.
+///
+/// If a file was missing, the operation fails. The file is recorded as lost in the copy that was read, so the next
+/// import reads another copy.
 pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let Some(inventory) = report.result.as_ref().and_then(|result| result.inventory.as_ref()) else {
         let (reason, message) = failure(report);

@@ -13,19 +13,21 @@ use crate::operations::migration::routes::outage;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::MigrateReport;
 
-/// Whether a pass has found files of its version lost.
+/// Whether a pass reports that files of its version are missing from the copy that it read.
 pub(crate) fn has_any(report: &MigrateReport) -> bool {
     report.result.as_ref().is_some_and(|result| result.files.count(FileReason::Lost) > 0)
 }
 
-/// Handles a pass that has found files of its version lost: tries the next place that has the version, and then fails,
-/// unless a cutover may go on without those files.
+/// Handles a pass that could not find some files of its version. Retries from another copy, and fails once none is
+/// left, unless a cutover may go on without those files.
 pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let (reason, message) = mirror::ended(state, work, report).err().unwrap_or_default();
     let result = report.result.as_deref().cloned().unwrap_or_default();
     if let Some((root, path)) = work.root.as_ref().zip(result.different.first()) {
         kept::note_lost_file_at(&mut state.known, &work.sources, root, path);
     }
+
+    // Exclude the copy that was read from later passes. If it was excluded already, no other copy is left.
     let from = state.status.plan.as_ref().map(|plan| outage::name(&work.sources, &plan.from_cluster));
     let passes = &mut state.status.passes;
     if let Some(from) = from.filter(|from| !passes.unreadable.contains(from)) {

@@ -22,7 +22,8 @@ use crate::text::count;
 use crate::transfer::{Limit, Refusal};
 use crate::uri::Uri;
 
-/// Begins a pass that updates the mirror, unless the operation must wait or cannot write there.
+/// Begins a pass that updates the dataset's synced copy (mirror) in the target Storage, unless the operation must wait
+/// or may not write there.
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     let spec = &state.inputs.operation.spec;
@@ -57,6 +58,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         let message = format!("only an administrator may sync to the folder {uri} with --keep-owners (keepOwners)");
         return state.fail(Reason::AccessDenied, &message);
     }
+
+    // Wait until a pass is due, and until no other operation is replacing the dataset's source.
     if !follow::is_due(state) {
         return Next::Idle;
     }
@@ -64,6 +67,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(peer) = peers.find(|peer| peer.spec.action().replaces_lost_source() && !peer.spec.common.dry_run) {
         return state.wait(format!("waits for {}, which replaces the dataset's source", peer.metadata.name));
     }
+
+    // Check that the target may be written, and wait for any removal or maintenance of the copy there.
     let dataset_copy = state
         .known
         .homes
@@ -87,6 +92,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return state
             .wait(format!("waiting until {} has removed the files that no version needs any more", task.cluster));
     }
+
+    // Choose what to read, and assign the pass.
     let sources = match sources(state, dataset, target, &uri) {
         Ok(sources) => sources,
         Err(next) => return next,
@@ -108,7 +115,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     next
 }
 
-/// The places that a pass over a mirror could read.
+/// The sources and copies that a sync could read.
 struct Candidates {
     /// The dataset's own sources.
     own: Vec<Source>,
@@ -116,14 +123,13 @@ struct Candidates {
     copies: Vec<Source>,
 }
 
-/// Whether a sync that keeps owners must not read this source. Nothing shows whether the owners of a copy in a folder
-/// are the original ones, or those of the agent that wrote it.
+/// Whether `source` is unusable because the sync keeps file owners and `source` is a copy in a folder. The owners there
+/// may be those of the agent that wrote the copy, rather than the original ones.
 fn lacks_owners(state: &State<'_>, source: &Source) -> bool {
     state.inputs.operation.spec.copy.keep_owners && source.endpoints.iter().any(|endpoint| endpoint.is_home)
 }
 
-/// The places that a pass over the mirror at `uri` could read, split into the dataset's own sources and its other
-/// copies.
+/// Lists what a sync to `uri` could read, split into the dataset's own sources and its other copies.
 fn candidates(state: &State<'_>, dataset: &Dataset, uri: &Uri) -> Candidates {
     let is_target = |source: &Source| source.is_mirror && source.endpoints.iter().any(|endpoint| endpoint.uri == *uri);
     let all = route::sources(dataset, state.inputs.storages).into_iter();
@@ -140,8 +146,10 @@ fn may_read_copies(state: &State<'_>) -> bool {
     spec.mode == MigrateMode::Sync && spec.follow.is_none()
 }
 
-/// Orders the sources of a chosen version. The mirror at `uri` comes last if it should already have the version, or is
-/// damaged, because it cannot supply the files that it lacks.
+/// Orders the sources of a chosen version for a sync to the mirror at `uri`.
+///
+/// That mirror itself goes last if it is damaged or should already have the version, because it cannot supply files
+/// that it lacks.
 pub(crate) fn others_first(sources: &[Source], uri: &Uri) -> Vec<Source> {
     let is_itself = |endpoint: &Endpoint| {
         endpoint.uri == *uri && endpoint.version.as_ref().is_none_or(|version| version.is_present || version.is_damaged)
@@ -153,6 +161,8 @@ pub(crate) fn others_first(sources: &[Source], uri: &Uri) -> Vec<Source> {
 
 /// Chooses what the pass reads: the dataset's sources, or a copy if the sources are unreachable or more expensive. A
 /// copy may replace the sources only if a scan has just confirmed that it is current, or with `allowStale`.
+///
+/// `Err` carries the next action if the operation must wait or has failed.
 pub(crate) fn sources(
     state: &mut State<'_>,
     dataset: &Dataset,
@@ -186,7 +196,7 @@ pub(crate) fn sources(
             let advice = match inputs.operation.spec.mode {
                 MigrateMode::Cutover => "; if they are gone for good, cut over with --source-lost".to_owned(),
                 _ if copies.is_empty() => String::new(),
-                _ => advice(state),
+                _ => allow_stale_advice(state),
             };
             let message = format!("the sources could not be listed: {why}{advice}");
             return Err(state.fail(Reason::SourceUnreadable, &message));
@@ -227,14 +237,14 @@ pub(crate) fn sources(
         // The last scan failed, but the pass lists the sources itself and so finds out whether they are readable again.
         Some(_) if direct.is_some() => Ok(own),
         Some(why) => {
-            let message = format!("the sources could not be listed: {why}{}", advice(state));
+            let message = format!("the sources could not be listed: {why}{}", allow_stale_advice(state));
             Err(state.fail(Reason::SourceUnreadable, &message))
         }
     }
 }
 
 /// The clause that suggests `--allow-stale` when the sources cannot be listed.
-fn advice(state: &State<'_>) -> String {
+fn allow_stale_advice(state: &State<'_>) -> String {
     format!("; to sync from a copy of what they had at {}, use --allow-stale", rescan::version_time(&state.known))
 }
 
@@ -250,7 +260,7 @@ fn could_fall_back(state: &State<'_>, work: &MigrateWork, report: &MigrateReport
 /// option.
 pub(crate) fn with_advice(state: &State<'_>, work: &MigrateWork, mut report: MigrateReport) -> MigrateReport {
     if !state.action.sync().allow_stale && could_fall_back(state, work, &report) {
-        report.problem.iter_mut().for_each(|problem| problem.message += &advice(state));
+        report.problem.iter_mut().for_each(|problem| problem.message += &allow_stale_advice(state));
     }
     report
 }
@@ -269,7 +279,10 @@ pub(crate) const fn is_stale(state: &State<'_>, work: &MigrateWork) -> bool {
     work.root.is_some() && state.status.passes.source_problem.is_some()
 }
 
-/// Records whether the objects of a mirror lack their attributes after a pass.
+/// Updates the flag that says whether a mirror's objects lack their content types, metadata and tags.
+///
+/// A pass that wrote them from a copy in a folder sets the flag and adds a note. A complete pass from the original
+/// sources clears it.
 fn note_attributes(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
     let has_written = report.result.as_ref().is_some_and(|result| result.changes.added + result.changes.changed > 0);
     let is_from_folder = state.storage().is_some_and(|target| cheapest::loses_attributes(state, &work.sources, target));
@@ -315,7 +328,9 @@ pub(crate) fn ended(
     // With `allowStale`, a chosen version may be one that another target of the same operation has read from a stale
     // copy.
     let may_be_behind = is_stale(state, work) || (options.allow_stale && !spec.version.is_empty());
-    let unselected = selection::refusal(state, work, report).filter(|_| is_complete);
+    let empty_selection = selection::refusal(state, work, report).filter(|_| is_complete);
+
+    // Update the mirror's record: its object attributes, the versions that it keeps, and then its own version.
     note_attributes(state, work, report);
     protection::ended(state, work, report);
     let version = report.version.as_ref().map(|version| match state.home_of(work) {
@@ -325,7 +340,7 @@ pub(crate) fn ended(
     let Some(copy) = state.home_of(work) else {
         return Err((Reason::StorageNotFound, "the dataset or the Storage was deleted meanwhile".to_owned()));
     };
-    if let Some(refusal) = unselected {
+    if let Some(refusal) = empty_selection {
         return Err(refusal);
     }
     match &version {
@@ -362,12 +377,14 @@ pub(crate) fn ended(
         Some(version) => copy_state::left_unfinished(copy, version, now),
         None => interrupt_mirror(state, work, report.kept),
     }
+
+    // The pass has not completed the mirror.
     let (reason, message) = why_incomplete(state, work, report);
     let message = message + &state.blame_source(work, &reason);
     Err((reason, message))
 }
 
-/// Why a pass has not brought its target up to date.
+/// Returns the failure reason and message for a sync pass that has not brought its target up to date.
 pub(crate) fn why_incomplete(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> (Reason, String) {
     let result = report.result.as_deref().cloned().unwrap_or_default();
     let pass_rules = if let Task::Mirror { rules, .. } = work.task() { *rules } else { rules::of(state) };

@@ -26,6 +26,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let Some(target) = outside.as_ref().or(state.storage()) else {
         return state.fail(Reason::StorageNotFound, "the operation names no Storage");
     };
+
+    // Find the complete copies of the version. Before any of them is trusted, a scan must confirm that it is current.
     let imported = external::source(inputs.operation);
     let root = state.chosen.as_ref().map(|chosen| &chosen.version.root).or(state.known.root.as_ref());
     let is_whole = |dataset_copy: &&DatasetCopy| {
@@ -44,12 +46,16 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
             return state.wait(why);
         }
     }
+
+    // If the target Storage already has such a copy, check it instead of copying.
     let may_lack_files = state.chosen.is_none() && state.known.has_unreadable_files();
     if let Some(dataset_copy) =
         copies.iter().find(|dataset_copy| dataset_copy.is_in(target) && !dataset_copy.mirror && !may_lack_files)
     {
         return already_there(state, dataset, dataset_copy);
     }
+
+    // Choose the target directory, which may hold an incomplete copy to continue, and check that it may be written.
     let uri = match location::target_uri(inputs.operation, dataset, target) {
         Ok(uri) => uri,
         Err(why) => return state.fail(Reason::Invalid, &why),
@@ -68,6 +74,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return next;
     }
     let task = if continued.is_some() { Task::Continue } else { Task::Create };
+
+    // Choose what to read, and assign the pass.
     let mut sources = match (imported, &state.chosen) {
         (Some(source), _) => vec![source],
         (None, Some(chosen)) => chosen.sources.clone(),
@@ -83,6 +91,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 /// that. They are read in full if the copy is damaged, or if other copies will be removed because of it.
 fn already_there(state: &mut State<'_>, dataset: &Dataset, dataset_copy: &DatasetCopy) -> Next {
     let spec = &state.inputs.operation.spec;
+    let is_from_copy = true;
     let mut message = "the target already has this version".to_owned();
     if spec.common.dry_run {
         state.status.changes =
@@ -98,9 +107,11 @@ fn already_there(state: &mut State<'_>, dataset: &Dataset, dataset_copy: &Datase
             cost: Some(0.0),
             ..MigratePlan::default()
         });
-        let message = format!("planned only: nothing was copied; {message}{}", state.remarks(true));
+        let message = format!("planned only: nothing was copied; {message}{}", state.remarks(is_from_copy));
         return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
     }
+
+    // Check the copy and repair it, unless its agent is too old for a check by listing.
     let replaces_others = state
         .known
         .homes
@@ -112,7 +123,8 @@ fn already_there(state: &mut State<'_>, dataset: &Dataset, dataset_copy: &Datase
         message +=
             &format!("; its files were not looked at, for which the agent of {} is too old", dataset_copy.cluster);
     } else {
-        let copy = match check::check(state, dataset, dataset_copy, verify, true) {
+        let repair = true;
+        let copy = match check::check(state, dataset, dataset_copy, verify, repair) {
             Ok(copy) => copy,
             Err(next) => return next,
         };
@@ -127,8 +139,9 @@ fn already_there(state: &mut State<'_>, dataset: &Dataset, dataset_copy: &Datase
         };
     }
     state.status.root = Some(dataset_copy.root.clone());
-    message += &state.remarks(true);
-    message += &retire_others(state, dataset, dataset_copy, false);
+    message += &state.remarks(is_from_copy);
+    let is_superseded = false;
+    message += &retire_others(state, dataset, dataset_copy, is_superseded);
     state.finish(OperationPhase::Complete, Reason::AlreadyThere, &message)
 }
 
@@ -147,14 +160,17 @@ pub(crate) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     })
 }
 
+/// The reason and message with which the hub rejects the result of a pass.
 type Rejection = (Reason, String);
 
 fn dataset_of<'a>(state: &State<'a>) -> Result<&'a Dataset, Rejection> {
     state.inputs.dataset.ok_or_else(|| (Reason::DatasetNotFound, "the dataset was deleted meanwhile".to_owned()))
 }
 
-/// Adds the copy at the pass's target to the dataset's status, replacing an incomplete one. `None` for an external
-/// location.
+/// Adds a record for the copy at the pass's target to the dataset's status, replacing any at the same URI, and returns
+/// it.
+///
+/// Returns `None` for an external location, and fails if the Storage was deleted or replaced.
 fn add_home<'s>(state: &'s mut State<'_>, work: &MigrateWork) -> Result<Option<&'s mut DatasetCopy>, Rejection> {
     let Some(target) = state.inputs.operation.target() else { return Ok(None) };
     let storage =
@@ -198,6 +214,7 @@ fn incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport)
     accounts::record(state, work, report);
     let mut message = message.to_owned();
     if report.kept {
+        // A kept copy is rejected if the dataset was deleted meanwhile.
         dataset_of(state)?;
         add_incomplete(state, work, report)?;
         accounts::keep_with_copy(state, work, report);
@@ -231,6 +248,8 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     if totals.files == 0 && !is_superseded && rescan::expects_files(dataset) {
         return Err((Reason::SourceEmpty, UNEXPECTEDLY_EMPTY.to_owned()));
     }
+
+    // The copy is accepted. Record it with its version, and retire the copies that it replaces.
     accounts::record(state, work, report);
     let mut message = accounts::verdict(state, "the copy is complete and verified");
     if report.unchanged_bytes > 0 {
@@ -263,15 +282,17 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     Ok(state.finish(OperationPhase::Complete, Reason::Verified, &message))
 }
 
-/// Whether the copy `new` replaces the copy `old`. A Storage holds one version, so an older copy in the same Storage is
-/// replaced in either mode. Mirrors are never replaced, because programs rely on their paths. A copy of an earlier
-/// version replaces only copies of that same version.
+/// Whether the copy `old` is to be removed now that the copy `new` exists. That applies to an older copy in the same
+/// Storage, and for a move also to copies outside the target Storages.
+///
+/// Synced copies (mirrors) are never replaced, because programs rely on their paths. A copy of an earlier version
+/// replaces only copies of that same version.
 fn is_replaced(state: &State<'_>, dataset: &Dataset, old: &DatasetCopy, new: &DatasetCopy) -> bool {
     let operation = state.inputs.operation;
     let is_moved_away =
         operation.spec.mode == MigrateMode::Move && operation.targets().all(|target| target != old.storage);
-    let is_chosen = is_moved_away || old.storage == new.storage;
-    is_chosen
+    let is_candidate = is_moved_away || old.storage == new.storage;
+    is_candidate
         && (old.root == new.root || !state.copies_other_version())
         && old.uri != new.uri
         && old.state != CopyState::Removing
@@ -286,7 +307,9 @@ fn has_shrunk(state: &State<'_>, old: &DatasetCopy, new: &DatasetCopy) -> bool {
     changes.removes_too_many(state.inputs.operation.spec.max_delete)
 }
 
-/// Retires the copies that `new` replaces. Returns the remarks on the other copies for the result message.
+/// Schedules the removal of the copies that `new` replaces. Returns remarks on the other copies for the result message.
+///
+/// `is_superseded` says that the dataset has a newer version than `new`, so copies of that version must stay.
 pub(crate) fn retire_others(
     state: &mut State<'_>,
     dataset: &Dataset,
@@ -299,8 +322,8 @@ pub(crate) fn retire_others(
     for old in state.known.homes.clone().iter().filter(|old| !old.mirror) {
         let is_needed = is_superseded && (state.known.is_current(old) || new.files == 0);
         let uri = &old.uri;
-        let leaves = is_replaced(state, dataset, old, new) && !is_needed;
-        if leaves && has_shrunk(state, old, new) {
+        let is_to_remove = is_replaced(state, dataset, old, new) && !is_needed;
+        if is_to_remove && has_shrunk(state, old, new) {
             let extra_files = old.files - new.files;
             text += &format!(
                 "; the previous copy at {uri} stays, because it has {extra_files} files more; \
@@ -308,11 +331,11 @@ pub(crate) fn retire_others(
             );
             continue;
         }
-        let waiting = if leaves { kept::retire(&mut state.known, old, new) } else { Vec::new() };
+        let waiting = if is_to_remove { kept::retire(&mut state.known, old, new) } else { Vec::new() };
         if !waiting.is_empty() {
             let versions = kept::describe(&state.known, &waiting);
             text += &format!("; the previous copy at {uri} stays until Storage {} has {versions}", new.storage);
-        } else if leaves || old.state == CopyState::Removing {
+        } else if is_to_remove || old.state == CopyState::Removing {
             text += &format!("; the previous copy at {uri} is being removed");
         } else if old.root != new.root && !is_superseded && !state.copies_other_version() {
             text += &format!("; an older version stays in Storage {} at {uri}", old.storage);

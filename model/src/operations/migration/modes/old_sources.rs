@@ -18,7 +18,8 @@ use crate::text::{count, number};
 use crate::transfer::{Changes, MirrorRules};
 use crate::uri::redacted;
 
-/// The record of the files that were cut over. If the cutover has no such record, the mirror's last manifest is used.
+/// Returns what a cutover has recorded about the dataset's old sources. If it has no such record, the root and file
+/// count come from the copy that became the source.
 fn recorded(known: &DatasetStatus, cutover: &Cutover) -> OldSources {
     let mirror = known.homes.iter().find(|copy| cutover::is_mirror(cutover, copy));
     let (root, files) = mirror.map_or((String::new(), known.files), |copy| (copy.root.clone(), copy.files));
@@ -30,13 +31,16 @@ fn names(dataset: &Dataset) -> String {
     dataset.spec.mounts.iter().map(|mount| redacted(&mount.mount_point).to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// Assigns the pass that lists the old sources.
+/// Assigns a dry-run pass that lists the sources which the dataset read before its cutover, for an undo or a
+/// verification.
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     let Some((cutover, mirror)) = dataset.cutover().zip(route::mount_endpoints(dataset).pop()) else {
         return state
             .fail(Reason::NotCutOver, "the dataset reads from the sources in its spec, so it has no old source");
     };
+
+    // Reconstruct the dataset as it was before the cutover, and find an agent that can read its sources.
     let old = recorded(&state.known, cutover);
     let mut before = dataset.clone();
     before.status.iter_mut().for_each(cutover::end);
@@ -45,7 +49,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         mount.exclude = patterns.exclude;
     }
     let Some(source) = route::own_sources(&before, inputs.storages).pop() else {
-        return unlisted(state, dataset, "no agent can read such a source");
+        return fail_unlistable(state, dataset, "no agent can read such a source");
     };
     let can_read = |name: &&String| {
         inputs.clusters.get(*name).is_some_and(route::is_available)
@@ -61,7 +65,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         } else {
             scope.refusal(source.cluster.as_deref())
         };
-        return unlisted(state, dataset, &why);
+        return fail_unlistable(state, dataset, &why);
     };
     let is_verification = matches!(state.action, MigrateAction::VerifyOldSource(_));
     if is_verification && old.root.is_empty() {
@@ -73,6 +77,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
             .clusters
             .get(&executor)
             .is_some_and(|cluster| features::supports(cluster, features::SOURCE_COMPARISON));
+
+    // Build the pass. It never opens its target, so the Storage is a placeholder.
     let task = Task::Mirror { previous_root: None, rules: MirrorRules::default() };
     let target = &Storage::new("", "", StorageSpec::default());
     let uri = mirror.uri.clone();
@@ -89,7 +95,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 }
 
 /// Fails the undo or the verification, because the old source cannot be listed.
-fn unlisted(state: &mut State<'_>, dataset: &Dataset, why: &str) -> Next {
+fn fail_unlistable(state: &mut State<'_>, dataset: &Dataset, why: &str) -> Next {
     let problem = format!("the old source {} cannot be listed ({why})", names(dataset));
     if matches!(state.action, MigrateAction::UndoCutover(_)) {
         return refuse_undo(state, dataset, Reason::SourceUnreadable, &problem, "make it readable and try again");
@@ -103,12 +109,13 @@ fn refuse_undo(state: &mut State<'_>, dataset: &Dataset, reason: Reason, problem
     state.fail(reason, &format!("nothing was changed, and the dataset still reads from {mirror}: {problem}; {remedy}"))
 }
 
-/// Handles the result of the pass that listed the old sources.
+/// Handles the pass that listed a dataset's sources from before its cutover. A verification ends here. An undo
+/// continues, unless those sources are empty or have lost too many files.
 pub(crate) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
     let Some((dataset, cutover)) = state.inputs.dataset.and_then(|dataset| Some((dataset, dataset.cutover()?))) else {
         return Next::Continue;
     };
-    let Some(result) = &report.result else { return unlisted(state, dataset, failure(report).1) };
+    let Some(result) = &report.result else { return fail_unlistable(state, dataset, failure(report).1) };
     if !matches!(state.action, MigrateAction::UndoCutover(_)) {
         return verified(state, dataset, cutover, result);
     }

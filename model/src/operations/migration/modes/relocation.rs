@@ -17,7 +17,8 @@ use crate::reason::Reason;
 use crate::routing::route;
 use crate::uri::Uri;
 
-/// Assigns the pass that writes the tables' new metadata.
+/// Assigns the last pass of a cutover with `relocateTables`, which writes table metadata that points at the new
+/// location.
 pub(crate) fn begin(state: &mut State<'_>) -> Next {
     let inputs = state.inputs;
     if state.is_stopping() {
@@ -64,7 +65,8 @@ fn fail(state: &mut State<'_>, why: &str) -> Next {
     state.fail(Reason::NotRelocated, &format!("{why}; {STOPPED_RELOCATION}"))
 }
 
-/// Handles the result of the relocation pass.
+/// Records the result of the pass that relocated the tables. If the pass has failed, so does the operation, and `Err`
+/// carries the next action.
 pub(crate) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Result<(), Next> {
     let Some(result) = &report.result else { return Err(fail(state, failure(report).1)) };
     state.status.operation.report = result.files.clone().non_empty();

@@ -18,7 +18,8 @@ use crate::operations::migration::preconditions;
 use crate::reason::Reason;
 use crate::uri::Uri;
 
-/// Takes the next step towards making a copy the source. It runs again after each pass, until the copy is verified.
+/// Advances a cutover whose source is lost: chooses a copy and a version, verifies that copy, and makes it the
+/// dataset's source. It runs again after each pass.
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     let spec = &state.inputs.operation.spec;
@@ -32,6 +33,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         let message = format!("it is rolled back to version {}: release that first", rollback.version);
         return state.fail(Reason::RolledBack, &message);
     }
+
+    // Choose the copy and the version, and confirm that the source is really lost.
     let (copy, version) = match choose(state, dataset) {
         Ok(chosen) => chosen,
         Err(next) => return next,
@@ -59,6 +62,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         );
         return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
     }
+
+    // Wait until no other operation writes the copy, and check that the dataset owns it.
     if let Some(pass) = copy.keeping.pass.as_ref().filter(|name| **name != inputs.operation.metadata.name) {
         return state.wait(format!("waiting until {pass} has stopped its pass over the copy in {}", copy.storage));
     }
@@ -119,11 +124,14 @@ fn check_source_is_lost(
     Err(state.fail(Reason::SourceNotLost, &message))
 }
 
-/// Reads the whole copy and repairs it. If files remain lost and the user accepts that, returns a remark about them for
-/// the result message.
+/// Reads the whole copy and repairs it. Returns a remark on lost or foreign files for the result message, which is
+/// empty if there are none.
+///
+/// `Err` carries the next action while a pass is needed, or if the copy cannot become the source.
 fn verify(state: &mut State<'_>, dataset: &Dataset, copy: &DatasetCopy) -> Result<String, Next> {
     let operation = state.inputs.operation;
-    let checked = check::check(state, dataset, copy, MigrateVerify::ReadBack, true)?;
+    let repair = true;
+    let checked = check::check(state, dataset, copy, MigrateVerify::ReadBack, repair)?;
     let name = &operation.metadata.name;
     let report = checked.report.clone().unwrap_or_default();
     state.status.operation.report = checked.report.clone().filter(|report| report.failed > 0);
@@ -140,6 +148,8 @@ fn verify(state: &mut State<'_>, dataset: &Dataset, copy: &DatasetCopy) -> Resul
         let message = format!("{}; the dataset's source is unchanged: {advice}", check::describe(state, &checked));
         return Err(state.fail(checked.result.reason(), &message));
     }
+
+    // Every foreign or damaged file must be among the paths that will be excluded from the dataset.
     let excluded = state.status.excluded.as_ref().map_or(0, Vec::len) as u64;
     if report.count(FileReason::Foreign) + report.count(FileReason::Different) > excluded {
         let message = "the copy has too many other or damaged files to leave out of the dataset; move them away";
@@ -160,7 +170,8 @@ fn verify(state: &mut State<'_>, dataset: &Dataset, copy: &DatasetCopy) -> Resul
     Ok(remark)
 }
 
-/// Makes the verified copy the source.
+/// Makes the verified copy the dataset's source and `version` its current version, then waits for a scan. `lost_files`
+/// is a remark for the result message.
 fn switch(
     state: &mut State<'_>,
     dataset: &Dataset,
@@ -224,7 +235,8 @@ fn attributes_remark(dataset: &Dataset, copy: &DatasetCopy) -> &'static str {
     }
 }
 
-/// Describes a version for messages. If it is the copy's own, this includes until when the sources were known to have it.
+/// Describes a version for a message, with its time and file count. If the copy is at that version, adds the last time
+/// at which it was known to match the sources.
 fn describe(copy: &DatasetCopy, version: &Version) -> String {
     let seen = version.replaced_time.map_or(version.time, |replaced| replaced.min(copy.verified_time));
     let is_later = version.has_root(&copy.root) && seen.as_second() > version.time.as_second();
@@ -250,6 +262,8 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(DatasetCopy, Vers
         Ok(version) => Some(version),
         Err(why) => return Err(state.fail(Reason::NoSuchVersion, &format!("dataset \"{name}\" {why}"))),
     };
+
+    // Narrow the copies that could become the source to those that the operation names or has begun with.
     let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
     let uri_in = |storage: &str| Uri::parse(&inputs.storages.get(storage)?.spec.uri).ok()?.join(path).ok();
     let is_named = |dataset_copy: &DatasetCopy| {
@@ -307,8 +321,8 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(DatasetCopy, Vers
     Err(state.fail(Reason::NoCopy, &message))
 }
 
-/// If some copy has a later version than the new source, keeps the latest such version. Returns a remark for the result
-/// message.
+/// If a copy has a later version than the new source, protects the latest such version from syncs, as a restore point
+/// or with a tag. Returns a remark for the result message.
 fn keep_later_version(status: &mut DatasetStatus, new_current: &Version) -> String {
     let is_later = |version: &&Version| {
         version.number != new_current.number && (version.number == status.version || version.time > new_current.time)

@@ -49,6 +49,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     for source in sources.iter_mut().filter(|source| source.cluster.is_none() && state.known.root.is_none()) {
         source.cluster = registration::cluster_of(dataset).map(str::to_owned);
     }
+
+    // Set the default limit on deletions: a copy deletes nothing.
     let mut rules = rules::of(state);
     if operation.spec.mode == MigrateMode::Copy {
         rules.max_delete.get_or_insert(0);
@@ -62,8 +64,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     start::copy(state, &Request { dataset, target: &target, uri, task, verify: operation.spec.verify }, &sources)
 }
 
-/// Whether a sync into a claim begins although the dataset's scan has failed. Unlike a scan, its pass accepts links that
-/// leave the source, and it reports any other fault itself.
+/// Whether a sync into a PersistentVolumeClaim may begin although the dataset's scan has failed. Unlike a scan, its
+/// pass accepts links that point outside the source, and reports other faults itself.
 pub(crate) fn lists_for_itself(state: &State<'_>, dataset: &Dataset) -> bool {
     let has_folder = dataset.spec.readable_mounts().into_iter().any(|(_, source)| source.is_local());
     let is_located = state.known.source_cluster.is_some() || registration::cluster_of(dataset).is_some();
@@ -73,7 +75,8 @@ pub(crate) fn lists_for_itself(state: &State<'_>, dataset: &Dataset) -> bool {
         && is_located
 }
 
-/// Ends the operation with the result of its pass. The files that a failed pass has copied stay in the claim.
+/// Ends a sync into a PersistentVolumeClaim with the result of its pass. The files that a failed pass has copied stay
+/// in the volume.
 pub(crate) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, report: &MigrateReport) -> Next {
     accounts::record(state, work, report);
     let result = report.result.as_deref().cloned().unwrap_or_default();
@@ -110,7 +113,8 @@ pub(crate) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     state.finish(OperationPhase::Complete, reason, &message)
 }
 
-/// Says whether pods have used the claims that a pass has read, if it has read any.
+/// Returns a remark on whether pods used the source during a pass. Returns `None` unless the pass read a
+/// PersistentVolumeClaim.
 pub(crate) fn source_use(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> Option<String> {
     work.sources.iter().find(|source| source.uri.is_claim())?;
     let of_relay = state.inputs.served.and_then(|served| served.source_users.as_ref());

@@ -22,17 +22,18 @@ pub(crate) fn prices<'a>(state: &State<'a>, dataset: &Dataset, verify: MigrateVe
     Prices { sites, links: state.inputs.links, verify }
 }
 
-/// The best route from any of `sources`. Among equally good routes, the earlier source wins.
+/// Chooses the cheapest route to `target` from any of `sources`, and lists the rejected ones in its reasons. Among
+/// equally good routes, the earlier source wins.
 pub(crate) fn route(
     state: &State<'_>,
     prices: &Prices<'_>,
     sources: &[Source],
     target: &Storage,
 ) -> Result<Route, NoRoute> {
-    let first = usual(state, prices, sources, target)?;
+    let first = default_route(state, prices, sources, target)?;
     let others = sources.iter().filter(|source| **source != first.source && is_as_good(state, source, target));
     let others: Vec<Route> =
-        others.filter_map(|source| usual(state, prices, slice::from_ref(source), target).ok()).collect();
+        others.filter_map(|source| default_route(state, prices, slice::from_ref(source), target).ok()).collect();
     let (mut best, mut best_rate) = by_best_agent(state, prices, first, target);
     let mut passed_over = Vec::new();
     // Skip routes that only assume that another machine has the same files at the same path.
@@ -56,7 +57,12 @@ pub(crate) fn route(
 
 /// The default route, before other sources and agents are compared by price: through the relay that the user has named,
 /// to an external location, or else the ordinary one.
-fn usual(state: &State<'_>, prices: &Prices<'_>, sources: &[Source], target: &Storage) -> Result<Route, NoRoute> {
+fn default_route(
+    state: &State<'_>,
+    prices: &Prices<'_>,
+    sources: &[Source],
+    target: &Storage,
+) -> Result<Route, NoRoute> {
     if let Some(route) = through::chosen(state, prices, sources, target) {
         return route;
     }
@@ -66,13 +72,18 @@ fn usual(state: &State<'_>, prices: &Prices<'_>, sources: &[Source], target: &St
     private_stores::choose(state, sources, target)
 }
 
-/// Returns `usual` with its rate, unless an agent near the source or the target can copy from the same source for less.
+/// Returns the route `usual` with its price, or a cheaper route from the same source that is run by an agent near the
+/// source or the target.
 fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &Storage) -> (Route, Rate) {
     let source = usual.source.clone();
     let mut rate = prices.rate(&usual, target);
+
+    // A relay that the user has named is never replaced.
     if usual.relay.as_ref().is_some_and(|relay| relay.cluster == state.inputs.operation.spec.through) {
         return (usual, rate);
     }
+
+    // Try each agent that is near one of the two ends, reaches both, and may use the target's Secrets.
     let mut ends = prices.sites.of_source(&source);
     ends.push(prices.sites.of_target(target, &usual.executor));
     let mut best = usual;
@@ -111,14 +122,16 @@ fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &
     (best, rate)
 }
 
-/// Whether a source may be chosen because it is cheaper. It must yield the same copy, and must not be changed while it
-/// is read.
+/// Whether `source` may replace the default source if it is cheaper. It must have the whole version with its object
+/// attributes, and no other operation may be changing or replacing it.
 fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
     let is_this_source = |copy: &&DatasetCopy| {
         route::copy_source(copy, state.inputs.storages).is_some_and(|copy_source| {
             copy_source.what == source.what && copy_source.endpoints[0].uri == source.endpoints[0].uri
         })
     };
+
+    // The dataset's own sources qualify if they have been scanned and no particular version is chosen.
     let Some(copy) = state.known.homes.iter().find(is_this_source) else {
         return state.known.is_scanned() && state.chosen.is_none();
     };
@@ -162,14 +175,17 @@ pub(crate) fn onward(
         has_outage: false,
         what: format!("the copy in {}", from.metadata.name),
     };
-    let route = usual(state, prices, &[source], target)
+    let route = default_route(state, prices, &[source], target)
         .ok()
         .filter(|route| !loses_attributes(state, &route.source.endpoints, target))?;
     Some(by_best_agent(state, prices, route, target))
 }
 
-/// Why a pass should wait: another operation is making a copy that will be cheaper to read. A pass waits only for
-/// operations with a running pass. A waiting operation has none, so two operations never wait for each other.
+/// Returns a message if the pass should wait for another operation whose copy will be cheaper to read than the present
+/// `rate`.
+///
+/// A pass waits only for operations with a running pass. A waiting operation has none, so two operations never wait for
+/// each other.
 pub(crate) fn reason_to_wait(state: &State<'_>, prices: &Prices<'_>, rate: Rate, target: &Storage) -> Option<String> {
     let own = state.inputs.operation;
     let copies_once = |operation: &DataMigrate| {

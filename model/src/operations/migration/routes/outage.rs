@@ -18,7 +18,8 @@ use crate::routing::route::{self, Source};
 /// How long a pass that has copied nothing yet waits for its sources. A pass that has copied data waits out any outage.
 const SOURCE_PATIENCE: SignedDuration = SignedDuration::from_mins(1);
 
-/// A name that identifies a source. The URI is not enough, because it may name places on different servers or machines.
+/// Builds a key that identifies a source from its first URI, server and cluster. The URI alone is not enough, because
+/// the same URI may exist on different servers or machines.
 pub(crate) fn name(endpoints: &[Endpoint], cluster: &str) -> String {
     let first = endpoints.first().map(|first| format!("{} {}", first.uri, short_hash(first.server(), 4)));
     format!("{} ({cluster})", first.unwrap_or_default())
@@ -85,8 +86,8 @@ pub(crate) fn doubt_source(state: &mut State<'_>, reason: &Reason) {
     }
 }
 
-/// Whether a one-time sync or a cutover should stop its pass, because the sources have been unreadable since the pass
-/// began. If so, records the reason.
+/// Whether a one-time sync or a cutover should stop its pass, because the sources have been unreadable since about its
+/// start and nothing was copied. If so, records the reason.
 pub(crate) fn gives_up_sources(state: &mut State<'_>, work: &MigrateWork) -> bool {
     let spec = &state.inputs.operation.spec;
     let now = state.inputs.now;
@@ -118,8 +119,11 @@ pub(crate) fn is_obsolete(state: &State<'_>, work: &MigrateWork) -> bool {
     work.updates_mirror() && work.root.is_none() && is_held_up && (is_declared_lost || is_cut_over())
 }
 
-/// Whether to take a pass away from an unreachable agent. This is safe because claims fence the agent: if it returns
-/// after the copy's claim has advanced, it refuses to write.
+/// Whether to take a sync pass away from an unreachable agent, because a rule's sync is being stopped or the pass's
+/// sources are obsolete.
+///
+/// This is safe because the copy's ownership claim fences the agent: if it returns after the claim has advanced, it
+/// refuses to write.
 pub(crate) fn is_abandoned(state: &State<'_>, cluster: &str, work: &MigrateWork) -> bool {
     let inputs = state.inputs;
     let is_fenced = inputs.clusters.get(cluster).is_some_and(|cluster| {

@@ -16,7 +16,8 @@ use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 use crate::routing::route::{self, NoRoute, Route, Source};
 
-/// How long a follower trusts a failed probe. The store may only have been down, and the first route is often cheaper.
+/// How long a follower keeps avoiding a store that an agent could not reach. It then tries again, because the store may
+/// only have been down and the direct route is often cheaper.
 const TRUSTED_FOR: SignedDuration = SignedDuration::from_hours(1);
 
 /// The ends (source or target) that this operation has found to be reachable only from their own clusters.
@@ -24,15 +25,18 @@ pub(crate) fn found(state: &State<'_>) -> Ends {
     state.status.passes.private_stores.as_ref().map(|found| found.ends).unwrap_or_default()
 }
 
-/// Like [`route::choose`], with what this operation has found out.
+/// Chooses a route like [`route::choose`], but leaves each store that this operation has found unreachable from other
+/// clusters to its own cluster's agent.
 pub(crate) fn choose(state: &State<'_>, sources: &[Source], target: &Storage) -> Result<Route, NoRoute> {
     let mut route = route::choose_around(found(state), sources, target, state.inputs.clusters, state.inputs.scope())?;
     route.reasons.extend(state.status.passes.private_stores.iter().flat_map(|found| found.errors.clone()));
     Ok(route)
 }
 
-/// The ends that the executor of `route` must probe: those of other clusters that another route would avoid. A store
-/// that is known to be down is not probed, because no route reaches it.
+/// Decides which ends (source, target) the agent of `route` must test for reachability before it begins: those that
+/// belong to another cluster and that another route would avoid.
+///
+/// A store that is known to be down is not tested, because no route reaches it.
 pub(crate) fn to_probe(state: &State<'_>, route: &Route, target: &Storage) -> Ends {
     let Route { source, executor, .. } = route;
     if route.relay.is_some() || source.endpoints.is_empty() || source.has_outage || target.outage().is_some() {
@@ -52,7 +56,8 @@ pub(crate) fn to_probe(state: &State<'_>, route: &Route, target: &Storage) -> En
     }
 }
 
-/// Whether a pass has ended with a failed probe. If so, records it for the next pass.
+/// Returns whether a pass has ended because its agent could not reach the source or target store. If so, records that,
+/// so that the next pass is routed differently.
 pub(crate) fn record(state: &mut State<'_>, executor: &str, work: &MigrateWork, report: &MigrateReport) -> bool {
     let (reason, message) = failure(report);
     let private_ends = found(state);
@@ -74,7 +79,8 @@ pub(crate) fn record(state: &mut State<'_>, executor: &str, work: &MigrateWork, 
     true
 }
 
-/// Lets a follower try its first route again once the finding is old. Call it between two passes.
+/// Forgets which stores were unreachable once that finding is older than `TRUSTED_FOR`, so that a follower tries its
+/// first route again. Call it between two passes.
 pub(crate) fn forget_if_old(state: &mut State<'_>) {
     let now = state.inputs.now;
     state.status.passes.private_stores.take_if(|found| now.duration_since(found.time) > TRUSTED_FOR);

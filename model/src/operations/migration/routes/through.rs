@@ -13,8 +13,8 @@ use crate::transfer::{Payload, Traffic};
 /// A relay is suggested if it lowers the cost of the traffic to this share, or less.
 const WORTHWHILE: f64 = 0.9;
 
-/// The route through the cluster that the operation names. `None` if it names none, or if the best of the `sources` is a
-/// copy.
+/// Builds the route through the relay cluster that `spec.through` names, or the reason why that is impossible. Returns
+/// `None` if no relay is named, or if the first of `sources` is a copy.
 pub(crate) fn chosen(
     state: &State<'_>,
     prices: &Prices<'_>,
@@ -70,7 +70,8 @@ pub(crate) fn needs_sample(state: &State<'_>, prices: &Prices<'_>, direct: &Rout
     suggestion(state, prices, direct, target, &best_case).is_some()
 }
 
-/// The advice to use the relay that saves the most, for the plan of a dry run.
+/// Returns advice for a dry run's plan to use `--through` with the cheapest relay, if its compression would cost
+/// clearly less than the `direct` route.
 pub(crate) fn suggestion(
     state: &State<'_>,
     prices: &Prices<'_>,
