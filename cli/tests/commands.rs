@@ -149,6 +149,7 @@ fn get_supports_every_format_and_kind_alias() {
     for part in ["Dataset:    d\n", "Source:     /data\n", "Contents:   not listed yet\n", "Labels:     team=a\n"] {
         assert!(described.contains(part), "{part}: {described}");
     }
+    assert!(bed.run(&["describe", "dataset/d"]).unwrap().starts_with("Dataset:    d\n"));
     assert!(bed.run(&["cluster", "list"]).unwrap().starts_with("NAME   STATE"));
     assert_eq!(bed.json(&["cluster", "get", "a", "-o", "json"])["metadata"]["name"], "a");
     assert!(

@@ -1,6 +1,7 @@
 //! Finds the object that `fluvial describe` means if it is given no kind.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use anyhow::{Result, bail};
 use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, OPERATIONS, Placement, Storage};
@@ -10,12 +11,21 @@ use fluvial_kinds::uri::redacted;
 use kube::Client;
 
 use crate::client::{self, JSON};
+use crate::kinds::Kinds;
 use crate::location::{self, is_location};
 use crate::objects;
 
 /// Returns the kind and the name of the object that `word` stands for: a name, `KIND/NAME`, or a folder or URI. A
 /// folder or URI stands for a dataset whose source or copy contains it.
 pub(super) async fn find(client: &Client, namespace: &str, word: &str) -> Result<(String, String)> {
+    // `dataset/trips` could also be a relative path. A folder of that name takes precedence.
+    if let Some((kind, name)) = word.split_once('/')
+        && !name.contains('/')
+        && !Path::new(word).exists()
+        && Kinds::discover(client).await?.named(kind).is_ok()
+    {
+        return Ok((kind.to_owned(), name.to_owned()));
+    }
     if is_location(word) {
         let datasets = objects::list::<Dataset>(client, namespace).await?;
         let holders = holders(&datasets, &location::parse(word)?, &[]);
@@ -29,9 +39,6 @@ pub(super) async fn find(client: &Client, namespace: &str, word: &str) -> Result
             eprintln!("note: other datasets have {} too, each with its own copies: {others}", redacted(word));
         }
         return Ok((Dataset::INFO.plural.to_owned(), holder.dataset.to_owned()));
-    }
-    if let Some((kind, name)) = word.split_once('/') {
-        return Ok((kind.to_owned(), name.to_owned()));
     }
     if let Some((name, _)) = word.split_once('@') {
         bail!(
