@@ -185,9 +185,13 @@ fn skip_failure<T: Default>(outcome: Result<T, ApiError>, key: &str) -> Result<T
 async fn orphan(objects: &Objects, now: Timestamp, owner: &Found, dependents: &[Found]) -> Result<(), ApiError> {
     let is_owner = |reference: &OwnerReference| reference.uid == owner.meta.uid;
     for dependent in dependents.iter().filter(|found| found.meta.owner_references.iter().any(is_owner)) {
-        edit(objects, now, dependent.kind, &dependent.meta, |object| drop_owner(object, &owner.meta.uid)).await?;
+        let release = |object: &mut Value| drop_owner(object, &owner.meta.uid);
+        if !edit(objects, now, dependent.kind, &dependent.meta, release).await? {
+            // The dependent still names the owner and would be deleted with it, so the owner stays until the next pass.
+            return Ok(());
+        }
     }
-    edit(objects, now, owner.kind, &owner.meta, |object| drop_finalizer(object, ORPHAN_FINALIZER)).await
+    edit(objects, now, owner.kind, &owner.meta, |object| drop_finalizer(object, ORPHAN_FINALIZER)).await.map(drop)
 }
 
 /// Deletes a dependent if all its owners are gone. Returns whether the dependent was deleted.
@@ -253,18 +257,18 @@ async fn is_alive(objects: &Objects, namespace: &str, owner: &OwnerReference) ->
 }
 
 /// Applies `change` to an object if it still exists with the same uid. If that leaves an object that is being deleted
-/// without finalizers, deletes it. A write conflict is ignored.
+/// without finalizers, deletes it. Returns false if the object was written meanwhile, and so was not changed.
 async fn edit(
     objects: &Objects,
     now: Timestamp,
     kind: &Kind,
     meta: &Meta,
     change: impl Fn(&mut Value),
-) -> Result<(), ApiError> {
+) -> Result<bool, ApiError> {
     let key = kind.info.key(&meta.namespace, &meta.name);
-    let Some(current) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(()) };
+    let Some(current) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(true) };
     if stored::meta(&current.object, "uid") != meta.uid {
-        return Ok(());
+        return Ok(true);
     }
     let mut object = current.object;
     change(&mut object);
@@ -280,8 +284,7 @@ async fn edit(
         let value = stored::encode(objects, kind, &key, &object)?;
         Txn::replace(key, current.revision, value)
     };
-    objects.store.txn(txn).await?;
-    Ok(())
+    Ok(matches!(objects.store.txn(txn).await?, TxnOutcome::Committed { .. }))
 }
 
 /// Filters a list in the metadata, and removes the list if it becomes empty.
