@@ -134,6 +134,8 @@ fn checkpoint_accounts_for_pruned_records() {
     // More records are missing than the checkpoint covers.
     assert_eq!(verify(&records[3..], None), Err(Fault::NoCheckpoint { first: 4 }));
     assert_eq!(verify(&records[2..], Some(records[1].head())), Ok(records[5].head()));
+    let other = Head { hash: records[0].hash, ..records[1].head() };
+    assert_eq!(verify(&records[2..], Some(other)), Err(Fault::OtherHead { head: 2 }));
     let old = Some(records[0].head());
     assert_eq!(verify(&records[2..], old), Err(Fault::HeadTooOld { head: 1, first: 3 }));
 }

@@ -78,9 +78,13 @@ impl Verifier {
             self.before = None;
         }
         let head = record.head();
-        // A previously saved head with this number must have the same hash.
-        if self.noted.iter().any(|noted| noted.sequence == sequence && noted.hash != head.hash) {
-            return Err(Fault::OtherHead { head: sequence });
+        // A saved head must have the hash that the log has for its number. Of the last pruned record, the log still has
+        // the hash, in the record that follows it.
+        let previous = Head { sequence: sequence - 1, hash: record.previous };
+        for known in [previous, head] {
+            if self.noted.iter().any(|noted| noted.sequence == known.sequence && noted.hash != known.hash) {
+                return Err(Fault::OtherHead { head: known.sequence });
+            }
         }
         self.last = Some(head);
         Ok(())
