@@ -48,7 +48,7 @@ pub type Result<T, E = SqlError> = std::result::Result<T, E>;
 pub struct SqlError {
     pub state: &'static str,
     pub message: String,
-    /// Whether the session ends.
+    /// Whether this error ends the session, and not only the statement.
     pub is_fatal: bool,
 }
 
@@ -61,6 +61,7 @@ impl SqlError {
         Self { is_fatal: true, ..Self::new(state, message) }
     }
 
+    /// The error for a statement that exceeds a size or complexity limit, which `limit` describes.
     pub(crate) fn limit(limit: impl std::fmt::Display) -> Self {
         Self::new(state::PROGRAM_LIMIT_EXCEEDED, format!("{EXCEEDS}{limit}"))
     }
@@ -70,6 +71,7 @@ impl SqlError {
         self.message.strip_prefix(EXCEEDS)
     }
 
+    /// The error for a value that is invalid or cannot be computed.
     pub(crate) fn data(message: impl Into<String>) -> Self {
         Self::new(state::DATA_EXCEPTION, message)
     }
@@ -78,7 +80,8 @@ impl SqlError {
         Self::new(state::FEATURE_NOT_SUPPORTED, message)
     }
 
-    /// Classifies a message of SQLite, which has one error code for all invalid statements.
+    /// Converts an SQLite error message to an error with the matching SQLSTATE. It goes by the message's wording,
+    /// because SQLite has one error code for all invalid statements.
     pub fn of_sqlite(message: String) -> Self {
         let states = [
             ("no such table", state::UNDEFINED_TABLE),

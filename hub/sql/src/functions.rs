@@ -26,8 +26,10 @@ pub const PREFIX: &str = "fv_";
 
 const LARGE_ARGUMENT_BYTES: usize = 4096;
 
-/// Registers all functions and collations on a connection. SQLite checks the deadline only after many calls, so a call
-/// with a large argument checks `is_late` itself.
+/// Registers all functions and collations on a connection.
+///
+/// `is_late` returns whether the statement's deadline has passed. SQLite checks the deadline only after many calls, so
+/// a call with a large argument checks it too.
 ///
 /// # Errors
 /// If SQLite rejects a registration.

@@ -6,6 +6,7 @@ pub(crate) const SECOND: i64 = 1_000_000;
 pub(crate) const MINUTE: i64 = 60 * SECOND;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
 pub(crate) const DAY: i64 = 24 * HOUR;
+const SECONDS_PER_DAY: f64 = 86_400.0;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Interval {
@@ -50,21 +51,25 @@ impl Interval {
         Self::new(0, (total / DAY) as i32, total % DAY)
     }
 
-    /// Reads `1 day 2 hours`, `3 days 04:05:06`, `90m` or `1 week ago`.
+    /// Parses an interval such as `1 day 2 hours`, `3 days 04:05:06`, `90m` or `1 week ago`. Returns `None` if the text
+    /// is invalid or out of range.
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.replace("- ", "-").replace("+ ", "+");
         let text = text.trim();
         let (mut rest, is_past) = text.strip_suffix(" ago").map_or((text, false), |rest| (rest, true));
         let mut sum = Self::default();
         loop {
+            // Split off the next term: a number and the name of its unit, which may be absent.
             let (number, after) = rest.split_at(rest.find(|c| !"+-.:0123456789".contains(c)).unwrap_or(rest.len()));
             let after = after.trim_start();
             let (name, after) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
             rest = after.trim_start_matches([' ', ',']);
             sum = sum.plus(match name {
                 "" if number.contains(':') => Self::clock(number)?,
+                // A final number without a unit counts seconds.
                 "" if rest.is_empty() => Self::new(0, 0, SECOND).times(number.parse().ok()?)?,
                 _ => match (unit(name)?.1, number.parse::<f64>().ok()?) {
+                    // A fraction of a year is rounded to whole months, and does not carry over into days.
                     (years, count) if years.months >= 12 => years.scale(|part| (part * count).round_ties_even())?,
                     (length, count) => length.times(count)?,
                 },
@@ -98,16 +103,17 @@ impl Interval {
         self.scale(|part| part * factor)
     }
 
-    /// Multiplies or divides each part of the interval. Fractions of months carry over into days, and fractions of days
-    /// into time.
+    /// Applies a multiplication or division to each part of the interval. Fractions of 30-day months carry over into
+    /// days, and fractions of days into time. Returns `None` on overflow.
     pub fn scale(self, apply: impl Fn(f64) -> f64) -> Option<Self> {
+        // Rounds to six decimal places, to remove floating-point error.
         let tidy = |number: f64| (number * 1e6).round_ties_even() / 1e6;
         let months = apply(self.months.into());
         let days = apply(self.days.into());
         let more_days = tidy(months.fract() * 30.0);
-        let seconds = tidy((days.fract() + more_days.fract()) * 86_400.0);
-        let days = days.trunc() + more_days.trunc() + (seconds / 86_400.0).trunc();
-        let time = (apply(self.microseconds as f64) + seconds % 86_400.0 * 1e6).round_ties_even();
+        let seconds = tidy((days.fract() + more_days.fract()) * SECONDS_PER_DAY);
+        let days = days.trunc() + more_days.trunc() + (seconds / SECONDS_PER_DAY).trunc();
+        let time = (apply(self.microseconds as f64) + seconds % SECONDS_PER_DAY * 1e6).round_ties_even();
         Some(Self::new(whole(months)?.try_into().ok()?, whole(days)?.try_into().ok()?, whole(time)?))
     }
 
@@ -118,6 +124,7 @@ impl Interval {
 }
 
 impl fmt::Display for Interval {
+    /// Formats the interval as PostgreSQL does, such as `1 year 2 mons 3 days 04:05:06.5`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
         // As in PostgreSQL, a positive part has a plus sign only after a negative part.

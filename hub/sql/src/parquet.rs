@@ -21,7 +21,7 @@ pub struct Part {
     pub rows: u64,
 }
 
-/// One column of the current row group. Only the values of its type are used.
+/// The values of one column in the current row group. Only the vector for the column's type is filled.
 #[derive(Default)]
 struct Buffer {
     /// For each row, 0 if it is NULL and 1 if it has a value.
@@ -68,7 +68,8 @@ impl TableWriter {
         Ok(Self { table, part_bytes, file, rows: 0, buffers, buffered_bytes: 0 })
     }
 
-    /// Adds a row with the table's columns. If that begins a new file, returns the previous one.
+    /// Adds a row, which must have the table's columns. If the current file is full, the row begins a new file, and the
+    /// full one is returned.
     ///
     /// # Errors
     /// If a value does not have its column's type.
@@ -100,6 +101,7 @@ impl TableWriter {
                 _ => return Err(mismatch()),
             }
             buffer.levels.push((value != ValueRef::Null).into());
+            // Estimate the fixed memory of any value by that of the largest kind, the handle of a text.
             self.buffered_bytes += size_of::<ByteArray>();
         }
         self.rows += 1;

@@ -32,12 +32,14 @@ pub struct ValueMemory {
 }
 
 impl ValueMemory {
-    /// Reserves the memory for the values of `sql`, of which none may have more than `most` bytes.
+    /// Reserves memory for the values that SQLite holds while it runs `sql`. One value is limited to `most` bytes, or
+    /// to less if the user's budget is low.
     ///
     /// # Errors
     /// If the user's memory budget has no room even for small values.
     pub fn reserve(sql: &str, most: i32, memory: &Account) -> Result<Self, OverBudget> {
         const MOST_COLUMNS: usize = 256;
+        // Estimate the number of values from the text: one for each column, each call and each concatenation.
         let columns = sql.matches(',').count().min(MOST_COLUMNS) + 1;
         let values = columns + sql.matches('(').count() + sql.matches("||").count();
         // Use only half of the available memory. The rest is for the result, and for the user's other requests.
@@ -67,7 +69,7 @@ pub struct Query {
     pub memory: Account,
 }
 
-/// Says whether the user may still see all the rows that the user could see when a query ran.
+/// Checks that a user still has the rights under which a query's rows were selected.
 #[derive(Clone)]
 pub struct StillVisible(pub Arc<dyn Fn() -> bool + Send + Sync>);
 
@@ -89,7 +91,8 @@ pub struct ResultSet {
 }
 
 impl Query {
-    /// Runs `statement`, which was prepared from [`Self::translation`].
+    /// Runs `statement`, which was prepared from [`Self::translation`], and collects all its rows within the limits on
+    /// rows and bytes.
     ///
     /// # Errors
     /// The outer error comes from SQLite, and the connection's owner must interpret it. The inner error is an exceeded
@@ -105,6 +108,8 @@ impl Query {
         for (number, value) in (1..=statement.parameter_count()).zip(parameters) {
             statement.raw_bind_parameter(number, value)?;
         }
+
+        // Read the rows, and reserve their memory in the user's budget as the result grows.
         let Limits { rows: max_rows, bytes: max_bytes, .. } = self.limits;
         let mut bytes = 0;
         let mut memory = self.memory.empty(RESULTS);

@@ -30,7 +30,8 @@ const LIMITS: &[(Limit, i32)] = &[
     (Limit::SQLITE_LIMIT_ATTACHED, 0),
 ];
 
-/// Runs a query on the system tables. The call blocks.
+/// Runs a query on a new in-memory copy of the system tables, and converts SQLite's errors to PostgreSQL's. The call
+/// blocks.
 pub(crate) fn run(query: &Query, context: &Context, settings: &[(&str, String)]) -> Result<ResultSet> {
     let result = open(context, settings).and_then(|mut database| {
         restrict(&mut database, query)?;
@@ -70,6 +71,7 @@ fn open(context: &Context, settings: &[(&str, String)]) -> rusqlite::Result<Conn
             database.prepare_cached("INSERT INTO _columns VALUES (?, ?, ?, ?, ?)")?.execute(row)?;
         }
     }
+    // The functions get no deadline check of their own, because `LIMITS` keeps their arguments small.
     crate::functions::register(&database, &|| false)?;
     Ok(database)
 }

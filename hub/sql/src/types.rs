@@ -17,7 +17,7 @@ pub(crate) enum Type {
     Real,
     Text,
     Bytes,
-    /// `timestamptz`.
+    /// PostgreSQL's `timestamptz`: an instant, which is printed in the session's time zone.
     Time,
     /// `timestamp`, which has no zone.
     Timestamp,
@@ -79,12 +79,14 @@ impl Type {
         if self.element().is_some() { self.info().array_oid } else { self.info().oid }
     }
 
+    /// The type or array type with this PostgreSQL OID, if it is supported.
     pub fn of_oid(oid: u32) -> Option<Self> {
         let info = TYPES.iter().find(|info| info.oid == oid || info.array_oid == oid)?;
         Some(if info.oid == oid { info.kind } else { Self::Array(&info.kind) })
     }
 
-    /// Encodes the type as a number, to pass it as an argument to a SQL function.
+    /// Encodes the type as a number, to pass it as an argument to a SQL function. The code is the type's OID, the
+    /// negated decimal places of a `numeric`, or 1 (which is no OID) for `Unknown`.
     pub fn code(self) -> i64 {
         match self {
             Self::Numeric(Some(places)) => -i64::from(places),
@@ -120,6 +122,7 @@ impl Type {
         if let Self::Array(element) = self { Some(*element) } else { None }
     }
 
+    /// Whether SQLite stores this type as an integer, which includes booleans.
     pub fn is_integer(self) -> bool {
         matches!(self, Self::Boolean | Self::Small | Self::Integer)
     }
@@ -157,23 +160,26 @@ impl Type {
         }
     }
 
-    /// The common type to which PostgreSQL converts values of both types.
+    /// The common type to which PostgreSQL converts values of both types, or `Unknown` if there is none.
     pub fn common(self, other: Self) -> Self {
-        let first_of = |kinds: &[Self]| kinds.iter().copied().find(|kind| [self, other].contains(kind));
+        let either_is = |kind: Self| self == kind || other == kind;
         match (self, other) {
             _ if self == other => self,
-            _ if self.is_time() && other.is_time() => first_of(&[Self::Time]).unwrap_or(Self::Timestamp),
-            _ if self.is_integer() && other.is_integer() => first_of(&[Self::Integer]).unwrap_or(Self::Small),
+            _ if self.is_time() && other.is_time() && either_is(Self::Time) => Self::Time,
+            _ if self.is_time() && other.is_time() => Self::Timestamp,
+            _ if self.is_integer() && other.is_integer() && either_is(Self::Integer) => Self::Integer,
+            _ if self.is_integer() && other.is_integer() => Self::Small,
             _ if self.is_number() && other.is_number() => {
                 let places = self.places().zip(other.places()).map(|(one, other)| one.max(other));
-                first_of(&[Self::Real]).unwrap_or(Self::Numeric(places))
+                if either_is(Self::Real) { Self::Real } else { Self::Numeric(places) }
             }
             (Self::Array(one), Self::Array(other)) => one.common(*other).array(),
             _ => Self::Unknown,
         }
     }
 
-    /// The narrowest type that holds the values of both.
+    /// The type for a result column that has values of both types: `Real` for integers and floats, and `Text` for any
+    /// other mix.
     pub fn widen(self, other: Self) -> Self {
         match (self, other) {
             _ if self == other => self,

@@ -41,8 +41,9 @@ pub(crate) fn of_local(local: DateTime, kind: Type, zone: &TimeZone) -> Option<V
 /// Parses a date or time as clients write it, into a value of the type `kind`. A time without an offset is local to
 /// `zone`.
 fn written_time(text: &str, kind: Type, zone: &TimeZone) -> Option<Value> {
+    // Normalise the offset: `UTC` and `Z` become `+00`, and no space precedes it.
     let mut text = text.replace(" UTC", "Z").replace('Z', "+00").replace(" +", "+").replace(" -", "-");
-    // JDBC appends a time zone offset to a date.
+    // JDBC appends an offset directly to a date (10 bytes), which does not parse, so insert the time of midnight.
     if matches!(text.as_bytes().get(10), Some(b'+' | b'-')) {
         text.insert_str(10, " 00:00");
     }
@@ -52,8 +53,10 @@ fn written_time(text: &str, kind: Type, zone: &TimeZone) -> Option<Value> {
     }
 }
 
-/// The type of a result column: `expected` if all values fit it, else the narrowest that they do fit.
+/// Chooses the type of a result column: `expected` if all its values fit that type, and otherwise the narrowest type
+/// that they all fit. A column of NULLs with no expected type is text.
 pub(crate) fn column_type<'a>(expected: Option<Type>, values: impl Iterator<Item = &'a Value> + Clone) -> Type {
+    // The type that matches how SQLite stores a value. NULL has none, and fits every type.
     let natural_type = |value: &Value| match value {
         Value::Null => None,
         Value::Integer(_) => Some(Type::Integer),
@@ -72,7 +75,8 @@ pub(crate) fn column_type<'a>(expected: Option<Type>, values: impl Iterator<Item
     expected.or_else(|| values.filter_map(natural_type).reduce(Type::widen)).unwrap_or(Type::Text)
 }
 
-/// A value as PostgreSQL prints it; `None` for NULL, and if it is not of the type.
+/// Formats a value of the type `kind` as PostgreSQL prints it. Returns `None` for NULL, and for a value that is not
+/// valid for that type.
 pub(crate) fn to_text(value: &Value, kind: Type, zone: &TimeZone) -> Option<String> {
     let microseconds = |text| Timestamp::from_microsecond(time(text)?.as_microsecond()).ok();
     Some(match (kind, value) {
@@ -84,7 +88,9 @@ pub(crate) fn to_text(value: &Value, kind: Type, zone: &TimeZone) -> Option<Stri
         (_, Value::Integer(number)) => number.to_string(),
         (_, Value::Real(number)) if number.is_infinite() => number.to_string().replace("inf", "Infinity"),
         (Type::Numeric(Some(places)), Value::Real(number)) => fixed_point(*number, places.into()),
+        // Adding zero turns a negative zero into a positive one.
         (Type::Numeric(None), Value::Real(number)) => (number + 0.0).to_string(),
+        // A float outside this range is printed with an exponent, such as `1e+20`.
         (_, Value::Real(number)) if *number == 0.0 || (1e-4..1e15).contains(&number.abs()) => number.to_string(),
         (_, Value::Real(number)) => {
             let text = format!("{number:e}");
@@ -98,6 +104,7 @@ pub(crate) fn to_text(value: &Value, kind: Type, zone: &TimeZone) -> Option<Stri
         }
         (Type::Timestamp, Value::Text(text)) => microseconds(text)?.strftime("%F %T%.f").to_string(),
         (Type::Array(element), Value::Text(text)) => {
+            // An array is printed as `{a,b}`. An item is quoted if it could otherwise be misread.
             let is_special = |c: char| c.is_ascii_whitespace() || "{},\"\\".contains(c);
             let item = |value: &Value| match to_text(value, *element, zone) {
                 Some(text) if text.is_empty() || text.eq_ignore_ascii_case("null") || text.contains(is_special) => {
@@ -114,6 +121,7 @@ pub(crate) fn to_text(value: &Value, kind: Type, zone: &TimeZone) -> Option<Stri
 /// Formats a number with a fixed number of decimal places. It pads with zeros, where ordinary formatting would expose
 /// the digits of the binary approximation.
 pub(crate) fn fixed_point(number: f64, places: usize) -> String {
+    // Adding zero turns a negative zero into a positive one.
     let shortest = (number + 0.0).to_string();
     match shortest.split_once('.') {
         Some((integer, fraction)) if fraction.len() <= places => format!("{integer}.{fraction:0<places$}"),
@@ -121,7 +129,8 @@ pub(crate) fn fixed_point(number: f64, places: usize) -> String {
     }
 }
 
-/// Encodes a value other than NULL; `None` if it is not of the type.
+/// Encodes a non-NULL value in PostgreSQL's text or binary format. Returns `None` if the value does not fit the type
+/// `kind`.
 pub(crate) fn encode<'a>(value: &'a Value, kind: Type, binary: bool, zone: &TimeZone) -> Option<Cow<'a, [u8]>> {
     let since_epoch = |text| Some(time(text)?.as_microsecond() - EPOCH);
     let bytes = match (kind.sent(), value) {
@@ -157,7 +166,8 @@ pub(crate) fn encode<'a>(value: &'a Value, kind: Type, binary: bool, zone: &Time
     Some(Cow::Owned(bytes))
 }
 
-/// Appends a value after its length; `None` if it is not of the type.
+/// Appends a value to `out` as the protocol frames it: its length (-1 for NULL), then its encoded bytes. Returns `None`
+/// if the value does not fit the type `kind`.
 pub(crate) fn put(out: &mut Vec<u8>, value: &Value, kind: Type, binary: bool, zone: &TimeZone) -> Option<()> {
     if *value == Value::Null {
         out.put_i32(-1);
@@ -169,10 +179,12 @@ pub(crate) fn put(out: &mut Vec<u8>, value: &Value, kind: Type, binary: bool, zo
     Some(())
 }
 
-/// Decodes a parameter of the type `oid`; `None` if the type is unknown or the value is not of it.
+/// Decodes a parameter of the type `oid` from PostgreSQL's text or binary format. Returns `None` if the type is unknown
+/// or the bytes are not valid for it.
 pub(crate) fn decode(bytes: &[u8], oid: u32, binary: bool, zone: &TimeZone) -> Option<Value> {
     let info = TYPES.iter().find(|info| info.oid == oid || info.array_oid == oid)?;
-    match (info.oid == oid, binary) {
+    let is_scalar = info.oid == oid;
+    match (is_scalar, binary) {
         (true, true) => from_binary(bytes, info),
         (false, true) => binary_array(bytes, info).map(Value::Text),
         (_, false) => from_text(str::from_utf8(bytes).ok()?, Type::of_oid(oid)?, zone),
@@ -225,7 +237,10 @@ fn from_binary(mut bytes: &[u8], info: &TypeInfo) -> Option<Value> {
     })
 }
 
-/// A binary `numeric`: the number of digits, the weight of the first, sign and scale, then the digits in base 10,000.
+/// Decodes PostgreSQL's binary `numeric` as a float. Returns `None` if it is truncated, NaN or infinite.
+///
+/// The format has four 16-bit fields (digit count, weight, sign and scale), followed by the digits in base 10,000. The
+/// weight is the power of 10,000 of the first digit.
 fn numeric(mut bytes: &[u8]) -> Option<f64> {
     let mut next = || bytes.try_get_i16().ok().map(i32::from);
     let count = next()?;
@@ -237,11 +252,13 @@ fn numeric(mut bytes: &[u8]) -> Option<f64> {
         0x4000 => "-",
         _ => return None,
     };
+    // Write the number in decimal with an exponent, and parse that. Each base-10,000 digit takes four decimal digits.
     let digits: String = (0..count).map(|_| Some(format!("{:04}", next()?))).collect::<Option<_>>()?;
     format!("{sign}0{digits}e{}", 4 * (weight + 1 - count)).parse().ok()
 }
 
-/// JSON as `jsonb` prints it, so that equal values are equal texts.
+/// Formats JSON as PostgreSQL prints `jsonb`, with an object's keys sorted by length and then bytewise. Equal values
+/// therefore get equal texts.
 pub(crate) fn json_text(json: &Json) -> String {
     match json {
         Json::Array(items) => format!("[{}]", items.iter().map(json_text).collect::<Vec<_>>().join(", ")),
@@ -280,7 +297,8 @@ pub(crate) fn json_array(items: Vec<Value>) -> Option<String> {
     Some(items.into_iter().map(item).collect::<Option<Json>>()?.to_string())
 }
 
-/// Converts an array of one dimension, such as `{a,"b c",NULL}`, to JSON.
+/// Converts a one-dimensional array in PostgreSQL's text format, such as `{a,"b c",NULL}`, to JSON. Returns `None` if
+/// it is malformed or nested, or an item is not of the type `kind`.
 fn text_array(text: &str, kind: Type, zone: &TimeZone) -> Option<String> {
     let mut rest = text.trim().strip_prefix('{')?.strip_suffix('}')?.trim();
     let mut items = Vec::new();
@@ -312,7 +330,8 @@ fn text_array(text: &str, kind: Type, zone: &TimeZone) -> Option<String> {
 
 /// Converts an array of at most one dimension from PostgreSQL's binary format to JSON.
 fn binary_array(mut bytes: &[u8], info: &TypeInfo) -> Option<String> {
-    // After the number of dimensions come flags, the element type, and each dimension's length and lower bound.
+    // Read the number of dimensions, and skip the rest of the header: the flags, the element type, and each dimension's
+    // length and lower bound, of 4 bytes each.
     let mut bytes = match bytes.try_get_i32().ok()? {
         0 => bytes.get(8..)?,
         1 => bytes.get(16..)?,

@@ -49,7 +49,8 @@ fn template(name: &str) -> Option<&'static str> {
 }
 
 impl Translator<'_> {
-    /// Translates a call of a system function. Only the arguments that its replacement uses are translated.
+    /// Translates a call of one of PostgreSQL's system functions, such as `pg_get_userbyid`. Returns `None` if no
+    /// replacement applies. Only the arguments that the replacement uses are translated.
     pub(super) fn system_function(&mut self, name: &str, arguments: &FunctionArguments) -> Result<Option<Typed>> {
         // The array functions have real translations too, so they are replaced only in queries of the system tables.
         let applies = if name.starts_with("array") { self.is_introspection() } else { !self.found.catalog_table };
@@ -60,12 +61,13 @@ impl Translator<'_> {
         self.found.system_table = true;
         let arguments =
             if let FunctionArguments::List(list) = arguments { plain_arguments(&list.args)? } else { Vec::new() };
+        // Each mark `#N` becomes the translation of argument N, or NULL if the call has no such argument.
         let sql = expand(template, &mut |mark| match mark.parse().ok().and_then(|at: usize| arguments.get(at)) {
             Some(argument) => Ok(self.expression(argument)?.sql),
             None => Ok("NULL".into()),
         })?;
-        let is_test = name.contains("has_") || name.contains("_is_");
-        Ok(Some(Typed::new(sql, if is_test { Type::Boolean } else { Type::Unknown })))
+        let returns_boolean = name.contains("has_") || name.contains("_is_");
+        Ok(Some(Typed::new(sql, if returns_boolean { Type::Boolean } else { Type::Unknown })))
     }
 
     /// Translates a cast to a type such as `regclass`. A name is converted to its OID, and an OID is left unchanged.
@@ -76,9 +78,10 @@ impl Translator<'_> {
         Typed::new(lookup.unwrap_or("#0").replace("#0", &value.sql), Type::Unknown)
     }
 
-    /// Replaces a `SELECT` whose answer is known in advance, so that it works even if it uses unsupported PostgreSQL
-    /// features.
+    /// Returns replacement SQL for a `SELECT` whose answer is known in advance, or `None` for any other `SELECT`. Such
+    /// a query then works even if it uses unsupported PostgreSQL features.
     pub(super) fn known_answer(select: &Select) -> Option<String> {
+        // A query of an always empty system table reads no rows, so only its column names and its counts matter.
         if select.from.iter().any(Self::is_empty) {
             let column = |item: &SelectItem| {
                 let (expr, name) = match item {
@@ -90,6 +93,7 @@ impl Translator<'_> {
                 format!("{} AS {}", if counts { "count(*)" } else { "NULL" }, quote_name(&name))
             };
             let columns: Vec<String> = select.projection.iter().map(column).collect();
+            // Without `GROUP BY`, a count returns one row even for no input. With it, the result must have no rows.
             let is_one_group = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.is_empty());
             return Some(format!(
                 "SELECT {} WHERE 0{}",
@@ -99,7 +103,10 @@ impl Translator<'_> {
         }
         // Grafana and JDBC each send a query that loops over the search path, which has only the schema `public`.
         let series @ TableFactor::Table { name, .. } = &select.from.first()?.relation else { return None };
-        let series = (unqualified(name) == "generate_series").then(|| series.to_string())?;
+        if unqualified(name) != "generate_series" {
+            return None;
+        }
+        let series = series.to_string();
         if series.contains("'search_path'") {
             return Some("SELECT 'public'".into());
         }

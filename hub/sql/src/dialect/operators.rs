@@ -11,15 +11,18 @@ use crate::types::Type;
 
 const COMPARISONS: &str = "= <> < <= > >=";
 
+/// The SQL prefix that negates a test if `is_negated`, and otherwise an empty string.
 fn not(is_negated: bool) -> &'static str {
     if is_negated { "NOT " } else { "" }
 }
 
+/// Wraps an SQL condition in parentheses, and marks it as a boolean value.
 fn boolean(sql: &str) -> Typed {
     Typed::new(format!("({sql})"), Type::Boolean)
 }
 
-/// Whether a value may be a time although its type does not say so, as the result of `strftime` may.
+/// Whether a value may hold a time although its type is text or unknown. Examples are a literal that begins with a
+/// date, the result of `strftime`, and the text column `usage.day`.
 fn may_be_time(value: &Typed) -> bool {
     match &value.origin {
         Origin::Literal(text) => begins_with_date(text),
@@ -33,7 +36,8 @@ fn may_be_time(value: &Typed) -> bool {
 /// Extracts the argument of `LIKE ALL (…)`, which the parser reads as a call of a function named `all`.
 fn argument_of_all(pattern: &Expr) -> Option<&Expr> {
     let Expr::Function(Function { name, args: FunctionArguments::List(list), .. }) = pattern else { return None };
-    plain_arguments(&list.args).ok().filter(|all| all.len() == 1 && unqualified(name) == "all")?.pop()
+    let mut arguments = plain_arguments(&list.args).ok()?;
+    if arguments.len() == 1 && unqualified(name) == "all" { arguments.pop() } else { None }
 }
 
 /// Gives the column `usage.day` the type of a date, although it is declared as text.
@@ -44,6 +48,8 @@ fn dated(value: Typed) -> Typed {
 impl Translator<'_> {
     /// Translates a test such as `IS NULL`, `BETWEEN`, `IN` or `LIKE`. Any other expression is refused.
     pub(super) fn predicate(&mut self, expr: &Expr) -> Result<String> {
+        // The simple `IS …` tests yield their operand and keywords, which the last line joins. All other tests return
+        // their complete SQL directly.
         let (operand, test) = match expr {
             Expr::IsNull(operand) | Expr::IsUnknown(operand) => (operand, "NULL"),
             Expr::IsNotNull(operand) | Expr::IsNotUnknown(operand) => (operand, "NOT NULL"),
@@ -83,8 +89,8 @@ impl Translator<'_> {
             Expr::Like { negated, any, expr: text, pattern, escape_char }
             | Expr::ILike { negated, any, expr: text, pattern, escape_char } => {
                 let ignores_case = matches!(expr, Expr::ILike { .. });
-                // `quantified` takes an operator, so spell LIKE as PostgreSQL's `~~`, with `!` for NOT and `*` for
-                // ILIKE.
+                // `LIKE ANY` and `LIKE ALL` are translated by `quantified`, which needs an operator. PostgreSQL's
+                // operator for LIKE is `~~`, with a leading `!` for NOT and a trailing `*` for ILIKE.
                 let all = argument_of_all(pattern);
                 if *any || all.is_some() {
                     let operator =
@@ -97,6 +103,7 @@ impl Translator<'_> {
                     self.like(text, pattern, escape_char.as_deref(), ignores_case)?
                 ));
             }
+            // These are SQLite's `REGEXP` and `GLOB`. `Source::query` has `GLOB` parsed as `RLIKE`.
             Expr::RLike { negated, expr, pattern, regexp } => {
                 self.found.sqlite_spelling = true;
                 let operator = if *regexp { "REGEXP" } else { "GLOB" };
@@ -145,6 +152,7 @@ impl Translator<'_> {
         let names = joined(&right);
         let rows = self.align_rows(vec![left, right])?;
         let converted = joined(&rows[1]);
+        // If a column of the subquery needs a conversion, wrap the subquery in a query that applies it.
         let sql = if converted == names {
             sql
         } else {
@@ -168,6 +176,8 @@ impl Translator<'_> {
 
     /// Converts values to types that can be compared with each other, and applies the collation to the first value.
     pub(super) fn align(&mut self, values: &mut [Typed]) -> Result<()> {
+        // Refuse types that cannot be compared. Untyped literals and parameters do not count, because they adapt to the
+        // other values.
         let kinds: Vec<Type> = values.iter().filter(|value| !value.is_untyped()).map(|value| value.kind).collect();
         let temporal = kinds.iter().copied().filter(|kind| kind.is_temporal()).reduce(Type::common);
         let has_number = kinds.iter().any(|kind| kind.is_number());
@@ -180,12 +190,15 @@ impl Translator<'_> {
         if temporal == Some(Type::Unknown) || (has_number && (temporal.is_some() || is_mixed)) {
             return Err(mismatch("a comparison", values));
         }
+
+        // Choose the common type, and convert each value that needs it. A `continue` leaves a value unchanged.
         let kind = temporal.or_else(|| kinds.iter().copied().reduce(Type::common)).unwrap_or(Type::Unknown);
         let is_time = kind.is_time() || (!self.is_postgres() && values.iter().all(may_be_time));
         let is_collated = values.iter().any(|value| value.origin == Origin::Collated);
         for value in &mut *values {
             let target = match &value.origin {
                 Origin::Literal(_) if is_version => continue,
+                // A literal such as `'true'` that is compared with a number is read as a boolean.
                 Origin::Literal(text)
                     if kind.is_number()
                         && text.parse::<f64>().is_err()
@@ -202,6 +215,7 @@ impl Translator<'_> {
                 {
                     continue;
                 }
+                // A year or a month, such as `'2020-01'`, stays text under PostgreSQL's rules too.
                 Origin::Literal(text)
                     if kind.is_time() && text.len() <= "2020-01".len() && text.starts_with(['1', '2']) =>
                 {
@@ -214,6 +228,8 @@ impl Translator<'_> {
             };
             *value = self.convert(value.clone(), target)?;
         }
+
+        // Apply the common type's collation, unless the query names a collation itself.
         if !is_collated && let Some(first) = values.first_mut() {
             first.sql = Typed::new(&first.sql, if is_time { Type::Time } else { kind }).collated();
         }
@@ -223,6 +239,7 @@ impl Translator<'_> {
     /// Translates a comparison with `ANY` or `ALL` of an array or a subquery.
     fn quantified(&mut self, left: &Expr, operator: &str, right: &Expr, is_all: bool) -> Result<String> {
         self.found.postgres_spelling = true;
+        // Express the right side as a query with one row for each item. A NULL array becomes a single NULL item.
         let (value, rows) = if let Expr::Subquery(query) = right {
             self.compared_with_rows(left, query)?
         } else {
@@ -241,7 +258,8 @@ impl Translator<'_> {
             _ => self.overloaded(operator, vec![Typed::new(value, Type::Text), Typed::new("_value", Type::Text)])?.sql,
         };
         let tests = format!("(WITH _items(_value) AS ({rows}) SELECT {test} FROM _items)");
-        // `ALL` holds if no test is false, and `ANY` if one is true. `IN` also gives NULL where PostgreSQL does.
+        // `ALL` holds if no test is false (0), and `ANY` if at least one is true (1). If a NULL test leaves the answer
+        // open, `IN` returns NULL, as PostgreSQL does.
         Ok(if is_all { format!("0 NOT IN {tests}") } else { format!("1 IN {tests}") })
     }
 
@@ -257,6 +275,7 @@ impl Translator<'_> {
         let escape_sql = escape.map_or(Ok(Typed::literal("\\")), |escape| self.operand(escape))?.sql;
         let text = text.sql;
         let pattern = pattern.sql;
+        // Use `fv_like` for ILIKE and for PostgreSQL's case-sensitive LIKE. Otherwise SQLite's own LIKE is exact.
         let exact = if self.is_postgres() || ignores_case {
             format!("fv_like({text}, {pattern}, {escape_sql}, {ignores_case})")
         } else if escape.is_some() || has_escapes {
@@ -276,7 +295,8 @@ impl Translator<'_> {
         if *operator == UnaryOperator::Not {
             return Ok(boolean(&format!("NOT {}", self.truth(operand)?)));
         }
-        // PostgreSQL reads `-2 ^ 2` as `(-2) ^ 2`, and the parser as `-(2 ^ 2)`.
+        // PostgreSQL reads `-2 ^ 2` as `(-2) ^ 2`, but the parser reads it as `-(2 ^ 2)`. Refuse it rather than return
+        // a different result.
         if matches!(operand, Expr::BinaryOp { op: BinaryOperator::PGExp, .. }) {
             return refuse(&format!("{operator}{operand}"), "it with parentheses");
         }
@@ -320,6 +340,8 @@ impl Translator<'_> {
                 Err(mismatch(operator, &[left, right]))
             }
             "||" => infix(self.as_text(left)?, self.as_text(right)?, Type::Text),
+            // Keep SQLite's own JSON operator if the left side is not typed as JSON, or the right side is a path
+            // (`'$…'`).
             "->" | "->>" if left.kind != Type::Json || right.sql.starts_with("'$") => infix(left, right, Type::Unknown),
             "&" | "|" | "<<" | ">>" => infix(left, right, Type::Integer),
             "+" | "-" | "*" | "/" | "%" => self.arithmetic(dated(left), operator, dated(right)),
@@ -341,9 +363,11 @@ impl Translator<'_> {
     pub(super) fn as_number(&mut self, value: Typed, beside: Type) -> Result<Typed> {
         match &value.origin {
             _ if value.kind.is_number() => Ok(value),
+            // Under PostgreSQL's rules, a literal that is not an integer is read as a decimal number.
             Origin::Literal(text) if self.is_postgres() && text.parse::<i64>().is_err() => {
                 self.convert(value, Type::Numeric(None))
             }
+            // Any other untyped value takes the other operand's type, without its fixed number of decimal places.
             _ if value.is_untyped() && beside.is_number() && self.is_postgres() => {
                 self.convert(value, if matches!(beside, Type::Numeric(_)) { Type::Numeric(None) } else { beside })
             }
@@ -354,11 +378,13 @@ impl Translator<'_> {
     /// Translates `+`, `-`, `*`, `/` or `%`, and derives the result's type. Under PostgreSQL's rules, a division by
     /// zero fails instead of returning NULL.
     fn arithmetic(&mut self, left: Typed, operator: &str, right: Typed) -> Result<Typed> {
+        // Arithmetic on other types, such as times and intervals, is looked up in the table of signatures.
         if [left.kind, right.kind].iter().any(|kind| !kind.is_number() && !matches!(kind, Type::Text | Type::Unknown)) {
             return self.overloaded(operator, vec![left, right]);
         }
         let left = self.as_number(left, right.kind)?;
         let right = self.as_number(right, left.kind)?;
+        // `Numeric` holds the number of decimal places: a quotient's is unknown, and a product's is the sum of both.
         let kind = match (left.kind.common(right.kind).common(Type::Small), operator) {
             (Type::Numeric(_), "/") => Type::Numeric(None),
             (Type::Numeric(_), "*") => {

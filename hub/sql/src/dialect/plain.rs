@@ -5,7 +5,7 @@ use sqlparser::tokenizer::{Token, Tokenizer};
 
 use super::syntax::listed;
 
-/// Words that begin a computation or a further query.
+/// The keywords that begin a computation or a further query. A statement with one of them does more than compare.
 const NOT_PLAIN: &str = "with values table having window like glob regexp match union intersect except";
 /// The keywords that may precede a parenthesis. Any other word before a parenthesis is a function call.
 const BEFORE_PARENTHESIS: &str = "select where on and or not in count";
@@ -17,6 +17,7 @@ pub(super) fn only_compares(sql: &str) -> bool {
     let mut selects = 0;
     let mut allows_parenthesis = false;
     for token in tokens {
+        // Each arm says whether `(` may follow this token, or returns false for a token that computes something.
         allows_parenthesis = match token {
             Token::Whitespace(_) => allows_parenthesis,
             Token::Word(word) if word.quote_style.is_some() => false,

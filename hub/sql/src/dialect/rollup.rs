@@ -15,7 +15,8 @@ const AGGREGATES: &str = "count sum avg min max total string_agg group_concat ar
 const MAX_SETS: usize = 16;
 
 impl Translator<'_> {
-    /// Translates a `SELECT` with grouping sets. `rows` is the translated text of its `FROM` and `WHERE` clauses.
+    /// Translates a `SELECT` with `ROLLUP` or `GROUPING SETS` into a `UNION ALL` of one `SELECT` for each set. `rows`
+    /// is the translated text of its `FROM` and `WHERE` clauses.
     pub(super) fn grouping_sets(
         &mut self,
         select: &Select,
@@ -26,6 +27,8 @@ impl Translator<'_> {
     ) -> Result<String> {
         self.found.postgres_spelling = true;
         let columns = self.scope.aliases.clone();
+
+        // Collect the expressions of the select list. A `*` has none, so it is refused.
         let items = select.projection.iter().map(|item| match item {
             SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
             _ => None,
@@ -34,6 +37,8 @@ impl Translator<'_> {
             Some(items) if select.distinct.is_none() && sets.len() <= MAX_SETS => items,
             _ => return refuse(&"ROLLUP with *, DISTINCT or this many sets", "UNION ALL of each grouping"),
         };
+
+        // Translate the grouping keys of each set.
         let mut sets = sets
             .iter()
             .map(|set| set.iter().map(|key| self.key(key, &columns)).collect())
@@ -67,6 +72,8 @@ impl Translator<'_> {
                 self.having(select)?
             ));
         }
+
+        // Sort the union, and restore the names of its visible columns.
         let order = positions
             .into_iter()
             .zip(order)
@@ -89,10 +96,14 @@ impl Translator<'_> {
         }
     }
 
-    /// Translates a grouping key, an aggregate or `grouping()` for the current grouping set. Returns `None` for other
-    /// expressions, which are built from these.
+    /// Translates a grouping key, an aggregate or `grouping()` for the current grouping set. A key outside that set
+    /// becomes NULL.
+    ///
+    /// Returns `None` for any other expression, which the caller then translates part by part.
     pub(super) fn in_set(&mut self, expr: &Expr) -> Result<Option<Typed>> {
+        // Take the keys out of the scope for now, so that `expression` translates as usual and does not come back here.
         let keys = std::mem::take(&mut self.scope.grouped);
+        // Returns whether a grouping key is in the current set, or `None` if `sql` is not a grouping key.
         let is_present = |sql: &str| keys.iter().find(|key| key.sql == sql).map(|key| key.is_in_set);
         let plain = self.expression(expr)?;
         let value = match (is_present(&plain.sql), expr) {

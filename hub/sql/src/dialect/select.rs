@@ -16,12 +16,12 @@ use crate::types::Type;
 /// The maximum number of columns, which is the limit of the catalog's connections.
 const MAX_COLUMNS: usize = 256;
 
-/// A space, `keyword` and the comma-separated items; empty if there are no items.
+/// Formats an SQL clause with a leading space, such as ` GROUP BY a, b`. Returns an empty string if there are no items.
 pub(super) fn clause(keyword: &str, items: &[String]) -> String {
     if items.is_empty() { String::new() } else { format!(" {keyword} {}", items.join(", ")) }
 }
 
-/// A select list with the names `_0`, `_1` and so on.
+/// Formats `values` as a select list whose columns are named `_0`, `_1` and so on.
 pub(super) fn numbered(values: &[Typed]) -> String {
     values.iter().enumerate().map(|(at, value)| format!("{} AS _{at}", value.sql)).collect::<Vec<_>>().join(", ")
 }
@@ -36,6 +36,7 @@ pub(super) fn under_their_names(columns: &Columns) -> String {
 pub(super) fn output_position(term: &Expr, columns: &Columns) -> Option<usize> {
     match term {
         Expr::Identifier(name) => columns.position(&folded(name)),
+        // A number counts from 1. It can be resolved only if all result columns are known.
         Expr::Value(value) if !columns.is_open => {
             value.to_string().parse::<usize>().ok()?.checked_sub(1).filter(|at| *at < columns.known.len())
         }
@@ -43,7 +44,8 @@ pub(super) fn output_position(term: &Expr, columns: &Columns) -> Option<usize> {
     }
 }
 
-/// Counts the places where a condition compares a version column directly, and not inside an expression.
+/// Counts how often a condition compares a version column directly, as in `version = 3`. A use inside an expression, as
+/// in `version + 1 = 4`, is not counted.
 fn direct_versions(condition: &Expr) -> usize {
     use BinaryOperator::{And, Eq, Gt, GtEq, Is, IsNot, Lt, LtEq, NotEq, Or};
     match condition {
@@ -68,6 +70,7 @@ impl Translator<'_> {
         if !query.locks.is_empty() || query.for_clause.is_some() {
             return refuse(&"FOR", "the query without it");
         }
+        // The query's own `WITH` queries (`commons`) are in scope only until its end.
         let outer_commons = self.commons.len();
         let with = query.with.as_ref().map(|with| self.with(with)).transpose()?.unwrap_or_default();
         let order = match query.order_by.as_ref().map(|order| &order.kind) {
@@ -77,6 +80,7 @@ impl Translator<'_> {
         };
         let Relation { sql: mut body, columns } = self.body(&query.body, order, own)?;
         let limit = self.limit(query)?;
+        // SQLite allows no `LIMIT` directly after `VALUES`.
         if !limit.is_empty() && matches!(*query.body, SetExpr::Values(_)) {
             body = format!("SELECT * FROM ({body})");
         }
@@ -89,8 +93,8 @@ impl Translator<'_> {
         let mut parts = Vec::new();
         for common in &with.cte_tables {
             let name = common.alias.name.value.to_ascii_lowercase();
-            // A `WITH` query that hides a table gets another name, because SQLite would read `WITH files AS (SELECT *
-            // FROM files)` as recursive.
+            // A `WITH` query with the name of a real table is renamed, because SQLite would otherwise read `WITH files
+            // AS (SELECT * FROM files)` as recursive.
             let hides = !with.recursive && self.context.tables.iter().any(|table| table.name == name);
             let sql_name = quote_name(&if hides { format!("{name} {}", self.commons.len()) } else { name.clone() });
             let own_name = if hides { None } else { Some(&common.alias) };
@@ -122,6 +126,7 @@ impl Translator<'_> {
             None if limit.is_none() && offset.is_none() => return Ok(String::new()),
             None => {}
         }
+        // Translates a row count to an integer, or returns `default` if the count is absent or NULL.
         let mut number = |expr: Option<&Expr>, default: &str| match expr
             .map(|expr| self.expression(expr))
             .transpose()?
@@ -161,6 +166,7 @@ impl Translator<'_> {
             }
             _ => return refuse(body, "SELECT … FROM …"),
         };
+        // `select` has already appended its `ORDER BY`. Every other kind of body gets it here.
         if !matches!(body, SetExpr::Select(_)) {
             self.scope.all.is_open = true;
             sql += &self.order(order, &columns)?;
@@ -189,6 +195,9 @@ impl Translator<'_> {
         if self.is_postgres() && matches!(right, SetExpr::SetOperation { .. }) {
             second = format!("SELECT * FROM ({second})");
         }
+
+        // Merge the types column by column. A NULL takes the other side's type, and PostgreSQL's rules refuse a mix of
+        // different time types.
         for ((_, one), (_, other)) in columns.known.iter_mut().zip(others.known) {
             if self.is_postgres() && one.kind != other.kind && one.kind.is_time() && other.kind.is_time() {
                 return Err(mismatch(operator, &[one.clone(), other]));
@@ -239,6 +248,8 @@ impl Translator<'_> {
         let mut from = self.tables(&select.from)?;
         let Relation { sql: list, columns } = self.list(select, groups, &mut from)?;
         self.scope.aliases = columns.clone();
+
+        // Collect in `rest` the clauses between the select list and `ORDER BY`.
         let mut rest = clause("FROM", &from);
         if let Some(condition) = &select.selection {
             rest += &format!(" WHERE {}", self.condition(condition)?);
@@ -260,6 +271,8 @@ impl Translator<'_> {
             NamedWindowExpr::NamedWindow(other) => refuse(other, "the window in parentheses"),
         });
         rest += &clause("WINDOW", &windows.collect::<Result<Vec<_>>>()?);
+
+        // Assemble the statement. SQLite lacks `DISTINCT ON`, so that form is rewritten.
         let sql = match &select.distinct {
             Some(Distinct::On(keys)) => self.distinct_on(keys, order, &columns, &rest)?,
             Some(Distinct::Distinct) => format!("SELECT DISTINCT {list}{rest}{}", self.order(order, &columns)?),
@@ -268,7 +281,9 @@ impl Translator<'_> {
         Ok(Relation { sql, columns })
     }
 
-    /// Translates the `HAVING` clause, with its keyword; empty if there is none.
+    /// Translates the `HAVING` clause, with its keyword, or returns an empty string if there is none.
+    ///
+    /// Also records whether the clause uses a version column, because SQLite cannot pass that test to the table scan.
     pub(super) fn having(&mut self, select: &Select) -> Result<String> {
         let Some(condition) = &select.having else { return Ok(String::new()) };
         self.scope.versions = 0;
@@ -277,7 +292,8 @@ impl Translator<'_> {
         Ok(format!(" HAVING {sql}"))
     }
 
-    /// Translates a condition of `WHERE` or `ON`.
+    /// Translates a condition of `WHERE` or `ON`. Also records whether it uses a version column inside an expression,
+    /// because SQLite cannot pass such a test to the table scan.
     pub(super) fn condition(&mut self, condition: &Expr) -> Result<String> {
         self.scope.versions = 0;
         let sql = self.truth(condition)?;
@@ -292,6 +308,7 @@ impl Translator<'_> {
         let mut columns = Columns::default();
         let item_texts = self.source.items(select);
         for (index, item) in select.projection.iter().enumerate() {
+            // Find the columns that the item yields. `star` is the text of a wildcard, and empty for other items.
             let (star, item_columns) = match item {
                 SelectItem::Wildcard(_) => ("*".into(), self.scope.all.clone()),
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
@@ -306,7 +323,9 @@ impl Translator<'_> {
                         _ => self.name_of(expr, item_texts.get(index).copied().unwrap_or_default()),
                     };
                     let value = match expr {
-                        Expr::Function(call) if is_set_function(call) && is_like_join(select, groups, index, &name) => {
+                        Expr::Function(call)
+                            if is_set_function(call) && can_move_to_from(select, groups, index, &name) =>
+                        {
                             self.joined_function(call, from)?
                         }
                         _ => self.expression(expr)?,
@@ -315,6 +334,7 @@ impl Translator<'_> {
                 }
                 _ => return refuse(item, "each column"),
             };
+            // Keep a wildcard as written if some of its columns are unknown. Otherwise list each column with its name.
             if item_columns.is_open || item_columns.known.is_empty() {
                 list.push(star);
             } else {
@@ -322,6 +342,7 @@ impl Translator<'_> {
                     item_columns.known.iter().map(|(name, value)| format!("{} AS {}", value.sql, quote_name(name))),
                 );
             }
+            // Enforce the limits on the size of the translation and on the number of columns.
             self.count(item_columns.known.iter().map(|(name, value)| name.len() + value.sql.len()).sum())?;
             columns.append(item_columns);
             if columns.known.len() > MAX_COLUMNS {
@@ -344,7 +365,8 @@ impl Translator<'_> {
         }
     }
 
-    /// Translates `DISTINCT ON`, which keeps the first row for each value of the keys.
+    /// Translates `DISTINCT ON`, which keeps the first row for each value of the keys, by numbering the rows with
+    /// `row_number()`. `rest` is the translated text of the clauses from `FROM` on.
     fn distinct_on(&mut self, keys: &[Expr], order: &[OrderByExpr], columns: &Columns, rest: &str) -> Result<String> {
         self.found.postgres_spelling = true;
         if columns.is_open {
@@ -376,6 +398,7 @@ impl Translator<'_> {
     pub(super) fn order(&mut self, order: &[OrderByExpr], columns: &Columns) -> Result<String> {
         let mut terms = Vec::new();
         for term in order {
+            // Refer to a result column by its number, or by its name if an unexpanded `*` makes the numbers unreliable.
             let (value, reference) = match output_position(&term.expr, columns).map(|at| (at, &columns.known[at])) {
                 Some((_, (name, value))) if columns.is_open => (value.clone(), quote_name(name)),
                 Some((at, (_, value))) => (value.clone(), (at + 1).to_string()),
@@ -384,11 +407,8 @@ impl Translator<'_> {
             if matches!(value.kind, Type::Array(_) | Type::Json) {
                 return refuse(&format!("ORDER BY a value of type {}", value.kind), "one of its elements");
             }
-            terms.push(self.directed(
-                &value.known_as(reference).collated(),
-                term,
-                self.scope.keys.contains(&value.sql),
-            ));
+            let is_key = self.scope.keys.contains(&value.sql);
+            terms.push(self.directed(&value.known_as(reference).collated(), term, is_key));
         }
         Ok(clause("ORDER BY", &terms))
     }
@@ -397,6 +417,7 @@ impl Translator<'_> {
     /// for NULLs, so that SQLite can use the index's order.
     pub(super) fn directed(&self, sql: &str, term: &OrderByExpr, is_key: bool) -> String {
         let descends = matches!(term.options.sort, Some(OrderBySort::Desc));
+        // By default, PostgreSQL sorts NULLs as the greatest values, and SQLite as the smallest.
         let nulls_first = match term.options.nulls_first {
             None if self.is_postgres() && !is_key => Some(descends),
             written => written,
@@ -410,15 +431,17 @@ impl Translator<'_> {
     }
 }
 
-/// Whether a set-returning function at position `at` of the select list gives the same result when it is moved to
-/// `FROM`.
-fn is_like_join(select: &Select, groups: &[Expr], at: usize, name: &str) -> bool {
+/// Whether the set-returning function at position `at` of the select list can move to `FROM` without changing the
+/// result. `name` is the name of its result column.
+fn can_move_to_from(select: &Select, groups: &[Expr], at: usize, name: &str) -> bool {
     let is_column = |item: &&SelectItem| match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => last_name(expr).is_some(),
         _ => false,
     };
     match groups {
+        // Without grouping, all other items must be plain columns.
         [] => select.projection.iter().filter(is_column).count() + 1 == select.projection.len(),
+        // With grouping, the function must be a grouping key, by its name or its number.
         _ => groups.iter().map(ToString::to_string).any(|term| term == name || term.parse() == Ok(at + 1)),
     }
 }

@@ -46,7 +46,7 @@ pub(super) const SIGNATURES: &[(&str, &[Type], Type, &str)] = &[
     ("to_date", &[Text, Text], Date, "date(fv_parse_time(#0, #1, 'UTC'))"),
     ("to_timestamp", &[Real], Time, "fv_from_epoch(#0)"),
     ("to_timestamp", &[Text, Text], Time, "fv_parse_time(#0, #1, #z)"),
-    // These functions return an array, and the listed result type is that of its elements.
+    // The set-returning functions below are computed as arrays. Their listed result type is the type of one element.
     ("generate_series", &[Small, Small], Small, "fv_series(#0, #1, 1)"),
     ("generate_series", &[Small, Small, Small], Small, "fv_series(#0, #1, #2)"),
     ("generate_series", &[Integer, Integer], Integer, "fv_series(#0, #1, 1)"),
@@ -116,7 +116,8 @@ pub(super) const SIGNATURES: &[(&str, &[Type], Type, &str)] = &[
     ("jsonb_array_length", &[Json], Small, "json_array_length(#0)"),
 ];
 
-/// SQLite's functions that always return the same type, by that type.
+/// SQLite's built-in functions that have a fixed result type. Each entry has a type and the names of the functions that
+/// return it.
 pub(super) const NATIVE: &[(Type, &str)] = &[
     (Integer, "count row_number rank dense_rank random unixepoch"),
     (Small, "length octet_length instr unicode ntile json_array_length"),

@@ -72,6 +72,8 @@ impl Dialect for Grammar {
         POSTGRES.prec_value(precedence)
     }
 
+    /// Returns the precedence of the next operator. Each call also counts as a parser step, and fails once
+    /// `MAX_PARSER_STEPS` is exceeded.
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         match parser.peek_token_ref().token {
             _ if self.steps.replace(self.steps.get() + 1) > MAX_PARSER_STEPS => {
@@ -108,8 +110,10 @@ fn named_database(token: &Token) -> Option<&'static str> {
         .find_map(|(name, spellings)| listed(comment.trim(), spellings).then_some(name))
 }
 
-/// The parser cannot represent a window frame's `EXCLUDE` clause, so this hides the clause in the name of the base
-/// window.
+/// Appends a window frame's `EXCLUDE` clause to the name of the base window, because the parser cannot represent the
+/// clause. `base_and_exclusion` separates the two again.
+///
+/// `tokens` are the tokens before the clause. Returns `None` if they do not end inside a window definition.
 fn attach_exclusion(tokens: &mut Vec<TokenWithSpan>, exclusion: &str) -> Option<()> {
     let mut depth = 0;
     // Find the first token inside the innermost parenthesis that is still open, which is that of the window.
@@ -118,6 +122,7 @@ fn attach_exclusion(tokens: &mut Vec<TokenWithSpan>, exclusion: &str) -> Option<
         depth < 0
     })?;
     let TokenWithSpan { token: Token::Word(word), span } = tokens.get(first)?.clone() else { return None };
+    // That token names a base window unless it is a keyword that begins a clause. Replace the name, or insert one.
     let has_base = word.quote_style.is_some() || !listed(&word.value, "partition order rows range groups");
     let name = if has_base { word.value + exclusion } else { exclusion.to_owned() };
     tokens.splice(first..first + usize::from(has_base), [TokenWithSpan::new(Token::make_word(&name, Some('`')), span)]);
@@ -130,7 +135,8 @@ pub(super) fn base_and_exclusion(window: &WindowSpec) -> (&str, &str) {
     EXCLUSIONS.into_iter().find_map(|suffix| Some((name.strip_suffix(suffix)?, suffix))).unwrap_or((name, ""))
 }
 
-/// The statements in `text`, without empty ones.
+/// Splits `text` into tokenized statements at its semicolons, and drops the empty ones. Fails if the text is too long
+/// or cannot be tokenized.
 pub(crate) fn statements(text: &str) -> Result<Vec<Source<'_>>> {
     if text.len() > MAX_SQL_BYTES {
         return Err(SqlError::limit(format!("it has {} bytes, more than {MAX_SQL_BYTES}", text.len())));
@@ -147,6 +153,7 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Source<'_>>> {
             here =
                 if next == '\n' { Location::new(here.line + 1, 1) } else { Location::new(here.line, here.column + 1) };
         }
+        // Drop whitespace and comments, except for a comment that names a database, such as `/* sqlite */`.
         if !matches!(token.token, Token::Whitespace(_)) || named_database(&token.token).is_some() {
             tokens.push((token, start..text.len() - rest.as_str().len()));
         }
@@ -160,6 +167,7 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Source<'_>>> {
 }
 
 impl<'a> Source<'a> {
+    /// The number of tokens in the statement.
     pub fn len(&self) -> usize {
         self.tokens.len()
     }
@@ -175,7 +183,8 @@ impl<'a> Source<'a> {
         tokens.first().zip(tokens.last()).map_or("", |((_, first), (_, last))| &self.text[first.start..last.end])
     }
 
-    /// A range of tokens as a separate statement, which keeps the comment that names its database.
+    /// Returns the text of a range of tokens as a separate statement. If a comment names the database of this
+    /// statement, as `/* sqlite */` does, the result begins with such a comment.
     pub fn part(&self, tokens: Range<usize>) -> String {
         self.written_for.map(|name| format!("/* {name} */ ")).unwrap_or_default() + self.text(tokens)
     }
@@ -193,15 +202,18 @@ impl<'a> Source<'a> {
     /// Parses the query that begins at token `at`. With `is_sqlite`, `||` binds tighter than arithmetic, as in SQLite.
     pub fn query(&self, mut at: usize, is_sqlite: bool) -> Result<Box<Query>> {
         let mut tokens = Vec::new();
+        // First rewrite the tokens of constructs that the parser would reject or misread.
         while let Some((token, place)) = self.tokens.get(at) {
             let mut token = token.clone();
             let before = self.token(at.wrapping_sub(1));
             match &mut token.token {
                 // The parser lacks `NOT GLOB`, so `GLOB` is parsed as `RLIKE`, which neither database uses.
                 Token::Word(word) if word.keyword == Keyword::GLOB => word.keyword = Keyword::RLIKE,
+                // `RLIKE` and `TOP` are keywords only in other databases, so treat them as ordinary names.
                 Token::Word(word) if matches!(word.keyword, Keyword::RLIKE | Keyword::TOP) => {
                     word.keyword = Keyword::NoKeyword
                 }
+                // Spell `x ISNULL` as `x IS NULL`.
                 Token::Word(_) if listed(self.token(at), "isnull") && !listed(before, "as") => {
                     tokens.push(TokenWithSpan::new(Token::make_keyword("IS"), token.span));
                     token.token = Token::make_keyword("NULL");
@@ -214,6 +226,7 @@ impl<'a> Source<'a> {
                 {
                     tokens.push(TokenWithSpan::new(Token::make_keyword("NULL"), token.span));
                 }
+                // The parser lacks a window frame's `EXCLUDE` clause, so move the clause into the window's name.
                 Token::Word(word) if word.keyword == Keyword::EXCLUDE && listed(before, "preceding following row") => {
                     let is_here = |phrase: &&str| {
                         phrase.split_whitespace().zip(at..).all(|(word, at)| listed(self.token(at), word))
@@ -225,6 +238,7 @@ impl<'a> Source<'a> {
                         continue;
                     }
                 }
+                // A bare `?` is PostgreSQL's JSON operator, not a parameter.
                 Token::Placeholder(mark) if mark == "?" => token.token = Token::Question,
                 // Brackets are SQLite's way to quote a name, as in `[name]`, unless they are an array subscript.
                 Token::LBracket
@@ -242,6 +256,8 @@ impl<'a> Source<'a> {
             tokens.push(token);
             at += 1;
         }
+
+        // Then parse the rewritten tokens, which must form exactly one query.
         let grammar = Grammar { is_sqlite, ..Grammar::default() };
         let mut parser = Parser::new(&grammar).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
         let query = parser.parse_query().and_then(|query| parser.expect_token(&Token::EOF).map(|_| query));
@@ -253,6 +269,7 @@ impl<'a> Source<'a> {
 
     /// The original text of each item of a select list. SQLite uses that text as the result column's name.
     pub fn items(&self, select: &Select) -> Vec<&'a str> {
+        // The first item begins after `SELECT` and an optional `DISTINCT` or `ALL`.
         let mut start = self.tokens.partition_point(|(token, _)| token.span.start <= select.select_token.0.span.start);
         start += usize::from(listed(self.token(start), "distinct all"));
         let mut items = Vec::new();
@@ -260,6 +277,8 @@ impl<'a> Source<'a> {
         let rest = start..=self.len();
         for index in rest {
             let token = self.token(index);
+            // A comma or the next clause ends an item. The keywords in `IS DISTINCT FROM` and `WITHIN GROUP`, or after
+            // `AS`, do not.
             let ends_item = || {
                 listed(token, ", ) from where group having order limit union except intersect")
                     && !listed(self.token(index - 1), "distinct within as")
@@ -281,7 +300,7 @@ pub(super) fn too_deep() -> SqlError {
     SqlError::limit("an expression is too large, or nests too deeply")
 }
 
-/// Whether `word` is in a list that is separated by spaces.
+/// Whether `word` is one of the space-separated words in `list`, ignoring ASCII case.
 pub(super) fn listed(word: &str, list: &str) -> bool {
     list.split(' ').any(|known| known.eq_ignore_ascii_case(word))
 }

@@ -18,7 +18,8 @@ pub struct Translation {
     /// Whether a version column appears in `HAVING`, or inside an expression in `WHERE` or `ON`. SQLite does not pass
     /// such a condition down to the table scan.
     pub has_indirect_version: bool,
-    /// Whether the statement's spelling left the rules open, so that the context's default rules were used.
+    /// Whether nothing in the statement was specific to PostgreSQL or SQLite, so that it was translated under the
+    /// context's default rules.
     pub has_default_rules: bool,
     /// Whether the statement runs on the system tables.
     pub(crate) is_introspection: bool,
@@ -53,9 +54,9 @@ impl Translation {
 
     /// Whether two translations differ in more than the names of their columns.
     pub fn differs_from(&self, other: &Self) -> bool {
-        let unnamed = |relation: &Self| {
-            let aliases = relation.columns.iter().map(|(name, _)| format!(" AS {}", quote_name(name)));
-            aliases.fold(relation.sql.clone(), |sql, alias| sql.replace(&alias, ""))
+        let unnamed = |translation: &Self| {
+            let aliases = translation.columns.iter().map(|(name, _)| format!(" AS {}", quote_name(name)));
+            aliases.fold(translation.sql.clone(), |sql, alias| sql.replace(&alias, ""))
         };
         unnamed(self) != unnamed(other)
     }
@@ -75,6 +76,8 @@ impl Translation {
         if source.len() <= FEW_TOKENS {
             return work();
         }
+
+        // A long statement can nest deeply, so translate it on a thread with a large stack.
         let result = std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
             thread.map(std::thread::ScopedJoinHandle::join)
@@ -87,6 +90,7 @@ impl Translation {
     /// Translates the query that begins at token `start`. If the first pass finds spelling that calls for the other
     /// database's rules, the query is translated again with those.
     fn of_query(source: &Source<'_>, start: usize, context: &Context, parameters: &[Type]) -> Result<Self> {
+        // A comment such as `/* sqlite */` chooses the rules. Without one, a call of an SQLite-only function does.
         let is_sqlite =
             (1..source.len()).any(|at| source.token(at) == "(" && listed(source.token(at - 1), SQLITE_ONLY));
         let named = source.written_for.map(|name| if name == "sqlite" { Rules::Sqlite } else { Rules::Postgres });
@@ -98,6 +102,8 @@ impl Translation {
         let first_rules = chosen.unwrap_or(context.rules);
         let mut translator = Translator::new(source, context, first_rules, parameters.to_vec());
         let mut result = translator.query(&query, None);
+
+        // If the rules are still open, the syntax that the first pass found chooses them. SQLite's syntax wins.
         let chosen = match chosen {
             None if translator.found.sqlite_spelling => Some(Rules::Sqlite),
             None if translator.found.postgres_spelling => Some(Rules::Postgres),

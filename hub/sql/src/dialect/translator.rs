@@ -29,11 +29,11 @@ pub enum Rules {
     Sqlite,
 }
 
-/// What a statement can learn about its session.
+/// The session state that a statement can depend on, such as the user, the current time and the time zone.
 #[derive(Debug, Clone)]
 pub struct Context {
     pub(crate) tables: &'static [Table],
-    /// The default rules, for a statement whose spelling does not decide them.
+    /// The rules for a statement that uses no syntax specific to PostgreSQL or to SQLite.
     pub(crate) rules: Rules,
     pub(crate) user: String,
     pub(crate) now: Timestamp,
@@ -43,7 +43,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// A session in UTC.
+    /// Creates the context of a session in the time zone UTC.
     pub fn new(tables: &'static [Table], rules: Rules, user: &str, now: Timestamp) -> Self {
         Self { tables, rules, user: user.into(), now, zone: TimeZone::UTC, database: "fluvial".into(), process: 0 }
     }
@@ -94,6 +94,7 @@ impl Typed {
     }
 
     /// Returns a value of the same type whose SQL text is `sql`, such as the name of a column that holds this value.
+    /// The result counts as typed even if this value is a literal, NULL or a parameter.
     pub fn known_as(&self, sql: String) -> Self {
         Self { sql, kind: self.kind, origin: if self.is_untyped() { Origin::Computed } else { self.origin.clone() } }
     }
@@ -128,14 +129,14 @@ impl Columns {
 #[derive(Default)]
 pub(super) struct Scope {
     pub tables: Vec<(String, Columns)>,
-    /// What `*` stands for.
+    /// The columns that `*` expands to in this `SELECT`.
     pub all: Columns,
     pub aliases: Columns,
-    /// The indexed columns that cannot be NULL.
+    /// The SQL of the columns that are indexed and cannot be NULL. SQLite can use the index to sort by them.
     pub keys: Vec<String>,
     /// The grouping keys, while a `ROLLUP` or `GROUPING SETS` query is being translated.
     pub grouped: Vec<GroupingKey>,
-    /// The number of references to a version column so far.
+    /// How often the current condition has referred to a version column so far.
     pub versions: usize,
 }
 
@@ -254,7 +255,8 @@ impl<'a> Translator<'a> {
         sql_literal(self.context.zone.iana_name().unwrap_or("UTC"))
     }
 
-    /// Converts the text of a literal to a constant of the given type.
+    /// Parses the text of a literal as the type `kind`, and returns it as an SQLite constant. For time types, `now`,
+    /// `today`, `yesterday` and `tomorrow` are resolved with the session's clock.
     pub fn constant(&self, text: &str, kind: Type) -> Result<Typed> {
         let Context { now, zone, .. } = self.context;
         let today = || zone.to_datetime(*now).date();
@@ -292,6 +294,7 @@ impl<'a> Translator<'a> {
             }
             _ => {}
         }
+        // No run-time cast is needed for NULL or a parameter, nor for a number that the new type holds unchanged.
         let is_unchanged = value.is_untyped()
             || (from.is_integer() && matches!(to, Type::Small | Type::Integer | Type::Numeric(_)))
             || (from.is_number() && to == Type::Numeric(None));
@@ -299,7 +302,8 @@ impl<'a> Translator<'a> {
         Ok(Typed::new(if is_unchanged { value.sql.clone() } else { call() }, to))
     }
 
-    /// Converts alternative values, such as the results of a `CASE`, to one common type.
+    /// Converts alternative values, such as the results of a `CASE`, to one common type, and returns that type. It is
+    /// `Unknown` if the values keep mixed types.
     pub fn unify(&mut self, values: &mut [Typed]) -> Result<Type> {
         let kinds = values.iter().filter(|value| !value.is_untyped()).map(|value| value.kind);
         let Some(mut kind) = kinds.reduce(Type::common) else {
@@ -311,6 +315,8 @@ impl<'a> Translator<'a> {
                 // 'never')`.
                 Origin::Literal(text) if self.constant(text, kind).is_err() => kind = Type::Unknown,
                 Origin::Literal(_) if !self.is_postgres() && kind.is_number() => kind = Type::Unknown,
+                // A parameter always takes the common type. Literals and times are converted only under PostgreSQL's
+                // rules.
                 Origin::Parameter(_) => *value = self.convert(value.clone(), kind)?,
                 _ if !self.is_postgres() => {}
                 Origin::Literal(_) => *value = self.convert(value.clone(), kind)?,

@@ -15,8 +15,8 @@ use crate::interval::Interval;
 /// The limit on the memory that all unfinished aggregates of one connection may hold.
 const MAX_HELD_BYTES: usize = 64 * 1024 * 1024;
 
-/// Computes an aggregate's result from the non-NULL values of its first argument, of which there is at least one, and
-/// from its second argument.
+/// Computes an aggregate's result. It receives the group's non-NULL values (at least one) and the call's second
+/// argument, such as the fraction of a percentile.
 type Finish = fn(&[Value], f64) -> Result<Value>;
 
 const AGGREGATES: &[(&str, Finish)] = &[
@@ -48,6 +48,7 @@ pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     })
 }
 
+/// The value as a float, or `None` if it is not a number.
 fn real(value: &Value) -> Option<f64> {
     match value {
         Value::Integer(number) => Some(*number as f64),
@@ -56,6 +57,7 @@ fn real(value: &Value) -> Option<f64> {
     }
 }
 
+/// Returns the fraction of a percentile, or fails if it is not between 0 and 1.
 fn checked_fraction(fraction: f64) -> Result<f64> {
     let valid = (0.0..=1.0).contains(&fraction).then_some(fraction);
     valid.ok_or_else(|| SqlError::data(format!("{fraction} is no percentile: write a number from 0 to 1")))
@@ -65,6 +67,7 @@ fn checked_fraction(fraction: f64) -> Result<f64> {
 fn interpolate(values: &[Value], fraction: f64) -> Result<Value> {
     let position = checked_fraction(fraction)? * (values.len() - 1) as f64;
     let between = |low: &Value, high: &Value| -> Option<Value> {
+        // Intervals are stored as text. Both branches compute `low + (high - low) * position.fract()`.
         if let (Value::Text(low), Value::Text(high)) = (low, high) {
             let low = Interval::parse(low)?;
             let high = Interval::parse(high)?;
@@ -107,6 +110,8 @@ impl Aggregate<Group, Value> for Collector {
         Ok(Group { values: VecDeque::new(), parameter: context.get(1)?, held: self.held.clone() })
     }
 
+    /// Adds a row's value to its group, unless it is NULL. Fails if the connection's groups already hold too much
+    /// memory.
     fn step(&self, context: &mut Context<'_>, group: &mut Group) -> rusqlite::Result<()> {
         let value = Call(context).value(0);
         if self.held.load(Ordering::Relaxed) > MAX_HELD_BYTES {
@@ -132,6 +137,7 @@ impl WindowAggregate<Group, Value> for Collector {
         result.map_err(|error| rusqlite::Error::UserFunctionError(error.into()))
     }
 
+    /// Removes the oldest value when its row leaves the window frame. NULLs were never added, so they are skipped.
     fn inverse(&self, context: &mut Context<'_>, group: &mut Group) -> rusqlite::Result<()> {
         if Call(context).value(0) != Value::Null {
             self.held.fetch_sub(group.values.pop_front().as_ref().map_or(0, size), Ordering::Relaxed);

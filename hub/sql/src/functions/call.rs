@@ -78,17 +78,20 @@ impl Call<'_> {
         parse(&text).ok_or_else(|| invalid(&text, kind))
     }
 
+    /// Reads an argument as a float, and parses it if it is text.
     pub fn real(&self, at: usize) -> Result<f64> {
         self.0.get(at).or_else(|_| self.parsed(at, Type::Real, |text| text.parse().ok()))
     }
 
+    /// Reads an argument as an integer. A float or numeric text is truncated, and fails if it is out of range.
     pub fn integer(&self, at: usize) -> Result<i64> {
         self.0.get(at).or_else(|_| in_range(whole(self.real(at)?)))
     }
 
+    /// Reads an argument as a number to divide by. Fails if it is zero.
     pub fn divisor(&self, at: usize) -> Result<f64> {
-        let divisor = Some(self.real(at)?).filter(|number| *number != 0.0);
-        divisor.ok_or_else(|| SqlError::data("division by zero: write x / nullif(y, 0)"))
+        let divisor = self.real(at)?;
+        if divisor == 0.0 { Err(SqlError::data("division by zero: write x / nullif(y, 0)")) } else { Ok(divisor) }
     }
 
     /// Reads an argument as a time, with PostgreSQL's precision of microseconds.

@@ -31,6 +31,7 @@ pub(crate) fn cast(value: Value, from: Type, to: Type, zone: &TimeZone) -> Resul
         (Value::Real(number), _, Type::Numeric(Some(places))) => round(number, places.into(), f64::round).into(),
         (Value::Real(number), _, Type::Boolean) => (number != 0.0).into(),
         (value @ (Value::Integer(_) | Value::Real(_)), ..) if to.is_number() => value,
+        // Convert an instant to another time type through its local time in `zone`.
         (Value::Text(text), Type::Time, _) if to.is_time() => {
             let time = values::time(&text).ok_or_else(|| invalid(&text, from))?;
             in_range(values::of_local(zone.to_datetime(time), to, zone))?
@@ -39,11 +40,13 @@ pub(crate) fn cast(value: Value, from: Type, to: Type, zone: &TimeZone) -> Resul
             let items = in_range(values::elements(&text))?.into_iter().map(|item| cast(item, *from, *to, zone));
             values::json_array(items.collect::<Result<_>>()?).into()
         }
+        // Text without the hexadecimal prefix `\x` stands for its own bytes.
         (Value::Text(text), _, Type::Bytes) if !text.starts_with("\\x") => text.into_bytes().into(),
         // Every other conversion goes through the text of the value.
         (value, ..) => {
             let text = values::to_text(&value, Type::Unknown, zone).unwrap_or_default();
             match values::from_text(&text, to, zone) {
+                // Cast a parsed float once more, so that it is rounded as the target type requires.
                 Some(number @ Value::Real(_)) => cast(number, Type::Unknown, to, zone)?,
                 value => value.ok_or_else(|| invalid(&text, to))?,
             }

@@ -14,6 +14,7 @@ use crate::interval::Interval;
 pub const TIME_COLLATION: &str = "fv_time";
 pub(crate) const INTERVAL_COLLATION: &str = "fv_interval";
 
+/// Registers the collations for times and intervals. A text that is not an interval sorts after all intervals.
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     connection.create_collation(TIME_COLLATION, compare)?;
     connection.create_collation(INTERVAL_COLLATION, |left, right| {
@@ -30,20 +31,23 @@ fn compare(left: &str, right: &str) -> Ordering {
         let text = text
             .strip_suffix('Z')
             .filter(|local| begins_with_date(local) && local.as_bytes().get(10) == Some(&b'T'))?;
+        // That format is `YYYY-MM-DDTHH:MM:SS` (19 bytes), with an optional fraction that has no trailing zero.
         (text.len() == 19 || (text.as_bytes().get(19) == Some(&b'.') && !text.ends_with('0'))).then_some(text)
     }
     // Compare times in the stored format as text, because parsing would dominate the time to sort a million files.
-    stored(left)
-        .zip(stored(right))
-        .map_or_else(|| sort_key(left).cmp(&sort_key(right)), |(left, right)| left.cmp(right))
+    match (stored(left), stored(right)) {
+        (Some(left), Some(right)) => left.cmp(right),
+        _ => sort_key(left).cmp(&sort_key(right)),
+    }
 }
 
+/// Whether the text begins with the shape `YYYY-MM-DD`. Only the first digit and the two hyphens are checked.
 pub(crate) fn begins_with_date(text: &str) -> bool {
     matches!(text.as_bytes(), [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _, ..])
 }
 
-/// The key by which a text sorts. A time becomes UTC in its shortest form, so that it sorts before the later times of
-/// which it is a prefix. Any other text is unchanged.
+/// The key by which a text sorts. A time is converted to UTC and printed in its shortest form (midnight as a bare
+/// date), so that equal instants get equal keys. Any other text is unchanged.
 fn sort_key(text: &str) -> Cow<'_, str> {
     if !begins_with_date(text) {
         return text.into();

@@ -17,7 +17,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("fv_number_to_char", 2, number_to_char),
     ("fv_parse_time", 3, parse_time),
     ("fv_size_pretty", 1, |call| {
-        // As in PostgreSQL, a unit is used for values below 10,240 of it. Counting halves allows rounding at the end.
+        // As in PostgreSQL, the next larger unit is used from 10,240 of a unit on. The size is counted in half units,
+        // so that it can be rounded at the end.
         let mut halves = (call.real(0)? * 2.0).abs();
         let mut unit = 0;
         if halves < 20_480.0 {
@@ -58,13 +59,17 @@ fn unsupported(pattern: &str, example: &str) -> SqlError {
     SqlError::data(format!("the pattern '{pattern:.40}' is not supported here: write one like '{example}'"))
 }
 
-/// Replaces each pattern in a format with the text that `field` returns for the pattern's PostgreSQL and `strftime`
-/// spellings.
+/// Expands a `to_char` format, such as `YYYY-MM-DD`, by replacing each of its patterns with text.
+///
+/// `field` receives a pattern's PostgreSQL and `strftime` spellings. It returns the text, or `None` if the pattern is
+/// not supported.
 fn fill(mut rest: &str, field: &dyn Fn(&str, &str) -> Option<String>) -> Result<String> {
     let mut out = String::new();
     while !rest.is_empty() {
+        // The prefix `FM` turns off the padding of the next pattern.
         let unpadded = rest.strip_prefix("FM").or(rest.strip_prefix("fm"));
         rest = unpadded.unwrap_or(rest);
+        // Find the pattern that comes next. It may be in upper or lower case, and a word may also be capitalised.
         let found = PATTERNS.iter().find_map(|(name, code)| {
             let written = rest.get(..name.len()).filter(|written| written.eq_ignore_ascii_case(name))?;
             let is_word = matches!(*name, "MONTH" | "MON" | "DAY" | "DY");
@@ -74,9 +79,12 @@ fn fill(mut rest: &str, field: &dyn Fn(&str, &str) -> Option<String>) -> Result<
         if let Some((name, code, written)) = found {
             let text = field(name, code).ok_or_else(|| unsupported(written, "YYYY-MM-DD \"at\" HH24:MI:SS"))?;
             out += &match (unpadded, text.parse::<i64>()) {
+                // A `strftime` code, as `parse_time` supplies, is copied unchanged.
                 _ if text.starts_with('%') => text,
+                // `FM` drops the leading zeros of a number, except in fractions of a second and in zones.
                 (Some(_), Ok(number)) if !matches!(name, "MS" | "US" | "OF" | "TZ") => number.to_string(),
                 _ => {
+                    // Month and day names are padded to the longest one (9 letters), and follow the pattern's case.
                     let width = if unpadded.is_none() && matches!(name, "MONTH" | "DAY") { 9 } else { 0 };
                     match format!("{text:width$}") {
                         text if written == name => text.to_uppercase(),
@@ -87,6 +95,7 @@ fn fill(mut rest: &str, field: &dyn Fn(&str, &str) -> Option<String>) -> Result<
             };
             rest = &rest[name.len()..];
         } else {
+            // No pattern comes next, so copy a quoted text or a single character literally.
             let (text, after) = match rest.strip_prefix('"') {
                 Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
                 None => rest.split_at(rest.chars().next().map_or(0, char::len_utf8)),
@@ -102,10 +111,12 @@ fn fill(mut rest: &str, field: &dyn Fn(&str, &str) -> Option<String>) -> Result<
 fn time_to_char(call: &Call<'_>) -> Result<Value> {
     let time = ZonedDateTime::new(call.time(0)?, call.zone(2)?);
     let field = |name: &str, code: &str| match name {
+        // The day of the week, the week of the month and the week of the year are computed here.
         "D" => Some(time.weekday().to_sunday_one_offset().to_string()),
         "W" => Some(((time.day() + 6) / 7).to_string()),
         "WW" => Some(format!("{:02}", (time.day_of_year() + 6) / 7)),
         _ if code.is_empty() => None,
+        // An offset of whole hours is printed without its minutes: `+02`, not `+02:00`.
         _ => Some(strtime::format(code, &time).ok()?.trim_end_matches(":00").into()),
     };
     fill(&call.text(1), &field).map(Value::Text)
@@ -131,6 +142,7 @@ fn parse_time(call: &Call<'_>) -> Result<Value> {
     let text = call.text(0);
     let format = call.text(1);
     let is_read = |name: &str| matches!(name, "YYYY" | "MM" | "MON" | "MONTH" | "DD" | "HH24" | "MI" | "SS");
+    // Convert the format to `strftime` codes. Only the patterns in `is_read` can be parsed.
     let codes = fill(&format.replace('%', "%%"), &|name, code| is_read(name).then(|| code.into()))?;
     // The month and the day default to 1 if the format has none.
     let local =
@@ -142,6 +154,8 @@ fn parse_time(call: &Call<'_>) -> Result<Value> {
 /// Implements `to_char(number, format)` for formats of digits (`9`, `0`), group separators and a decimal point, such as
 /// `FM999,990.00`.
 fn number_to_char(call: &Call<'_>) -> Result<Value> {
+    // Split the format into its digits `before` and `after` the decimal point, and a literal suffix. `G` and `D` are
+    // other spellings of the group separator and the point.
     let written = call.text(1);
     let format = written.to_ascii_uppercase().replace('G', ",").replace('D', ".");
     let (is_padded, format) = format.strip_prefix("FM").map_or((true, &*format), |rest| (false, rest));
@@ -151,6 +165,8 @@ fn number_to_char(call: &Call<'_>) -> Result<Value> {
     if !is_valid || before.contains(|c| !"90,".contains(c)) || after.contains(|c| !"90".contains(c)) {
         return Err(unsupported(&written, "FM999,990.00"));
     }
+
+    // Round the number, and print its digits without the sign. An integer is printed exactly, not through a float.
     let number = round(call.real(0)?, after.len() as i32, f64::round);
     let text = match call.value(0) {
         Value::Integer(number) => format!("{}.{}", number.unsigned_abs(), "0".repeat(after.len())),
@@ -163,6 +179,8 @@ fn number_to_char(call: &Call<'_>) -> Result<Value> {
         let required = after.trim_end_matches('9').len();
         fraction = &fraction[..significant.max(required).min(fraction.len())];
     }
+
+    // Fill the format's integer positions from the right. Leading zeros are printed from its first `0` on.
     let integer = if integer == "0" && !fraction.is_empty() { "" } else { integer };
     let min_digits = before.trim_start_matches(['9', ',']).replace(',', "").len();
     let mut digits = format!("{integer:0>min_digits$}");

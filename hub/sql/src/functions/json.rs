@@ -62,6 +62,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
+/// Parses the argument at index `at` as JSON.
 fn json(call: &Call<'_>, at: usize) -> Result<Json> {
     call.parsed(at, Type::Json, |text| text.parse().ok())
 }

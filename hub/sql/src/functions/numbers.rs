@@ -52,7 +52,8 @@ fn to_places(call: &Call<'_>, mode: fn(f64) -> f64) -> Result<Value> {
     })
 }
 
-/// Rounds the decimal number that a double stands for: 1.005 becomes 1.01, although the double is a little less.
+/// Rounds `number` to `places` decimal places with `mode`, such as `f64::round`. It rounds the decimal number that the
+/// float stands for: 1.005 becomes 1.01, although the float is a little less.
 pub(super) fn round(number: f64, places: i32, mode: fn(f64) -> f64) -> f64 {
     let power = 10_f64.powi(places.abs());
     let scaled = if places < 0 { number / power } else { number * power };
@@ -66,13 +67,17 @@ pub(super) fn round(number: f64, places: i32, mode: fn(f64) -> f64) -> f64 {
     0.0 + if places < 0 { rounded * power } else { rounded / power }
 }
 
-/// The array of the values from `first` to `last`.
+/// Implements `generate_series`: returns the items from `first` to `last` inclusive, as a JSON array.
+///
+/// `next` takes one step, up or down, and `value` converts an item for SQL. Fails if the step is zero or the array too
+/// large.
 pub(super) fn series<T: Ord + Copy>(
     first: T,
     last: T,
     next: impl Fn(T) -> Option<T>,
     value: fn(T) -> Value,
 ) -> Result<Value> {
+    // `Greater` for an ascending series and `Less` for a descending one. The series ends once it is past `last`.
     let direction = in_range(next(first).map(|second| second.cmp(&first)).filter(|order| order.is_ne()))?;
     let mut items = Vec::new();
     for item in std::iter::successors(Some(first), |item| next(*item)).take_while(|item| item.cmp(&last) != direction) {

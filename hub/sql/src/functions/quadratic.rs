@@ -31,8 +31,8 @@ thread_local! {
     static ORIGINALS: RefCell<Option<Connection>> = const { RefCell::new(None) };
 }
 
-/// Replaces SQLite's quadratic functions on `connection` with versions that refuse very large arguments, and check
-/// `is_late` before a slow call.
+/// Replaces SQLite's quadratic functions on `connection` with versions that refuse very large arguments. Before a slow
+/// call, they also ask `is_late` whether the statement's deadline has passed.
 pub(super) fn register(connection: &Connection, is_late: &(impl Fn() -> bool + Clone + Send + 'static)) -> Result<()> {
     for &(name, arguments, sql) in FUNCTIONS {
         let is_late = is_late.clone();
@@ -44,6 +44,7 @@ pub(super) fn register(connection: &Connection, is_late: &(impl Fn() -> bool + C
                 let message = format!("the arguments of {name}() are too large: they have {one} and {other} bytes");
                 return Err(Error::UserFunctionError(message.into()));
             }
+            // Only a call of about half a millisecond or more is worth a look at the clock.
             if one * other > MAX_PRODUCT / 1024 && is_late() {
                 return Err(Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_INTERRUPT), None));
             }

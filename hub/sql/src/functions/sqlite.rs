@@ -75,7 +75,8 @@ fn finite(result: Option<f64>) -> Value {
     result.filter(|number| number.is_finite()).map_or(Value::Null, Value::Real)
 }
 
-/// `text REGEXP pattern` calls `regexp(pattern, text)`.
+/// Implements SQLite's `REGEXP` operator: `text REGEXP pattern` calls `regexp(pattern, text)`. Returns NULL if either
+/// argument is NULL. The compiled pattern is cached between rows.
 fn regexp(call: &mut Context<'_>) -> rusqlite::Result<Option<bool>> {
     if matches!(call.get_raw(0), ValueRef::Null) {
         return Ok(None);

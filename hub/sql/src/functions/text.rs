@@ -81,10 +81,15 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("fv_regexp_split", 3, split_at_matches),
 ];
 
-/// Changes a character's case, unless the result is several characters or crosses between ASCII and non-ASCII. The file
-/// index assumes that case changes never cross that boundary.
+/// Returns `original` in another case, given its case mapping `mapped`.
+///
+/// `original` is kept if the mapping has several characters, or if only one of the two is ASCII. The file index assumes
+/// that a change of case never crosses between ASCII and non-ASCII.
 fn recased(original: char, mut mapped: impl Iterator<Item = char>) -> char {
-    mapped.next().filter(|first| mapped.next().is_none() && first.is_ascii() == original.is_ascii()).unwrap_or(original)
+    match (mapped.next(), mapped.next()) {
+        (Some(only), None) if only.is_ascii() == original.is_ascii() => only,
+        _ => original,
+    }
 }
 
 fn lower(character: char) -> char {
@@ -116,6 +121,7 @@ fn split<'a>(text: &'a str, separator: &str) -> Vec<&'a str> {
 
 /// Builds an array of texts as JSON, unless it would be too large. `None` becomes NULL.
 fn array<'a>(items: impl Iterator<Item = Option<&'a str>> + Clone) -> Result<Value> {
+    // In JSON, each item also takes two quotes and a comma.
     check_size(items.clone().map(|item| item.map_or(0, str::len) + "\"\",".len()).sum())?;
     Ok(json_array(items.map(|item| item.map(str::to_owned).into()).collect()).into())
 }
@@ -152,7 +158,8 @@ fn pattern(call: &Call<'_>, at: usize) -> Result<Vec<Piece>> {
 
 /// Whether the whole `text` matches a `LIKE` pattern, with `is_same` comparing two characters.
 fn like(text: &str, pattern: &[Piece], is_same: impl Fn(char, char) -> bool) -> bool {
-    // After a mismatch, backtrack and let the most recent `%` consume one more character.
+    // After a mismatch, backtrack and let the most recent `%` consume one more character. `last_wildcard` holds the
+    // text and the pattern position from which matching then resumes.
     let mut rest = text.chars();
     let mut position = 0;
     let mut last_wildcard = None;
@@ -177,7 +184,8 @@ fn like(text: &str, pattern: &[Piece], is_same: impl Fn(char, char) -> bool) -> 
     }
 }
 
-/// The regular expression in the second argument, with the flags in the third.
+/// Compiles the regular expression in the second argument, with the flags in the third. SQLite caches the result
+/// between rows. As in PostgreSQL, `.` also matches a newline.
 fn regex(call: &Call<'_>) -> Result<Arc<Regex>> {
     let flags = call.text(2);
     if flags.contains(|flag| !"gi".contains(flag)) {
@@ -192,11 +200,12 @@ fn regex(call: &Call<'_>) -> Result<Arc<Regex>> {
     call.0.set_aux(1, regex).map_err(|error| SqlError::data(error.to_string()))
 }
 
-/// Visits up to `most` matches of the regular expression in the first argument, and returns their number. As in
-/// PostgreSQL, an empty match can directly follow another match.
+/// Searches the first argument for the regular expression in the second, visits up to `most` matches, and returns their
+/// number. As in PostgreSQL, an empty match can directly follow another match.
 fn for_each_match(call: &Call<'_>, most: usize, mut visit: impl FnMut(Captures<'_>) -> Result<()>) -> Result<usize> {
     let text = call.text(0);
     let regex = regex(call)?;
+    // At worst, each match reads the whole text and the last argument, which is the replacement if there is one.
     let bytes_per_match = text.len() + call.text(call.0.len() - 1).len();
     let mut start = 0;
     let mut count = 0;
@@ -209,6 +218,7 @@ fn for_each_match(call: &Call<'_>, most: usize, mut visit: impl FnMut(Captures<'
             return Err(SqlError::data(format!("too many matches in a text of {} bytes: {advice}", text.len())));
         }
         start = groups.get_match().end();
+        // Skip one character after an empty match, or the search would find it again.
         if groups.get_match().is_empty() {
             start += text[start..].chars().next().map_or(1, char::len_utf8);
         }
@@ -254,6 +264,7 @@ fn replace(call: &Call<'_>) -> Result<Value> {
 fn expand(replacement: &str, groups: &Captures<'_>, out: &mut String) -> Result<()> {
     let mut characters = replacement.chars().peekable();
     while let Some(next) = characters.next() {
+        // If `next` is a backslash that begins an escape, consume the escaped character too. `&` stands for group 0.
         match characters.next_if(|after| next == '\\' && matches!(after, '1'..='9' | '&' | '\\')) {
             None | Some('\\') => out.push(next),
             Some(group) => out.extend(groups.get(group.to_digit(10).unwrap_or(0) as usize).map(|found| found.as_str())),

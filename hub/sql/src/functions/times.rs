@@ -83,7 +83,7 @@ fn add_days(date: Date, days: i64) -> Option<Date> {
     date.checked_add(SignedDuration::from_secs(days.checked_mul(DAY / SECOND)?)).ok()
 }
 
-/// The months since the year 0.
+/// The number of months from January of the year 0 to the date's month.
 fn month_number(date: Date) -> i32 {
     i32::from(date.year()) * 12 + i32::from(date.month()) - 1
 }
@@ -139,6 +139,7 @@ fn truncate(call: &Call<'_>) -> Result<Value> {
     let time = call.time(1)?;
     let zone = call.zone(2)?;
     let local = zone.to_datetime(time);
+    // The unit's length identifies it: shorter than a day, a day, a week, or a number of months.
     let date = match (step.months, step.days) {
         (0, 0) => {
             return text_result(
@@ -157,8 +158,8 @@ fn field(call: &Call<'_>) -> String {
     unit(&call.text(0)).map_or_else(|| call.text(0).to_ascii_lowercase(), |(name, _)| name.into())
 }
 
-/// Extracts a field from a time of day in microseconds. As in PostgreSQL, the fields below a minute each include all
-/// seconds and their fraction.
+/// Extracts a field such as `hour` from a time of day in microseconds. As in PostgreSQL, `second`, `millisecond` and
+/// `microsecond` each count all the time since the last full minute.
 fn clock_field(name: &str, microseconds: i64) -> Result<Value> {
     Ok(match name {
         "hour" => (microseconds / HOUR).into(),
@@ -192,6 +193,7 @@ fn extract(call: &Call<'_>) -> Result<Value> {
     })
 }
 
+/// Implements `extract(field from interval)`.
 fn extract_from_interval(call: &Call<'_>) -> Result<Value> {
     let interval @ Interval { months, days, microseconds } = call.interval(1)?;
     Ok(match field(call).as_str() {

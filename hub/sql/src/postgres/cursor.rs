@@ -30,6 +30,7 @@ impl Formats {
         Ok(())
     }
 
+    /// Whether the value at `index` is in binary format (code 1). A single code applies to all values.
     pub fn is_binary(&self, index: usize) -> bool {
         self.0.get(index).or(self.0.first()) == Some(&1)
     }
@@ -39,8 +40,10 @@ impl Formats {
         let fields = fields.iter().enumerate().map(|(index, (name, kind))| {
             let kind = kind.sent();
             let format = self.is_binary(index).into();
+            // An array has a variable length, which is reported as -1.
             let length = if kind.element().is_some() { -1 } else { kind.info().length };
-            // No source table or column is reported, and -1 means that the type has no modifier.
+            // The two zeros say that the field has no source table or column. The -1 says that its type has no
+            // modifier.
             FieldDescription::new(name.clone(), 0, 0, kind.oid(), length, -1, format)
         });
         RowDescription::new(fields.collect())
@@ -89,6 +92,7 @@ impl Cursor {
             wire.flush_if_full().await?;
         }
         if self.is_exhausted() {
+            // Free the rows and their memory reservation now, although the cursor may stay open.
             (self.rows, self.memory) = Default::default();
         }
         Ok(count)
@@ -99,9 +103,10 @@ impl Cursor {
         self.check_rights()?;
         let count = self.rows.len();
         let width = self.fields.len() as i16;
+        // Format code 1 means binary.
         let formats = Formats(vec![1]);
         wire.put(CopyOutResponse::new(1, width, vec![1; self.fields.len()]))?;
-        // Clients expect the header in the message of the first row.
+        // Clients expect `COPY`'s header in the same message as the first row, so it is prepended to that message.
         let mut header = &b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0"[..];
         for row in std::mem::take(&mut self.rows) {
             let values = encode(&row, &self.fields, &formats, zone)?;

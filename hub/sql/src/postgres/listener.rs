@@ -26,13 +26,13 @@ use crate::error::{Result, SqlError, state};
 
 /// The time limit from accepting a connection to the end of its login, which may involve an identity provider.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
-/// The largest first message, and the largest password, as in PostgreSQL. An identity provider's token may list
-/// hundreds of groups.
+/// The size limit of a client's startup message, as in PostgreSQL.
 const MAX_STARTUP_BYTES: usize = 10_000;
+/// The size limit of a password. It is large because an identity provider's token may list hundreds of groups.
 const MAX_PASSWORD_BYTES: usize = 64 << 10;
 /// Pause after the system refused a connection, for example because there are no more file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// The first byte from a client that starts TLS without asking.
+/// The first byte of a TLS handshake. It identifies a client that starts TLS directly, without an `SSLRequest`.
 const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Serves clients until the future is dropped, which closes their connections.
@@ -52,6 +52,7 @@ pub fn serve(listener: TcpListener, credentials: Arc<Reloadable>, server: Server
             };
             // Reap the tasks of the connections that have ended.
             while connections.try_join_next().is_some() {}
+            // Drop the connection if its address already has too many connections that have yet to log in.
             let Some(slot) = unauthenticated.enter(address.ip()) else { continue };
             let connection = Box::pin(connection(socket, address, slot, credentials.clone(), server.clone()));
             connections.spawn(async move {
@@ -72,6 +73,7 @@ async fn connection(
     credentials: Arc<Reloadable>,
     server: Arc<Server>,
 ) -> Result<()> {
+    // Yields the session, or `None` once the connection is closed after a cancel request or a failed login.
     let start = Box::pin(async {
         let Negotiated { mut wire, is_encrypted } = negotiate(socket, &credentials, &slot).await?;
         match log_in(&mut wire, is_encrypted, address, &server).await {
@@ -79,6 +81,7 @@ async fn connection(
             ended => wire.close(ended.err()).await.map(|()| None),
         }
     });
+    // Give up if the login takes too long, or if a newer connection needs the slot.
     let started = tokio::select! {
         started = tokio::time::timeout(LOGIN_TIMEOUT, start) => started.map_err(io::Error::from)??,
         () = slot.displaced() => None,
@@ -95,7 +98,8 @@ struct Negotiated {
     is_encrypted: bool,
 }
 
-/// Starts TLS if the client asks for it.
+/// Starts TLS if the client asks for it with an `SSLRequest`, or begins a handshake directly. Otherwise returns the
+/// connection unencrypted. The handshake first waits for a permit from `slot`.
 async fn negotiate(mut socket: TcpStream, credentials: &Reloadable, slot: &UnauthenticatedSlot) -> Result<Negotiated> {
     socket.set_nodelay(true)?;
     // Read no more than each request, so that no buffered plain text can be mistaken for part of the encrypted session.
@@ -103,6 +107,7 @@ async fn negotiate(mut socket: TcpStream, credentials: &Reloadable, slot: &Unaut
     socket.peek(&mut request).await?;
     if request[0] != TLS_HANDSHAKE {
         socket.read_exact(&mut request).await?;
+        // Decline GSSAPI encryption (`N`). The client then sends its next request.
         if GssEncRequest::is_gss_enc_request_packet(&request) {
             socket.write_all(b"N").await?;
             socket.read_exact(&mut request).await?;
@@ -110,6 +115,7 @@ async fn negotiate(mut socket: TcpStream, credentials: &Reloadable, slot: &Unaut
         if !SslRequest::is_ssl_request_packet(&request) {
             return Ok(Negotiated { wire: Wire::new(socket, &request), is_encrypted: false });
         }
+        // Accept TLS (`S`).
         socket.write_all(b"S").await?;
         // Wait for the TLS handshake to begin before taking a permit, so that a silent client holds none.
         socket.peek(&mut request).await?;
@@ -153,6 +159,8 @@ async fn log_in(
             return Err(SqlError::fatal(state::INVALID_AUTHORIZATION_SPECIFICATION, message));
         }
     };
+
+    // If the client asks for a newer protocol version or for extensions, reply that only plain 3.0 is supported.
     let extensions: Vec<String> = startup.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
     if startup.protocol_number_minor > 0 || !extensions.is_empty() {
         wire.put(NegotiateProtocolVersion::new(ProtocolVersion::PROTOCOL3_0.into(), extensions))?;
@@ -166,6 +174,8 @@ async fn log_in(
     };
     let user = server.authenticator.log_in(address, password.into_password()?.password.trim().into()).await?;
     user.authorize()?;
+
+    // Open the session, and send the key with which the client can cancel its statements.
     let registration = server.register(user.name())?;
     let (process, secret) = registration.key;
     let session = Session::new(registration, user, &startup.parameters)?;

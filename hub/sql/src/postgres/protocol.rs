@@ -35,7 +35,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long a cursor may stay idle. Its unfetched rows use memory that other sessions need.
 const IDLE_CURSOR_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A bound statement, or a declared cursor.
+/// What PostgreSQL calls a portal: a statement whose parameters are bound and that is ready to execute, or a declared
+/// cursor.
 struct Portal {
     statement: Arc<Statement>,
     formats: Formats,
@@ -141,13 +142,15 @@ impl Protocol<'_> {
         self.wire.send_error(&error).await
     }
 
+    /// Ends the transaction: closes all portals except `WITH HOLD` cursors, and drops the values of `SET LOCAL`.
     fn end_transaction(&mut self) {
         self.status = TransactionStatus::Idle;
         self.portals.retain(|_, portal| portal.is_held);
         self.session.settings.end_transaction();
     }
 
-    /// Checks that a command may run now. Leaving a transaction is always possible.
+    /// Fails if the user may no longer query, or if the current transaction has failed. `COMMIT` and `ROLLBACK` are
+    /// always allowed, so that the client can leave such a transaction.
     fn admit(&self, command: &Command) -> Result<()> {
         if let Command::Session(
             SessionCommand::Commit | SessionCommand::Rollback | SessionCommand::Savepoint("ROLLBACK"),
@@ -162,8 +165,8 @@ impl Protocol<'_> {
         Ok(())
     }
 
-    /// Runs each statement of a simple query through the unnamed portal. A text without statements counts as one empty
-    /// command.
+    /// Handles a message of the simple query protocol: binds, describes and executes each statement in `sql` through
+    /// the unnamed portal (`""`). A text without statements counts as one empty command.
     async fn simple(&mut self, sql: &str) -> Result<()> {
         let sources = statements(sql)?;
         for index in 0..sources.len().max(1) {
@@ -195,6 +198,7 @@ impl Protocol<'_> {
                 if has_rows { Ok(()) } else { self.wire.put(NoData::new()) }
             }
             Frontend::Execute(execute) => {
+                // A `max_rows` of zero or less means no limit.
                 let limit = usize::try_from(execute.max_rows).ok().filter(|rows| *rows > 0).unwrap_or(usize::MAX);
                 self.execute(&execute.name.unwrap_or_default(), limit).await
             }
@@ -274,7 +278,8 @@ impl Protocol<'_> {
         Ok(())
     }
 
-    /// Describes a statement's parameters and columns, and returns whether it has columns.
+    /// Sends the descriptions of a prepared statement's parameters and result columns. Returns whether it has result
+    /// columns.
     async fn describe_statement(&mut self, name: &str) -> Result<bool> {
         let statement = self.statement(name)?;
         self.admit(&statement.command)?;
@@ -292,7 +297,7 @@ impl Protocol<'_> {
         Ok(true)
     }
 
-    /// Describes a portal's columns, and returns whether it has any.
+    /// Sends the description of a portal's result columns. Returns false, and sends nothing, if its statement has none.
     fn describe_portal(&mut self, name: &str) -> Result<bool> {
         let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
         portal.is_described = true;
@@ -301,6 +306,7 @@ impl Protocol<'_> {
         let cursor = match &statement.command {
             Command::Select(_) | Command::Show(_) => {
                 let cursor = cursor_of(&mut self.portals, name)?;
+                // Keep the types that were described for the whole statement. Otherwise remember this portal's types.
                 match &mut *statement.described() {
                     Described::Statement(fields) => cursor.fields.clone_from(fields),
                     other => *other = Described::Portal(cursor.fields.clone()),
@@ -314,7 +320,8 @@ impl Protocol<'_> {
         Ok(true)
     }
 
-    /// Executes a portal, and sends at most `limit` rows.
+    /// Executes a portal and sends at most `limit` rows. Ends with the command's tag, such as `SELECT 5`, or with
+    /// `PortalSuspended` if rows remain.
     async fn execute(&mut self, name: &str, limit: usize) -> Result<()> {
         let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
         let statement = portal.statement.clone();
@@ -344,6 +351,7 @@ impl Protocol<'_> {
                 format!("FETCH {}", cursor.send(self.wire, *count, &formats, &zone).await?)
             }
             Command::Declare { cursor, is_held, select } => {
+                // The query has already run at `Bind`, so move its portal under the name of the cursor.
                 let portal = self.portals.remove(name).ok_or_else(|| no_portal(name))?;
                 let statement = Statement::new(Command::Select(select.clone()));
                 self.add_portal(cursor.clone(), Portal { statement, is_held: *is_held, ..portal })?;
@@ -354,7 +362,8 @@ impl Protocol<'_> {
         self.wire.put(CommandComplete::new(tag))
     }
 
-    /// Executes a command that has no rows, and returns its tag.
+    /// Executes a command that changes the session, such as `BEGIN`, `SET` or `CLOSE`. Returns the tag for its
+    /// `CommandComplete` message.
     fn change_session(&mut self, command: &SessionCommand) -> Result<&'static str> {
         let settings = &mut self.session.settings;
         Ok(match command {

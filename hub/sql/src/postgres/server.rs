@@ -22,7 +22,7 @@ const INTROSPECTIONS: usize = 2;
 /// How many statements may be translated at once.
 const TRANSLATIONS: usize = 2;
 
-/// Checks passwords.
+/// Checks the token that a client sends as its password, and identifies its user.
 #[dyn_async]
 pub trait Authenticator: Send + Sync {
     async fn log_in(&self, address: SocketAddr, token: SecretString) -> Result<Box<dyn User>>;
@@ -63,7 +63,7 @@ pub struct Server {
     sessions: Mutex<HashMap<CancelKey, Entry>>,
 }
 
-/// A session's place in the server, released on drop.
+/// A session's entry in the server's table of sessions. Dropping it removes the entry.
 pub(super) struct Registration {
     pub server: Arc<Server>,
     pub key: CancelKey,

@@ -17,7 +17,7 @@ use crate::query::{Query, ResultSet};
 use crate::system;
 use crate::types::Type;
 
-/// PostgreSQL's limit on names.
+/// PostgreSQL's limit on the length of a name. A longer database name is truncated.
 const MAX_NAME_CHARACTERS: usize = 63;
 
 pub(super) struct Session {
@@ -79,7 +79,8 @@ impl Session {
         Ok(Cursor::new(self.run(select, Some(parameters)).await?))
     }
 
-    /// The columns of a query whose parameters are not known yet. A trial run finds the types that cannot be predicted.
+    /// Returns the names and types of a query's result columns, before its parameters are known. If a type cannot be
+    /// predicted, the query is run once with NULL parameters to find it.
     pub async fn describe(&self, select: &str, types: &[Type]) -> Result<Fields> {
         let select = &self.translate(select, types).await?;
         let mut result = self.run(select, None).await?;
@@ -95,7 +96,8 @@ impl Session {
         Ok(Cursor::new(result).fields)
     }
 
-    /// The result of `SHOW`: the value of one setting, or all settings if `name` is `None`.
+    /// Returns the result of `SHOW`: one row with the value of the setting `name`. If `name` is `None` (`SHOW ALL`),
+    /// there is a row with the name and value of each setting.
     pub fn show(&self, name: Option<&str>) -> Result<Cursor> {
         let (names, rows) = match name.map(|name| self.settings.get(name)).transpose()? {
             Some((name, value)) => (vec![name], vec![vec![value.into()]]),

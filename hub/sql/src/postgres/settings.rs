@@ -54,7 +54,8 @@ const SETTINGS: &[(&str, &str, Values)] = &[
 
 type Overrides = BTreeMap<&'static str, String>;
 
-/// The values that differ from the defaults. Each layer overrides the one before.
+/// A session's settings that differ from the defaults. A value for the transaction overrides one for the session, which
+/// overrides one from the startup message.
 #[derive(Default)]
 pub(super) struct Settings {
     startup: Overrides,
@@ -70,19 +71,20 @@ fn find(name: &str) -> Result<(&'static str, &'static str, Values)> {
     })
 }
 
-/// A number of milliseconds, or a duration with its unit.
+/// Parses a timeout, which is either a number of milliseconds or a duration with a unit, such as `5s`.
 fn timeout(text: &str) -> Option<Duration> {
     let milliseconds = text.parse().ok().map(Duration::from_millis);
     milliseconds.or_else(|| text.parse::<SignedDuration>().ok()?.try_into().ok())
 }
 
 impl Settings {
-    /// The settings of a startup message.
+    /// Reads the initial settings from a startup message: from its parameters, and from the `-c name=value` pairs in
+    /// its parameter `options`. Only an invalid pair in `options` is an error.
     pub fn new(parameters: &BTreeMap<String, String>) -> Result<Self> {
         let mut settings = Self::default();
         for (name, value) in parameters {
-            // Ignore a refused value. Drivers send their machine's encoding and time zone on their own, and are then
-            // notified of the values that apply.
+            // Ignore an invalid parameter, because drivers send their machine's encoding and time zone unasked. The hub
+            // later reports the values that apply.
             let _ = settings.set(name, value, false);
         }
         let options = parameters.get("options").into_iter().flat_map(|options| options.split_whitespace());
@@ -110,6 +112,7 @@ impl Settings {
     pub fn set(&mut self, name: &str, value: &str, is_local: bool) -> Result<()> {
         let (name, default, values) = find(name)?;
         let value = if value == "default" { self.startup.get(name).map_or(default, String::as_str) } else { value };
+        // Find the value to store, or else a description of what is accepted. A fixed setting stores nothing.
         let accepted = match values {
             _ if value.len() > MAX_VALUE_BYTES => Err("a shorter value"),
             Values::Any => Ok(value.to_owned()),
@@ -130,6 +133,7 @@ impl Settings {
         Ok(())
     }
 
+    /// Restores all settings to their values at the start of the session.
     pub fn reset(&mut self) {
         self.session.clear();
         self.transaction.clear();
@@ -144,6 +148,7 @@ impl Settings {
         self.get("TimeZone").ok().and_then(|(_, name)| TimeZone::get(&name).ok()).unwrap_or(TimeZone::UTC)
     }
 
+    /// The session's `statement_timeout`, or `None` if it is 0, which turns the timeout off.
     pub fn statement_timeout(&self) -> Option<Duration> {
         let (_, value) = self.get("statement_timeout").ok()?;
         timeout(&value).filter(|timeout| !timeout.is_zero())

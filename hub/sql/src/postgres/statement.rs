@@ -45,7 +45,10 @@ pub(super) enum Described {
 }
 
 impl Statement {
-    /// Checks a statement that is being prepared, and finds the types of the parameters that were not `given`.
+    /// Validates a statement for `Parse`, and infers the types of the parameters that the client left open.
+    ///
+    /// `given` has the type OIDs that the client sent. `text_bytes` is the size of the statement's name and text, which
+    /// counts towards the memory limit.
     pub async fn prepare(command: Command, given: &[u32], text_bytes: usize, session: &Session) -> Result<Arc<Self>> {
         let mut types: Vec<Type> = given.iter().map(|oid| Type::of_oid(*oid).unwrap_or(Type::Unknown)).collect();
         if let Some(select) = command.select() {

@@ -39,7 +39,8 @@ impl From<PgWireError> for SqlError {
 }
 
 impl Wire {
-    /// A connection whose startup message begins with `received`.
+    /// Wraps a socket that is about to deliver a startup message. `received` has the bytes of that message that were
+    /// already read.
     pub fn new(socket: impl Socket + 'static, received: &[u8]) -> Self {
         let mut context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
         context.awaiting_frontend_ssl = false;
@@ -49,7 +50,7 @@ impl Wire {
     /// Receives the next message. A message longer than `limit` bytes is refused as soon as its header arrives.
     pub async fn receive(&mut self, limit: usize) -> Result<PgWireFrontendMessage> {
         loop {
-            // Only the first message has no type before its length.
+            // Find the length field. It follows a type byte in every message except the startup message.
             let mut header = self.input.get(usize::from(!self.context.awaiting_frontend_startup)..).unwrap_or_default();
             if let Some(length) = header.try_get_u32().ok().filter(|length| *length as usize > limit) {
                 return Err(violation(format!("a message has {length} bytes, more than {limit}")));
@@ -74,6 +75,7 @@ impl Wire {
         if self.output.len() < BUFFER_BYTES { Ok(()) } else { self.flush().await }
     }
 
+    /// Sends all queued messages. Fails if the client does not accept them within `WRITE_TIMEOUT`.
     pub async fn flush(&mut self) -> Result<()> {
         let mut output = std::mem::take(&mut self.output);
         let write = async {
@@ -90,16 +92,20 @@ impl Wire {
         self.put(NoticeResponse::new(fields.map(|(code, text)| (code, text.to_owned())).to_vec()))
     }
 
+    /// Sends an error to the client immediately. Its message is truncated, and loses any NUL, which would end the
+    /// field.
     pub async fn send_error(&mut self, error: &SqlError) -> Result<()> {
         let severity = if error.is_fatal { "FATAL" } else { "ERROR" };
         let message = error.message.chars().filter(|character| *character != '\0').take(MAX_ERROR_CHARACTERS).collect();
+        // The fields are the severity, the untranslated severity, the SQLSTATE and the message.
         let fields =
             vec![(b'S', severity.into()), (b'V', severity.into()), (b'C', error.state.into()), (b'M', message)];
         self.put(ErrorResponse::new(fields))?;
         self.flush().await
     }
 
-    /// Ends the connection, with the reason if the client can still receive it.
+    /// Closes the connection, and first sends `reason` as a fatal error. If the connection itself has failed, nothing
+    /// can be sent, so that error is returned.
     pub async fn close(mut self, reason: Option<SqlError>) -> Result<()> {
         match reason {
             Some(error) if error.state == state::CONNECTION_FAILURE => return Err(error),
