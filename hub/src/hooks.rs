@@ -61,10 +61,10 @@ pub fn router(
     rest: Router,
 ) -> (Router, impl Future<Output = ()> + Send + 'static) {
     let (notices, waiting) = mpsc::channel(WAITING);
-    let keeping = store_notifications(objects.clone(), waiting);
+    let storing_task = store_notifications(objects.clone(), waiting);
     let routes = Router::new().route(ROUTE, post(notified)).route(events::ROUTE, post(events::record_events));
     let router = routes.with_state(Hooks { objects, clock, notices }).fallback_service(rest);
-    (router, keeping)
+    (router, storing_task)
 }
 
 /// Handles an object store's change notification: checks the hook's token, records the changed paths, and responds with
@@ -81,8 +81,9 @@ async fn notified(
     let message = serde_json::from_slice(&body)
         .map_err(|error| ApiError::BadRequest(format!("the notification is not valid JSON: {error}")))?;
     if let Some(url) = subscription_url(&message) {
-        // The hub never calls a URL that a request names, so it shows the URL to the user. Clearing `called_time` makes
-        // sure that this message is recorded even if the previous call was recent.
+        // Amazon SNS asks to confirm a subscription by opening a URL. The hub never calls a URL from a request, so it
+        // shows the URL in the hook's status. Clearing `called_time` makes sure that this message is recorded even if
+        // the previous call was recent.
         hook.object.status.get_or_insert_default().called_time = None;
         hooks.record_call(hook, &format!("to confirm the SNS subscription, open {url}")).await;
         return Ok(json_response(StatusCode::OK, &serde_json::json!({ "datasets": [] })));
@@ -91,6 +92,8 @@ async fn notified(
         changed_objects(&message).map_err(|error| ApiError::BadRequest(format!("the notification: {error}")))?;
     let first = changed.first().map(|object| format!("{}/{}", printable(&object.bucket), printable(&object.key)));
     let datasets = hooks.store(namespace, changed).await?;
+
+    // Tell the user in the hook's status which object was reported first, and which datasets were affected.
     let about = first.unwrap_or_else(|| "no object".to_owned());
     let received = match datasets.as_slice() {
         [] => format!("about {about}: no dataset of the namespace is mounted there"),
@@ -100,7 +103,8 @@ async fn notified(
     Ok(json_response(StatusCode::OK, &serde_json::json!({ "datasets": datasets })))
 }
 
-/// Stores queued notifications in batches until the channel closes.
+/// Stores queued notifications in batches, one namespace at a time, until the channel closes. Each sender receives the
+/// names of the datasets that its notification affected, or the error.
 async fn store_notifications(objects: Objects, mut waiting: mpsc::Receiver<Notice>) {
     let mut batch = Vec::with_capacity(WAITING);
     while waiting.recv_many(&mut batch, WAITING).await > 0 {
@@ -136,7 +140,8 @@ async fn record_changes(
     let mut after = None;
     loop {
         let prefix = Dataset::INFO.namespace_prefix(namespace);
-        // A stale read could show a change as already pending although its scan has started since.
+        // Read the latest state. A stale status could list a path as waiting for a scan that has already started, and
+        // the new change would then be lost.
         let consistency = Consistency::Linearizable;
         let request = ListRequest { prefix: prefix.clone(), after, consistency, ..ListRequest::page(PAGE) };
         let page = objects.store.list(request).await.map_err(|source| ObjectError::Store { key: prefix, source })?;
@@ -157,7 +162,8 @@ async fn record_changes(
     }
 }
 
-/// Records the changed paths in the status of one dataset.
+/// Records the changed paths in the status of one dataset, and retries after a conflict. Does nothing if the paths are
+/// already recorded or the dataset is gone.
 async fn record_change(objects: &Objects, mut dataset: Stored<Dataset>, paths: &[String]) -> Result<(), ObjectError> {
     let namespace = dataset.object.metadata.namespace.clone();
     let name = dataset.object.metadata.name.clone();
@@ -173,7 +179,7 @@ async fn record_change(objects: &Objects, mut dataset: Stored<Dataset>, paths: &
             TxnOutcome::Conflict { .. } => {}
         }
         match objects.get(&namespace, &name, Consistency::Linearizable).await? {
-            Some(now) => dataset = now,
+            Some(latest) => dataset = latest,
             None => return Ok(()),
         }
     }

@@ -22,6 +22,7 @@ struct Counts {
 }
 
 impl RequestMetrics {
+    /// Counts an answered request by its protocol and status code, and records how long it took.
     pub(crate) fn record(&self, is_grpc: bool, response: &Response, took: Duration) {
         let (protocol, code) = if is_grpc {
             // A successful gRPC call has its status in the trailers, so a missing header means success.

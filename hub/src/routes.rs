@@ -68,7 +68,8 @@ use fluvial_model::kinds::{DataBackup, DataRestore};
 use self::handler::boxed;
 pub use self::state::{MetricSources, RoutesState};
 
-/// The router for these endpoints, with `rest` as its fallback.
+/// Builds the router for these endpoints, with an authorization check before each. `rest` is the REST API for objects:
+/// it serves all other paths, and handlers can call it as an extension.
 pub fn router(state: RoutesState, rest: Router) -> Router {
     let routed = routes().into_iter().fold(Router::new(), |router, (path, handler)| router.route(path, handler));
     let routed = routed.route_layer(axum::Extension(rest.clone()));
@@ -180,7 +181,8 @@ fn dataset_routes() -> Vec<(&'static str, MethodRouter<RoutesState>)> {
     ]
 }
 
-/// The routes for the places that hold data, and for the copies in them.
+/// The routes for where data is kept: clusters, Storages, folders and URIs, the grants to use them, and the copies in
+/// them.
 fn place_routes() -> Vec<(&'static str, MethodRouter<RoutesState>)> {
     vec![
         ("/apis/fluvial.io/v1alpha1/accessgrants/{name}/impact", get(boxed(fleet::grant_impact::show))),

@@ -107,7 +107,8 @@ pub struct HubConfig {
     pub clock: Option<SharedClock>,
     /// Whether this hub runs the planner when it leads. Disabled only in tests of other components.
     pub plans: bool,
-    /// Whether this hub runs no controller but the one that finds out which clusters are Ready, as for a dry run.
+    /// Whether this hub only answers requests, as for a dry run. Its only controller then tracks which clusters are
+    /// Ready.
     pub only_answers: bool,
     /// Whether this hub keeps the file index up to date. Disabled in the simulation, which has only one thread.
     pub indexes_files: bool,
@@ -213,6 +214,8 @@ impl Hub {
                 Some(address) => Some(listen(address).await?),
                 None => None,
             };
+
+            // Open the store.
             let dialler = Dialler { credentials, trust_domain: keys.trust_domain().clone() };
             let options = store::StoreOptions {
                 etcd: config.etcd,
@@ -223,6 +226,7 @@ impl Hub {
             let store = HubStore::open(&dir, &record, options, &dialler).await?;
             dir.add_record_checksum(&record);
 
+            // Create the components, start the server, and then start the background tasks.
             let foundation = Foundation { record, keys, certificate, dialler, store, clock };
             let components = Components::new(foundation, &dir, config.names.public_addresses, lifetime, config.relay)?;
             let serving =
@@ -368,6 +372,8 @@ impl Components {
         let Self { foundation, context, files, saver, audit, rights, namespaces, .. } = self;
         let Foundation { record, dialler: Dialler { credentials, trust_domain }, store, clock, .. } = foundation;
         let SessionContext { objects, peers, .. } = context;
+
+        // Build the gRPC services, and the state of the REST API and the PostgreSQL port.
         let own = OwnState {
             store: objects.store.clone(),
             blocks: context.blocks.clone(),
@@ -381,6 +387,8 @@ impl Components {
         let catalog = QueryEngine::open(Arc::new(store.clone()), limits.queries).with_files(files.clone());
         let api = api_state(objects, clock, catalog, namespaces, &memory);
         let postgres = server::postgres::server(api.clone(), rights.clone(), audit.clone());
+
+        // Build the state of the hub's own routes, including `/metrics`.
         let requests = RequestMetrics::default();
         let metrics = MetricSources {
             started: clock.now(),
@@ -411,6 +419,8 @@ impl Components {
             splices,
             memory,
         };
+
+        // Start the TLS server in front of all services.
         let authenticator = Authenticator {
             credentials: credentials.clone(),
             trust_domain: trust_domain.clone(),
@@ -438,6 +448,8 @@ impl Components {
         let Serving { server, postgres, routes_state, hook_task } = serving;
         let cancel = CancellationToken::new();
         let mut tasks = Tasks { set: JoinSet::new(), cancel: cancel.clone() };
+
+        // Start the tasks that serve requests, and that keep this hub's caches in step with the store.
         if let Some(listener) = options.postgres_listener {
             tasks.spawn(fluvial_hub_sql::postgres::serve(listener, dialler.credentials.clone(), postgres));
         }
@@ -455,6 +467,8 @@ impl Components {
             tasks.spawn(fluvial_hub_fleet::peer_space::follow(objects.store.space(), peers.clone()));
         }
         tasks.spawn(forward_heartbeats(liveness.clone(), peers.clone()));
+
+        // Start the tasks that maintain the hubs themselves: membership, certificates, shared keys and manifest blocks.
         tasks.spawn(members::keep(record.node_id, store.clone(), objects.clone(), dialler, clock.clone()).boxed());
         tasks.spawn(certificate.clone().run_renewal());
         let follower = Follower {
@@ -479,6 +493,8 @@ impl Components {
         } else {
             tasks.spawn(setup::write_default_roles(objects.clone(), clock.clone()).boxed());
         }
+
+        // Start the reports of elections, and the controllers, which act only while this hub leads.
         let planning = PlannerContext {
             objects: objects.clone(),
             clock: Arc::new(RecordClock(clock.clone())),
@@ -528,7 +544,7 @@ impl Tasks {
     }
 }
 
-/// Runs `task` once the hub may use its Secret encryption key.
+/// Delays `task` until this hub's key for encrypting Secrets has been accepted as the right one.
 fn after_key_check(keys: Arc<Keys>, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         keys.accepted().await;
@@ -589,7 +605,7 @@ impl RunningHub {
         &self.store
     }
 
-    /// Saves snapshots without a request to the API.
+    /// The component that saves snapshots of this hub, for callers in the same process.
     pub fn saver(&self) -> &Arc<Saver> {
         &self.saver
     }

@@ -27,8 +27,10 @@ struct Row {
     dataset: String,
 }
 
-/// Takes an inventory of the Storage if one of its copies has a new conflict. `inventoried` holds the URIs of the
-/// conflicting copies that an earlier inventory has covered.
+/// Updates datasets from the copies in a Storage that are newer than the hub's records, as after a restore of the hub.
+///
+/// Such a copy shows up as a conflict, and only a new conflict starts an inventory of the Storage. `inventoried` holds
+/// the URIs of the conflicting copies that an earlier inventory has covered.
 pub(super) async fn run(
     state: &RoutesState,
     storage: &Storage,
@@ -45,7 +47,9 @@ pub(super) async fn run(
                 let catch_up = |dataset: &mut Dataset| {
                     let now = state.issuer.clock.now();
                     let inputs = Inputs { storage, existing: Some(dataset), occupants: &[], clusters, now };
-                    adoption::catch_up(&inputs, found).map(|newer| *dataset = newer).is_some()
+                    let Some(newer) = adoption::catch_up(&inputs, found) else { return false };
+                    *dataset = newer;
+                    true
                 };
                 update(state, name, catch_up).await?;
             }
@@ -58,7 +62,8 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// The URIs of the Storage's copies that are damaged because their claims disagree with the hub.
+/// The URIs of the Storage's copies that count as damaged because their claim, the ownership record stored with a copy,
+/// disagrees with the hub's record.
 async fn conflicts(state: &RoutesState, storage: &Storage) -> Result<BTreeSet<String>, ApiError> {
     let sql = format!(
         "select namespace, dataset from copies where state = 'Damaged' and kind != 'kept' \

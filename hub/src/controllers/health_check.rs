@@ -38,16 +38,16 @@ use crate::routes::RoutesState;
 use crate::routes::agents::{AgentRequestError, ask};
 use crate::status::ApiError;
 
-/// The default pause between two checks of a folder, and how many of its copies each check takes in turn.
+/// The default pace for a Storage that is a local folder: the pause between two checks, and the copies per check.
 const FOLDER_PACE: Pace = Pace { pause: Duration::from_secs(5), copies: 64 };
-/// Slower than the pace for a folder, because requests to a server cost money.
+/// The default pace for a Storage on a server. It is slower than for a folder, because requests cost money.
 const SERVER_PACE: Pace = Pace { pause: Duration::from_secs(10), copies: 4 };
 /// The pause between checks during an outage, or after an agent has not answered.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(3);
 /// The timeout of one health check, so that an agent that hangs does not keep another agent from taking over.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Finding out that nothing depends on a Storage means reading the rows of all its copies. The answer is reused for the
-/// duration of that query, multiplied by this factor.
+/// How long the answer that nothing depends on a Storage is reused, as a multiple of the time that its query took. That
+/// query is costly, because it reads the rows of all the Storage's copies.
 const IDLE_PAUSE_FACTOR: u32 = 100;
 /// After an operation has failed, the Storages of its dataset are checked for this long, since one may be the cause.
 const AFTER_FAILURE: Duration = Duration::from_mins(2);
@@ -71,7 +71,7 @@ pub(super) struct HealthCheck {
     cursor: [String; 3],
     /// When the checks began to fail.
     failing_since: Option<Timestamp>,
-    /// The last check found that a copy has disappeared or returned, so other copies may have done the same.
+    /// Whether the last check found that a copy has disappeared or returned. Other copies may then have done the same.
     found_change: bool,
     /// A file that an earlier check found in each copy, by the copy's path. The agent tries that file first.
     files: HashMap<String, String>,
@@ -81,7 +81,7 @@ pub(super) struct HealthCheck {
     idle_until: Option<Instant>,
 }
 
-/// A row of the table `homes`.
+/// A row of the catalog's table `homes`, which lists the copies of datasets in Storages.
 #[derive(Deserialize)]
 struct Row {
     namespace: String,
@@ -113,7 +113,7 @@ impl StorageController for HealthCheck {
         storage.metadata.uid.clone()
     }
 
-    /// The first check waits for one pause, because a newly selected Storage has usually just been written to.
+    /// Schedules the first check after one pause, because a newly selected Storage has usually just been written to.
     fn new(storage: &Storage, now: Instant) -> Self {
         Self { next: Some(now + pace(storage).pause), ..Self::default() }
     }
@@ -142,7 +142,8 @@ pub(super) fn pace(storage: &Storage) -> Pace {
     Pace { pause, ..usual }
 }
 
-/// The Storage's own cluster and, if another cluster may have to run the check, the clusters that are allowed to.
+/// Returns the clusters that could run a Storage's health check, by name: the Storage's own cluster and, if that may
+/// not suffice, the other clusters that the grants allow to access the Storage.
 pub(super) async fn relevant_clusters(
     state: &RoutesState,
     storage: &Storage,
@@ -150,6 +151,8 @@ pub(super) async fn relevant_clusters(
     let own =
         state.objects.get::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?.map(|stored| stored.object);
     let needs_identity = storage.spec.options.contains_key(lending::OPTION);
+    // Another cluster is needed only to lend its cloud identity, or to reach a remote Storage whose own cluster is not
+    // ready.
     let own_is_enough = !needs_identity
         && (storage.is_local() || own.as_ref().is_none_or(|cluster| cluster.state() == ClusterState::Ready));
     let relevant = if own_is_enough { Vec::from_iter(own) } else { clusters(&state.objects, needs_identity).await? };
@@ -165,6 +168,7 @@ pub(super) async fn relevant_clusters(
 
 /// Asks an agent to check the Storage and the next batch of its copies, and stores what has changed.
 async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCheck) -> Result<(), ApiError> {
+    // Choose the cluster whose agent runs the check.
     let began = state.issuer.clock.now();
     let clusters = relevant_clusters(state, storage).await?;
     let is_empty = storage.status.as_ref().is_none_or(|status| status.homes == 0 && status.outage.is_none());
@@ -178,6 +182,8 @@ async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCh
                 .await;
         }
     };
+
+    // If nothing depends on the Storage, skip the check and only look for copies that are newer than the hub.
     if is_idle(state, storage, check).await? {
         return Box::pin(catch_up::run(state, storage, &clusters, &mut check.inventoried)).await;
     }
@@ -191,6 +197,9 @@ async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCh
             path_in(storage, &row.uri).map(|path| (row, CheckedCopy { file: check.files.get(&path).cloned(), path }))
         })
         .unzip();
+
+    // Ask the agent for one file in each copy. A problem that it reports concerns the Storage. Any other error concerns
+    // the agent, and starts no outage.
     let found: Vec<CheckedCopy> = match look_for(state, cluster, storage, &copies).await? {
         Ok(found) => found,
         Err(AgentRequestError::Problem { problem, .. }) => {
@@ -218,12 +227,12 @@ async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCh
         check.files.clear();
     }
     // A changed copy is always recorded. Of the unchanged ones, only a few get a new time, since each costs a write.
-    let mut dates = 0..MAX_DATES;
+    let mut refreshes_left = 0..MAX_DATES;
     for (row, CheckedCopy { path, file }) in rows.iter().zip(found) {
         let is_there = file.is_some();
         let was_missing = row.state == Reason::Missing.as_str();
         let has_changed = is_there == was_missing;
-        if has_changed || (is_there && availability::is_stale(row.seen_at, began) && dates.next().is_some()) {
+        if has_changed || (is_there && availability::is_stale(row.seen_at, began) && refreshes_left.next().is_some()) {
             let record = |dataset: &mut Dataset| {
                 availability::record_health_check(dataset, &storage.metadata.name, &row.uri, is_there, began)
             };
@@ -253,6 +262,8 @@ async fn is_idle(state: &RoutesState, storage: &Storage, check: &mut HealthCheck
         return Ok(true);
     }
     let sql = format!(
+        // Look for a copy that is missing or keeps old versions, or whose dataset is protected, at risk, cached,
+        // mounted, or used by a running or recently failed operation.
         "select 1 as found from homes where storage = {} and (state = 'Missing' or kept_bytes > 0 \
          or exists (select 1 from datasets where namespace = homes.namespace and name = homes.dataset \
                     and (wanted_copies is not null or at_risk = 1)) \
@@ -268,14 +279,17 @@ async fn is_idle(state: &RoutesState, storage: &Storage, check: &mut HealthCheck
     Ok(is_idle)
 }
 
-/// The path of a copy below its Storage.
+/// The path of the copy at `uri`, relative to its Storage's root. `None` if a URI is invalid or the copy is outside
+/// that root.
 pub(super) fn path_in(storage: &Storage, uri: &str) -> Option<String> {
     let base = Uri::parse(&storage.spec.uri).ok()?;
     Some(Uri::parse(uri).ok()?.path().strip_prefix(base.path())?.trim_matches('/').to_owned())
 }
 
-/// Asks a cluster's agent to find one file in each copy, as evidence that the copy still exists. The inner error means
-/// that the request to the agent failed.
+/// Asks a cluster's agent to find one file in each copy, as evidence that the copy still exists. A returned copy has no
+/// `file` if none was found.
+///
+/// The outer error is the hub's own. The inner error means that the agent did not answer, or reported a problem.
 pub(super) async fn look_for(
     state: &RoutesState,
     cluster: &str,
@@ -299,7 +313,8 @@ pub(super) async fn look_for(
     }
 }
 
-/// The next `limit` copies after the cursor. After the last copy, the cursor starts again from the first.
+/// Returns the next `limit` copies of the Storage to check, and advances the cursor in `check`. After the last copy,
+/// the cursor starts again from the first.
 async fn next_copies(
     state: &RoutesState,
     storage: &Storage,
@@ -326,8 +341,8 @@ async fn next_copies(
     }
 }
 
-/// Stores the beginning or the end of an outage. Nothing is written while the reason stays the same, because the
-/// message may differ with every failure.
+/// Stores the beginning of a Storage's outage, or its end if `outage` is `None`. Nothing is written while the reason
+/// stays the same, although the message may differ with every failure.
 async fn record_outage(state: &RoutesState, checked: &Storage, outage: Option<Outage>) -> Result<(), ApiError> {
     let reason = |outage: Option<&Outage>| outage.map(|outage| outage.reason.clone());
     if reason(checked.outage()) == reason(outage.as_ref()) {
@@ -336,10 +351,12 @@ async fn record_outage(state: &RoutesState, checked: &Storage, outage: Option<Ou
     let meta = &checked.metadata;
     let now = state.issuer.clock.now();
     let record = |storage: &mut Storage| {
+        // Discard the result if the Storage was replaced or edited during the check.
         if (&storage.metadata.uid, storage.metadata.generation) != (&meta.uid, meta.generation) {
             return false;
         }
         let status = storage.status.get_or_insert_default();
+        // An outage keeps its start time when its reason changes.
         let since = status.outage.as_ref().map(|earlier| earlier.since);
         status.outage = outage.clone().map(|outage| Outage { since: since.unwrap_or(outage.since), ..outage });
         let readiness = match &outage {

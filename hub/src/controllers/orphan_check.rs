@@ -1,6 +1,6 @@
 //! ⑧ Notices that somebody has removed the files of an orphaned copy, and deletes the copy's record.
 //!
-//! Invariant: a record is deleted only if an agent has read the Storage and found no file at the copy's place.
+//! Invariant: a record is deleted only if an agent has read the Storage and found no file at the copy's path.
 
 use std::collections::HashMap;
 
@@ -33,6 +33,7 @@ impl StorageController for OrphanCheck {
 
     const CONCURRENCY: usize = 8;
 
+    /// Selects the reachable Storages that hold copies of deleted datasets.
     fn selects(storage: &Storage) -> bool {
         storage.status.as_ref().is_some_and(|status| status.orphaned_bytes > 0 && status.outage.is_none())
     }
@@ -60,8 +61,8 @@ impl StorageController for OrphanCheck {
 }
 
 impl OrphanCheck {
-    /// Asks an agent to look for a file in each of the next batch of orphaned copies, and deletes the records of the
-    /// copies that have none.
+    /// Checks the next batch of orphaned copies, whose datasets were deleted. An agent looks for a file in each copy,
+    /// and the record of a copy without files is deleted.
     async fn check_next(&mut self, state: &RoutesState, storage: &Storage) -> Result<(), ApiError> {
         let clusters = relevant_clusters(state, storage).await?;
         let HealthChecker::Agent(cluster) = choose_checker(storage, &clusters) else { return Ok(()) };
@@ -73,7 +74,7 @@ impl OrphanCheck {
             ..ListRequest::default()
         };
         let page = state.objects.store.list(request).await?;
-        self.cursor = page.items.last().filter(|_| page.more).map(|kv| kv.key.clone());
+        self.cursor = if page.more { page.items.last().map(|kv| kv.key.clone()) } else { None };
         let with_copy = |record: KeyValue| {
             let path = path_in(storage, &Orphan::from_bytes(&record.value)?.uri)?;
             Some((record, CheckedCopy { file: self.files.get(&path).cloned(), path }))

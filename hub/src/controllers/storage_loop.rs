@@ -52,6 +52,7 @@ pub(super) fn run<C: StorageController>(state: RoutesState) -> BoxFuture<'static
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut cache = StorageCache::new(C::selects);
         loop {
+            // Until the next tick, put the controllers of finished checks back into their slots.
             tokio::select! {
                 Some((key, controller)) = running.next() => {
                     if let Some(slot) = slots.get_mut(&key) {
@@ -62,6 +63,8 @@ pub(super) fn run<C: StorageController>(state: RoutesState) -> BoxFuture<'static
                 _ = tick.tick() => {}
             }
             let Some(storages) = cache.if_leader(&state).await else { continue };
+            // Rebuild the slots, which drops those of Storages that are no longer selected, and start the checks that
+            // are due.
             let mut previous = std::mem::take(&mut slots);
             let now = Instant::now();
             for storage in storages {

@@ -18,7 +18,7 @@ use crate::status::ApiError;
 /// The pause after an error, and between two checks of whether this hub leads.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs whenever this hub leads. Never returns.
+/// Compares the versions of datasets whenever this hub leads, and starts over after an error. Never returns.
 pub(super) async fn run(state: RoutesState) {
     loop {
         if is_leader(&state)
@@ -34,7 +34,8 @@ fn is_leader(state: &RoutesState) -> bool {
     state.objects.store.leadership().borrow().is_self
 }
 
-/// Handles all datasets, and then each one that changes, until another hub leads.
+/// Compares the versions of every dataset that needs it, and then watches for further such datasets, until another hub
+/// leads.
 async fn follow(state: &RoutesState) -> Result<(), ApiError> {
     let store = &*state.objects.store;
     let prefix = Dataset::INFO.prefix();
@@ -52,10 +53,14 @@ async fn follow(state: &RoutesState) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A dataset's namespace and name, if it needs a comparison. Most datasets have neither jobs nor tags, and are not
-/// decoded.
+/// Returns a stored dataset's namespace and name if its versions need a comparison. Only a dataset with tags, or with
+/// versions made by a job, can need one.
 fn if_due(state: &RoutesState, stored: &KeyValue) -> Option<(String, String)> {
-    str::from_utf8(&stored.value).ok().filter(|text| text.contains("\"madeBy\"") || text.contains("\"tags\""))?;
+    // Most datasets have neither, and a search of the JSON text saves decoding them.
+    let text = str::from_utf8(&stored.value).ok()?;
+    if !text.contains("\"madeBy\"") && !text.contains("\"tags\"") {
+        return None;
+    }
     let Dataset { metadata, status, .. } = state.objects.decode::<Dataset>(stored).ok()?.object;
     unchanged_files::is_due(&status?).then_some((metadata.namespace, metadata.name))
 }

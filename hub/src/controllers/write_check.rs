@@ -34,7 +34,10 @@ impl StorageController for WriteCheck {
 
     const CONCURRENCY: usize = 16;
 
-    /// Selects the Storages that have no outage and no final result for their current generation.
+    /// Selects the Storages that have no outage and no final result for their current spec.
+    ///
+    /// A result is final if the check passed, or if it could not delete its test file, since each retry would leave
+    /// another.
     fn selects(storage: &Storage) -> bool {
         let mut conditions = storage.status.iter().flat_map(|status| &status.conditions);
         let generation = storage.metadata.generation;

@@ -40,8 +40,9 @@ pub(super) async fn record_events(
         if let TxnOutcome::Committed { .. } = hooks.objects.txn(txn).await? {
             return Ok(json_response(StatusCode::OK, &json!({ "new": new })));
         }
-        let now = hooks.objects.get(&namespace, &name, Consistency::Linearizable).await?;
-        hook = now.ok_or(ApiError::BadToken)?;
+        let latest = hooks.objects.get(&namespace, &name, Consistency::Linearizable).await?;
+        // A hook that was deleted meanwhile gets the same answer as an unknown one.
+        hook = latest.ok_or(ApiError::BadToken)?;
     }
     let message = "too many events at once: try again".to_owned();
     Err(ApiError::Unavailable { message, retry_after_seconds: 1 })

@@ -42,6 +42,7 @@ pub(super) struct Hooks {
     pub(super) notices: mpsc::Sender<Notice>,
 }
 
+/// Reads a request's body. Fails if it has more than `MAX_BODY` bytes or arrives too slowly.
 pub(super) async fn read(body: Body) -> Result<Bytes, ApiError> {
     let read = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY)).await;
     let read = read.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })?;
@@ -49,7 +50,10 @@ pub(super) async fn read(body: Body) -> Result<Bytes, ApiError> {
 }
 
 impl Hooks {
-    /// Returns the SourceHook if the caller presents its token.
+    /// Authenticates the caller of a SourceHook by its token, and returns the hook.
+    ///
+    /// A missing hook, a missing Secret and a wrong token all cause the same error, so callers cannot learn which hooks
+    /// exist.
     pub(super) async fn known_caller(
         &self,
         namespace: &str,

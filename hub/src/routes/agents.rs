@@ -24,7 +24,8 @@ pub(crate) enum AgentRequestError {
     Ask { cluster: String, status: Status },
 }
 
-/// Asks the agent of a cluster.
+/// Sends a question to a cluster's agent and returns the data of its reply. If the agent is connected to another hub,
+/// the question goes through that hub.
 pub(crate) async fn ask(state: &RoutesState, cluster: &str, question: Question) -> Result<Bytes, AgentRequestError> {
     let failed = |status| AgentRequestError::Ask { cluster: cluster.to_owned(), status };
     let ask = Ask { id: 0, question: Some(question) };

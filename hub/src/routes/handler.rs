@@ -12,6 +12,7 @@ use super::RoutesState;
 #[derive(Clone)]
 pub(crate) struct BoxedHandler(Arc<dyn Fn(Request, RoutesState) -> BoxFuture<'static, Response> + Send + Sync>);
 
+/// Erases the type of a handler, so that axum's routing code is compiled only once for all routes.
 pub(crate) fn boxed<T>(handler: impl Handler<T, RoutesState, Future = BoxFuture<'static, Response>>) -> BoxedHandler {
     BoxedHandler(Arc::new(move |request, state| handler.clone().call(request, state)))
 }

@@ -40,11 +40,12 @@ use super::state::RoutesState;
 use crate::access::Verb;
 use crate::status::ApiError;
 
-/// How long a command waits for an operation that is in its way to end.
+/// How long a command keeps planning again while another operation or command conflicts with it.
 const PATIENCE: Duration = Duration::from_secs(20);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 
-/// `POST locations`. `rest` serves the REST API.
+/// `POST locations`: runs a sync, rule, listing or comparison on folders and URIs. Its objects are written in the
+/// caller's name through `rest`, the REST API.
 pub(crate) async fn create(
     State(state): State<RoutesState>,
     Path(namespace): Path<String>,
@@ -52,7 +53,7 @@ pub(crate) async fn create(
     extensions: Extensions,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    // The decoder's message could quote a key, so only its position is shown.
+    // The JSON error's message could quote a secret key from the body, so only its position is shown.
     let request: LocationRequest = serde_json::from_slice(&body).map_err(|error| {
         ApiError::BadRequest(format!(
             "the request has an unknown field or an invalid value at column {}",
@@ -76,7 +77,7 @@ async fn answer(
         return Err(ApiError::BadRequest("the request names no source".to_owned()));
     }
     if request.list.is_some() || request.compare {
-        // The answer names files, so it needs the permission to list those of a dataset.
+        // The answer names files, so the caller needs the permission to list the files of datasets.
         let tree = ActionTarget::Resource {
             group: DATA_GROUP,
             resource: "datasets",
@@ -99,6 +100,7 @@ async fn answer(
         let turn = if command.request.dry_run { None } else { Some(state.locations.take(namespace).await) };
         let known = Box::pin(known::load(state, api, namespace, &command.request, &uris)).await?;
         let may_wait = Instant::now() < deadline;
+        // An empty arm means a temporary conflict, after which the loop plans again.
         match locations::plan(&command.inputs(&known)) {
             Err(refusal) if refusal.is_temporary && may_wait => {}
             Err(refusal) => return Err(refused(refusal.message)),
@@ -126,6 +128,7 @@ async fn read(state: &RoutesState, command: &Command) -> Result<LocationAnswer, 
             Box::pin(list::page(state, &only.cluster, caller, &only.end, request, &mut answer)).await?
         }
         [source, target] if request.compare => {
+            // One agent must read both locations, and only its own cluster can open a folder.
             let cluster = if target.end.uri.is_folder() { &target.cluster } else { &source.cluster };
             Box::pin(compare::run(state, cluster, caller, [&source.end, &target.end], request, &mut answer)).await?;
         }
@@ -176,10 +179,12 @@ async fn carry_out(
         ..LocationAnswer::default()
     };
     let operation = command.operation.clone().map(|operation| locations::operation(&inputs, plan, operation));
-    // If a follower or schedule already does the same, it is reported instead of creating another sync.
+    // If a continuous or scheduled sync already does the same, that `twin` is reported instead of creating another.
     let twin = operation.as_ref().and_then(|operation| locations::running_twin(&inputs, plan, operation));
     let operations = collection(&DataMigrate::INFO, namespace);
     let object = twin.or(operation.as_ref()).map(DataMigrate::to_value).transpose().map_err(internal)?;
+
+    // Check every write with a dry run before anything is stored.
     if object.is_some() && twin.is_none() {
         api.call(Method::POST, &format!("{operations}?dryRun=All"), object.as_ref()).await?;
         // Discard the dry run's warnings. They only say that the sync's dataset and Storages do not exist yet.
@@ -188,10 +193,13 @@ async fn carry_out(
     Box::pin(apply::check(api, namespace, known, plan)).await.map_err(Failure::of_objects)?;
     if request.rule.is_some() {
         Box::pin(rule::plan(state, api, namespace, request, &plan.resolved, &mut answer)).await?;
+        // Probe the directories for restore points, unless the rule is known to keep none.
         if answer.rule_plan.as_ref().is_none_or(|plan| plan.keep_seconds > 0) {
             Box::pin(rule::try_restore_points(state, command, &plan.resolved)).await?;
         }
     }
+
+    // Preview the sync, or store the objects and then create the sync or the rule.
     if request.dry_run {
         if let Some(operation) = operation {
             Box::pin(preview::sync(state, operation, &plan.resolved, &mut answer)).await?;

@@ -18,7 +18,8 @@ use super::agents::{AgentRequestError, ask};
 use super::state::RoutesState;
 use crate::status::{ApiError, Subject};
 
-/// Bytes per request: the agents' maximum. For pods, each request rereads the log from its start.
+/// The bytes to ask for in one request, which is the agents' maximum. Large chunks matter for pods, because each
+/// request rereads the pod's log from its start.
 const CHUNK: u32 = 1024 * 1024;
 /// Poll interval when following.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -67,6 +68,7 @@ pub(crate) async fn read(
     })?;
     let headers = [(CONTENT_TYPE, "text/plain; charset=utf-8")];
     let Some(first) = first else { return Ok((headers, Body::empty()).into_response()) };
+    // A later failure cannot change the status, so it ends the stream with a line of text.
     let rest = futures::stream::unfold(Some(reading), |reading| async move {
         let mut reading = reading?;
         match reading.next().await {
@@ -95,7 +97,8 @@ impl Reading {
             let goes_on = self.follow && !self.has_ended().await;
             let question = ReadLog { operation: self.operation.clone(), offset: self.offset, length: CHUNK };
             let answer = ask(&self.state, &self.cluster, Question::ReadLog(question)).await?;
-            // The reply is a start offset (long logs lose their oldest part), then the text.
+            // The reply is the text's offset (8 bytes), and then the text. The offset can be later than requested,
+            // because a long log loses its oldest part.
             let (begins, text) = answer
                 .split_first_chunk::<8>()
                 .map_or((self.offset, &[][..]), |(begins, text)| (u64::from_be_bytes(*begins).max(self.offset), text));

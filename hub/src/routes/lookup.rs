@@ -51,6 +51,7 @@ pub(crate) async fn comparable_version(
 ) -> Result<Root, ApiError> {
     let own = resolve(objects, dataset, for_listing(dataset, asked)?.as_deref()).await;
     let root = asked.unwrap_or_default();
+    // Search the other datasets only if this one lacks the version, and `asked` is a root hash.
     let (Err(ApiError::NoSuchVersion { .. }), Ok(other)) = (&own, root.parse()) else { return own };
     let namespace = dataset.metadata.namespace.as_str();
     let may_compare = |name: &str| {

@@ -15,16 +15,16 @@ use crate::api::{QUERY_RESOURCE, allowed};
 use crate::path::segments;
 use crate::status::ApiError;
 
-/// Authorization middleware.
+/// The middleware that passes a request on only if the caller has the permission for its endpoint.
 pub(crate) async fn check(request: Request, next: Next) -> Response {
-    match may(&request) {
+    match authorize(&request) {
         Ok(()) => next.run(request).await,
         Err(error) => error.into_response(),
     }
 }
 
 /// Checks that the caller has the permission that the request's endpoint requires. An unknown endpoint gets 405.
-fn may(request: &Request) -> Result<(), ApiError> {
+fn authorize(request: &Request) -> Result<(), ApiError> {
     let segments = segments(request.uri().path())?;
     let texts: Vec<&str> = segments.iter().map(String::as_str).collect();
     let (verb, on) = required_permission(request.method(), &texts).ok_or_else(|| {
@@ -67,7 +67,7 @@ fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb
             Some((Verb::Delete, on(namespace, name, "copies")))
         }
         _ if !method.is_safe() => None,
-        // This permission is enough, because the route omits the parts of its answer that need more.
+        // The right to get the dataset is enough for `about`, which omits the parts that need further rights.
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "about"] => {
             Some((Verb::Get, on(namespace, name, "")))
         }
@@ -89,7 +89,7 @@ fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, 
         namespace: "",
         name,
     };
-    let part = |subresource| ActionTarget::Resource {
+    let of_hubs = |subresource| ActionTarget::Resource {
         group: FLUVIAL_GROUP,
         resource: "hubs",
         subresource,
@@ -99,17 +99,19 @@ fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, 
     match (method, segments) {
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "tokens"]) => Some((Verb::Create, of_fleet("tokens", ""))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs"]) => Some((Verb::List, of_fleet("hubs", ""))),
-        // A snapshot contains everything, so this permission amounts to full access.
+        // A snapshot contains the hub's whole state, so the right to create one amounts to full access.
         (
             &Method::POST,
             ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot"] | ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot", "saved"],
-        ) => Some((Verb::Create, part("snapshot"))),
+        ) => Some((Verb::Create, of_hubs("snapshot"))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs", "recovery"]) => {
-            Some((Verb::Get, part("recovery")))
+            Some((Verb::Get, of_hubs("recovery")))
         }
-        (&Method::DELETE, ["apis", FLUVIAL_GROUP, _, "hubs", "recovery"]) => Some((Verb::Delete, part("recovery"))),
-        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs", "keys"]) => Some((Verb::Get, part("keys"))),
-        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "hubs", "keys", _]) => Some((Verb::Update, part("keys"))),
+        (&Method::DELETE, ["apis", FLUVIAL_GROUP, _, "hubs", "recovery"]) => Some((Verb::Delete, of_hubs("recovery"))),
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs", "keys"]) => {
+            Some((Verb::Get, of_hubs("keys")))
+        }
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "hubs", "keys", _]) => Some((Verb::Update, of_hubs("keys"))),
         (&Method::DELETE, ["apis", FLUVIAL_GROUP, _, "hubs", id]) => Some((Verb::Delete, of_fleet("hubs", id))),
         (&Method::POST | &Method::DELETE, ["apis", FLUVIAL_GROUP, _, "users", name, subresource @ "credentials"]) => {
             let verb = if *method == Method::POST { Verb::Create } else { Verb::Delete };
@@ -122,7 +124,7 @@ fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, 
             Some((Verb::Delete, of_fleet("accessgrants", name)))
         }
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "search"]) => Some((Verb::Query, QUERY_RESOURCE)),
-        // The route finds datasets as a query does, and checks the right to change each output.
+        // An OpenLineage event needs the right to query. The route itself checks the right to update each output.
         (&Method::POST, ["api", "v1", "lineage"]) => Some((Verb::Query, QUERY_RESOURCE)),
         (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, ActionTarget::Path("/metrics"))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "clusters", name, "health"]) => {
@@ -167,12 +169,13 @@ fn namespaced_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(V
             let dataset = if resource == "datasets" { name } else { "" };
             Some((Verb::Get, on(DATA_GROUP, "datasets", "tree", dataset)))
         }
-        // Both routes prepare the reading of files, so they need the same permission as a download.
+        // Clients call `clusters` and `access` in order to read files, so both need the permission to download.
         (&Method::GET | &Method::HEAD, DATA_GROUP, &["datasets", name, "clusters"])
         | (&Method::POST, DATA_GROUP, &["datasets", name, "access"]) => {
             Some((Verb::Get, on(DATA_GROUP, "datasets", "file", name)))
         }
-        // The answer names the namespace's datasets. Each object that the route writes is authorized separately.
+        // `locations` names datasets in its answer, so it needs the right to list them. Each object that it writes is
+        // authorized separately.
         (&Method::POST, FLUVIAL_GROUP, &["locations"]) => Some((Verb::List, on(DATA_GROUP, "datasets", "", ""))),
         (&Method::POST, FLUVIAL_GROUP, &["copyrules", _, "plan"]) => {
             Some((Verb::Create, on(FLUVIAL_GROUP, "copyrules", "", "")))

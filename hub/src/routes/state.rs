@@ -77,14 +77,14 @@ impl RoutesState {
         }
     }
 
-    /// The rows of a query that a handler needs.
+    /// Runs an SQL query on the catalog, and decodes the rows that `filter` allows.
     pub(crate) async fn rows<R: DeserializeOwned>(&self, sql: &str, filter: &RowFilter) -> Result<Vec<R>, ApiError> {
         let answer = self.catalog.query(sql, Format::Json, filter).await?;
         serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })
     }
 }
 
-/// What a scrape reads besides the state that all routes share.
+/// What the `/metrics` route reads, besides the state that all routes share.
 pub struct MetricSources {
     pub started: Timestamp,
     pub own: OwnState,

@@ -28,7 +28,7 @@ use crate::status::ApiError;
 /// How long a writer may pause within a request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A path of an endpoint, and the agent that reaches it.
+/// A handle to one path in a source or Storage, which the hub reads or writes through a cluster's agent.
 #[derive(Clone)]
 pub(crate) struct Remote {
     state: RoutesState,
@@ -54,7 +54,8 @@ impl Upload {
         Self { id, offset, new: (offset == 0).then_some(new) }
     }
 
-    /// Builds the call that writes `data`, and advances the offset.
+    /// Builds the call that writes `data`, and advances the offset. `commit` marks the last call, which completes the
+    /// file.
     pub(crate) fn next(&mut self, data: &[u8], commit: bool) -> Call {
         let offset = self.offset;
         self.offset = offset.saturating_add(data.len() as u64);
@@ -66,7 +67,8 @@ pub(crate) fn refused(code: StatusCode, reason: &str, message: String) -> ApiErr
     ApiError::Refused { code, reason: reason.to_owned(), message }
 }
 
-/// Writes a file to a Storage's endpoint, whole or not at all. With `exclusive` an existing file is an error.
+/// Writes a file to a Storage's endpoint through the agent of `cluster`, completely or not at all. With `exclusive`, an
+/// existing file is an error.
 pub(crate) async fn put(
     state: &RoutesState,
     cluster: &str,
@@ -163,6 +165,7 @@ impl Remote {
         let mut chunk = Vec::new();
         let mut sent = FuturesOrdered::new();
         loop {
+            // Wait for more of the body, and meanwhile fail as soon as the agent refuses a chunk in flight.
             let frame = tokio::select! {
                 Some(answer) = sent.next() => match answer {
                     Ok(_) => continue,
@@ -173,6 +176,7 @@ impl Remote {
             let Some(frame) = frame.map_err(|_| ApiError::TooSlow { seconds: IDLE_TIMEOUT.as_secs() })? else { break };
             let mut frame = frame.map_err(|error| ApiError::BadRequest(format!("the body ended early: {error}")))?;
             while !frame.is_empty() {
+                // Send a full chunk only once more data follows, so that the last one is always kept back.
                 if chunk.len() == CHUNK_BYTES {
                     // Wait for the call that begins the upload, so that no later chunk overtakes it.
                     let window = if upload.new.is_some() { 1 } else { CHUNKS_IN_FLIGHT };
@@ -185,6 +189,7 @@ impl Remote {
                 chunk.extend_from_slice(&taken);
             }
         }
+        // Wait until the agent has acknowledged all chunks in flight.
         while sent.try_next().await?.is_some() {}
         Ok(chunk.into())
     }

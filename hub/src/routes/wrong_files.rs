@@ -26,19 +26,23 @@ impl WrongFiles {
         self.0.locked()
     }
 
+    /// Records that `source` has delivered wrong contents for the file with this digest. The oldest records make room.
     pub fn add(&self, digest: Digest, source: &Source) {
         let mut all = self.all();
         all.truncate(MAX_REMEMBERED);
         all.push_front((digest, source.clone(), Instant::now()));
     }
 
-    /// Lets the next download try all sources again.
+    /// Forgets which sources delivered wrong contents for the file with this digest, so that the next download tries
+    /// all.
     pub fn forget(&self, digest: Digest) {
         self.all().retain(|(failed_digest, ..)| *failed_digest != digest);
     }
 
-    /// Returns the sources that have not failed for this digest. If all have failed, their failures are forgotten. The
-    /// result is then empty if the last failure was just now, and otherwise has all sources.
+    /// Returns the sources that have not recently delivered wrong contents for the file with this digest.
+    ///
+    /// If every source has, their failures are forgotten. The result is then empty if the last failure was within
+    /// `REFUSAL_TIME`, and otherwise has all sources, so that they are tried again.
     pub fn others(&self, digest: Digest, sources: &[Source]) -> Vec<Source> {
         let mut failures = self.all();
         failures.retain(|(_, _, time)| time.elapsed() < AVOIDANCE_TIME);

@@ -51,6 +51,7 @@ pub(super) async fn report(store: HubStore, objects: Objects, clock: SharedClock
     }
 }
 
+/// The Event that reports the election of hub `leader`. Its name repeats every `EVENTS` terms.
 fn event(leader: u64, term: u64, now: Timestamp) -> Event {
     let mut event = Event {
         api_version: Event::INFO.api_version(),

@@ -58,6 +58,8 @@ pub fn join(options: JoinOptions) -> BoxFuture<'static, Result<HubRecord, RunErr
                 key
             }
         };
+
+        // Ask to join, and trust only a server whose CA matches the pin in the token.
         let request = v1::JoinRequest {
             token: token.text().expose_secret().to_owned(),
             csr: key.csr().map_err(RunError::Key)?,
@@ -66,7 +68,9 @@ pub fn join(options: JoinOptions) -> BoxFuture<'static, Result<HubRecord, RunErr
         };
         let pinned = tls::pinned_client_config(token.pin(), &[tls::ALPN_H2]).map_err(RunError::Tls)?;
         let response = ask(hub, Arc::new(pinned), request).await?;
-        let (mut record, authority, data_key) = checked(&token, &key, &response, options.listen, advertise)?;
+
+        // Check the reply, and write the data directory.
+        let (mut record, authority, data_key) = check_reply(&token, &key, &response, options.listen, advertise)?;
         record.etcd = options.etcd;
         dir.write_authority(&authority, &response.ca)?;
         dir.write_data_key(&data_key)?;
@@ -77,6 +81,7 @@ pub fn join(options: JoinOptions) -> BoxFuture<'static, Result<HubRecord, RunErr
     .boxed()
 }
 
+/// Extracts `host:port` from a hub's URL, in which `https://` is optional.
 fn hub_address(url: &str) -> Result<String, RunError> {
     let address = url.strip_prefix("https://").unwrap_or(url).trim_end_matches('/');
     if split_address(address).is_some() {
@@ -99,6 +104,7 @@ async fn ask(
         .map_err(|failure| if failure.is_refusal() { RunError::Refused(failure) } else { RunError::NoAnswer(failure) })
 }
 
+/// A gRPC channel to `address` that connects on first use. Its URL says `http`, because `dial` adds TLS itself.
 fn channel(address: String, config: Arc<ClientConfig>) -> Result<Channel, RunError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|_| RunError::Address { address: address.clone() })?;
@@ -110,8 +116,9 @@ fn channel(address: String, config: Arc<ClientConfig>) -> Result<Channel, RunErr
     .connect_lazily(&endpoint))
 }
 
-/// Validates the reply against the token and key, and extracts its contents.
-fn checked(
+/// Checks the reply to a join: its CA must match the token's pin, and its certificate must be for this hub and `key`.
+/// Returns the new hub's record, the fleet's CA and the key that encrypts Secrets.
+fn check_reply(
     token: &JoinToken,
     key: &KeyPair,
     response: &v1::JoinResponse,

@@ -9,7 +9,8 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::data_dir::DataDirectory;
 use crate::error::RunError;
 
-/// One year. The admin certificate is issued on a hub's machine and renewed by issuing another.
+/// The lifetime of the administrator's certificate: one year. It is not renewed; a new one is issued on a hub's
+/// machine.
 const ADMIN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Builds a YAML kubeconfig for the fleet at `url`, with a new certificate for `admin` in `system:masters` from the CA

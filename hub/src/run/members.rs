@@ -52,11 +52,12 @@ enum MemberError {
     },
 }
 
-/// Reconciles membership whenever this hub is the leader.
+/// Keeps the store's membership in line with the admitted hubs, whenever this hub (`own`) is the leader. Runs until the
+/// store shuts down.
 pub(super) async fn keep(own: u64, store: HubStore, objects: Objects, dialler: Dialler, clock: SharedClock) {
     let mut leadership = store.leadership();
     loop {
-        if leadership.wait_for(|l| l.is_self).await.is_err() {
+        if leadership.wait_for(|state| state.is_self).await.is_err() {
             return;
         }
         if let Err(error) = reconcile_once(own, &store, &objects, &dialler, &clock).await {
@@ -83,15 +84,17 @@ async fn reconcile_once(
     let mut first_error = None;
     let mut is_leaving_itself = false;
     for hub in hubs {
-        let is_safe = hub.leaving && quorum_remains(own, hub.id, store, dialler).await;
+        let keeps_quorum = hub.leaving && quorum_remains(own, hub.id, store, dialler).await;
         // Earlier versions stored no deadline; treat such a removal as expired.
         let is_overdue = hub.removal_deadline.is_none_or(|deadline| deadline <= clock.now());
+        // Decide by whether the hub is leaving, and by its current role, which is `None` if it is not a member.
         let change = match (hub.leaving, members.get(&hub.id)) {
             (false, Some(Role::Voter)) => Ok(()),
             (false, _) if store.registers_itself() => Ok(()),
             (false, _) => add(store, dialler, &hub).await,
             (true, Some(_)) if is_overdue => cancel_removal(objects, clock, &hub).await,
-            (true, Some(_)) if !is_safe => Ok(()),
+            (true, Some(_)) if !keeps_quorum => Ok(()),
+            // A leader does not remove itself. It hands over below, and its successor removes it.
             (true, _) if hub.id == own => {
                 is_leaving_itself = true;
                 Ok(())
@@ -114,6 +117,7 @@ async fn reconcile_once(
 /// Whether a majority of the voters other than `leaving` answers. Without that majority, the membership change would
 /// stop halfway and block all writes until the missing hubs came back.
 async fn quorum_remains(own: u64, leaving: u64, store: &HubStore, dialler: &Dialler) -> bool {
+    // With etcd, the hubs form no quorum of their own.
     if store.registers_itself() {
         return true;
     }
@@ -122,6 +126,7 @@ async fn quorum_remains(own: u64, leaving: u64, store: &HubStore, dialler: &Dial
     for voter in voters {
         probes.push(async move { voter.id == own || dialler.probe(voter.id, &voter.address).await.is_ok() });
     }
+    // Stop as soon as a majority has answered, without waiting for the others.
     let mut missing = probes.len() / 2 + 1;
     while missing > 0 {
         let Some(answered) = probes.next().await else { return false };
@@ -166,11 +171,11 @@ async fn remove(
     objects: &Objects,
     clock: &SharedClock,
     hub: &AdmittedHub,
-    member: bool,
+    is_member: bool,
 ) -> Result<(), MemberError> {
     let id = hub.id;
     // With etcd, a hub that is down is not listed as a member but must still be kept from rejoining.
-    if member || store.registers_itself() {
+    if is_member || store.registers_itself() {
         store.remove_member(id).await.map_err(|source| MemberError::Change { id, source })?;
     }
     let Some(stored) = objects.store.get(&hub_key(id), Consistency::Linearizable).await? else { return Ok(()) };

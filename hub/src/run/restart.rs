@@ -33,7 +33,8 @@ const STABLE_UPTIME: Duration = Duration::from_secs(300);
 /// Timeout for a graceful shutdown after a fatal failure.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs the hub of `config` until `stop`, calling `started` after each start.
+/// Runs the hub of `config` until `stop` completes, and restarts it after its disk was full or stalled. `started` is
+/// called after each start.
 ///
 /// # Errors
 /// If the hub cannot start or fails fatally.
@@ -47,6 +48,7 @@ pub async fn run(
     let mut backoff = Backoff::new(PAUSES.0, PAUSES.1);
     let mut hub = Hub::start(config()).await?;
     loop {
+        // Serve until the hub is stopped or fails.
         started(&hub);
         let start = Instant::now();
         let failure = tokio::select! {
@@ -65,6 +67,8 @@ pub async fn run(
             let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, hub.shutdown()).await;
             return Err(RunError::Stopped(failure));
         }
+
+        // The failure is temporary, so wait for the disk to recover, and then restart.
         tokio::select! {
             () = &mut stop => {
                 hub.shutdown().await;
@@ -74,7 +78,7 @@ pub async fn run(
         }
         hub.shutdown().await;
         tracing::info!(after = failure.reason, "the hub is restarting");
-        // The disk may have filled up again, which is no reason to give up.
+        // Keep trying to start while the disk is full again. Any other error is fatal.
         hub = loop {
             match Hub::start(config()).await {
                 Ok(hub) => break hub,
@@ -92,7 +96,8 @@ pub async fn run(
     }
 }
 
-/// Waits until a failed hub can restart.
+/// Waits for `pause`, and then until the disk has recovered: a full disk must have free space again, and a stalled one
+/// must have finished its pending operations.
 async fn wait_for_disk_recovery(hub: &RunningHub, data_dir: &Path, kind: FailureKind, pause: Duration) {
     tokio::time::sleep(pause).await;
     loop {

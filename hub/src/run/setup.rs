@@ -117,7 +117,7 @@ async fn try_fill(objects: &Objects, record: &HubRecord, clock: &SharedClock) ->
     first.ops.extend(Txn::create(hub_key(record.node_id), own).ops);
     objects.store.txn(first).await.map_err(BootstrapError::Store)?;
     ensure_roles(objects, &**clock).await.map_err(BootstrapError::Defaults)?;
-    // The defaults follow the roles, because clients take the default namespace as the sign that the fleet is usable.
+    // Create the default namespace after the roles, because clients take it as the sign that the fleet is usable.
     ensure_defaults(objects, &**clock).await.map_err(BootstrapError::Defaults)?;
     // Written last: the epoch marks the bootstrap as complete.
     objects.store.txn(Txn::create(EPOCH_KEY, b"1".to_vec())).await.map_err(BootstrapError::Store)?;

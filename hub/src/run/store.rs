@@ -44,7 +44,8 @@ pub(super) struct StoreOptions {
 }
 
 impl HubStore {
-    /// Opens the store named in `record`.
+    /// Opens the hub's store: etcd if `record` has etcd settings, and otherwise Raft. Settings in `options` override
+    /// the recorded ones, and are an error for a Raft hub.
     pub(super) async fn open(
         data_dir: &DataDirectory,
         record: &HubRecord,
@@ -78,7 +79,7 @@ impl HubStore {
         }
     }
 
-    /// Whether an admitted hub registers itself as a member at startup.
+    /// Whether hubs register themselves as members at startup, as with etcd. With Raft, the leader adds them.
     pub(super) fn registers_itself(&self) -> bool {
         !matches!(self, Self::Raft(_))
     }
@@ -93,7 +94,7 @@ impl HubStore {
         }
     }
 
-    /// Adds a member.
+    /// Adds a hub to the Raft group. Does nothing with etcd, where each hub registers itself.
     pub async fn add_member(&self, id: u64, address: &str) -> Result<(), MembershipError> {
         match self {
             Self::Raft(store) => store.add_member(id, address).await,
@@ -132,8 +133,8 @@ impl HubStore {
         }
     }
 
-    /// Lets a hub that has started without a majority read its own replica. Does nothing with etcd, where the hub does
-    /// not hold the state.
+    /// Allows a hub that has started without a majority to read its own replica. Does nothing with etcd, where the hub
+    /// does not hold the state.
     pub fn read_unconfirmed(&self) {
         match self {
             Self::Raft(store) => store.read_unconfirmed(),
@@ -184,6 +185,7 @@ async fn open_raft(
     Ok(store)
 }
 
+/// Always fails, because this build lacks the cargo feature `etcd`.
 #[cfg(not(feature = "etcd"))]
 async fn open_etcd(
     _: &DataDirectory,
@@ -195,6 +197,7 @@ async fn open_etcd(
     Err(RunError::NoEtcd)
 }
 
+/// Connects to the fleet's etcd. A client certificate needs its key, and a user needs `password` or a password file.
 #[cfg(feature = "etcd")]
 async fn open_etcd(
     data_dir: &DataDirectory,

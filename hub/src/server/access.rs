@@ -145,7 +145,7 @@ pub fn decide(path: &str, headers: &HeaderMap, identity: Option<&Identity>) -> R
         let rule = RULES.iter().find(|(method, _)| *method == path).map(|(_, rule)| *rule);
         (Family::Grpc, rule.is_some_and(|rule| rule.allows(identity, headers)))
     } else {
-        // A hook's notification carries its own credential.
+        // Probes and the web page's files are public, and a webhook checks its own token.
         let open = PROBES.contains(&path) || is_hook(path) || is_page(path);
         (Family::Rest, open || matches!(identity, Some(Identity::User { .. })))
     };
@@ -161,8 +161,8 @@ pub(super) fn takes_token(path: &str, headers: &HeaderMap) -> bool {
     !is_grpc(path, headers) && !PROBES.contains(&path) && !is_hook(path) && !is_page(path)
 }
 
-/// Whether a request is served before the deny list is loaded: hubs need Raft traffic to load it, and probes reveal
-/// nothing.
+/// Whether a request is served even before the list of revoked certificates is loaded. Raft traffic is needed to load
+/// that list, and health probes reveal nothing.
 pub(super) fn precedes_deny_list(path: &str) -> bool {
     PROBES.contains(&path) || first_segment(path) == PEER
 }
@@ -179,6 +179,8 @@ fn first_segment(path: &str) -> &str {
 }
 
 impl Rule {
+    /// Whether a caller with `identity` satisfies this rule. For `HubsAsThemselves`, the sender id in `headers` must be
+    /// that of the hub's certificate.
     fn allows(self, identity: Option<&Identity>, headers: &HeaderMap) -> bool {
         match (self, identity) {
             (Self::Anyone, _)

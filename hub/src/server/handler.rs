@@ -33,8 +33,9 @@ const CONNECTION_WINDOW: u32 = 1024 * 1024;
 /// Larger windows for the few hubs, whose log entries and snapshots must not wait for window updates.
 const HUB_STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 const HUB_CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
-/// An agent needs one stream for its session and a few for blocks; hubs and users watch many things at a time.
+/// The HTTP/2 streams per connection of an agent, which needs one for its session and a few for blocks.
 const AGENT_STREAMS: u32 = 16;
+/// The HTTP/2 streams per connection of a hub or a user, who may watch many things at a time.
 const STREAMS: u32 = 256;
 
 /// If a user's request has this header, the response has it too, with the comma-separated addresses of the hubs.
@@ -74,11 +75,14 @@ impl listen::RequestHandler for RequestHandler {
             let mut origin = Origin::new(&peer);
             let response = match handler.admit(&peer, &mut origin, request).await {
                 Ok((router, request)) => {
+                    // The router consumes the request, so first take from it what the response's headers and budget
+                    // need.
                     let hubs = handler.hubs_asked_for(&request);
                     let warning = request.extensions().get::<Bearer>().and_then(|bearer| bearer.warning);
                     let user = request.extensions().get::<Caller>().and_then(Caller::user_info);
                     let memory = user.map(|who| handler.services.memory.account(who.user));
                     let Ok(mut response) = router.oneshot(request.map(Body::new)).await;
+                    // Count the response towards the user's memory budget.
                     if let Some(memory) = memory {
                         response = within_budget(response, &memory, method.is_safe() || uri.path() == QUERY_PATH);
                     }
@@ -103,6 +107,7 @@ impl listen::RequestHandler for RequestHandler {
         })
     }
 
+    /// Accepts an agent's request to relay a connection to another agent. Refused until revoked certificates are known.
     fn splice(&self, caller: Identity, message: Vec<u8>) -> BoxFuture<'static, Result<Splice, String>> {
         // The counter is 0 until the deny list has been loaded.
         if *self.authenticator.denied_changed.borrow() == 0 {
@@ -115,9 +120,10 @@ impl listen::RequestHandler for RequestHandler {
 impl RequestHandler {
     /// The value of the response header with the hubs' addresses, if an authenticated caller has requested it.
     fn hubs_asked_for(&self, request: &Request<Incoming>) -> Option<header::HeaderValue> {
-        request.headers().get(HUBS_HEADER)?;
-        let Caller(identity) = request.extensions().get::<Caller>()?;
-        identity.as_ref()?;
+        let is_authenticated = matches!(request.extensions().get::<Caller>(), Some(Caller(Some(_))));
+        if !is_authenticated || !request.headers().contains_key(HUBS_HEADER) {
+            return None;
+        }
         self.services.peers.addresses_for_clients().join(",").parse().ok()
     }
 
@@ -129,6 +135,7 @@ impl RequestHandler {
         origin: &mut Origin,
         mut request: Request<Incoming>,
     ) -> Result<(axum::Router, Request<Incoming>), Box<Response<Body>>> {
+        // Identify the caller by certificate or else by token, and apply the access rules and the deny list.
         let peer = &self.check_expiry(peer, origin, &request)?;
         let verified = peer.verified.as_deref();
         let bearer = if verified.is_none() { self.bearer(&request).await? } else { None };
@@ -138,7 +145,7 @@ impl RequestHandler {
         if let Some(Err(error)) = verified.map(|v| self.authenticator.denied.check(v)) {
             return Err(refusal(family, StatusCode::FORBIDDEN, &error.to_string()).into());
         }
-        // Most requests are unavailable until the caches have synced once.
+        // Until the deny list and the rights have been loaded once, only probes and Raft traffic are served.
         let has_synced =
             *self.authenticator.denied_changed.borrow() > 0 && (family == Family::Grpc || self.rights.are_known());
         if !has_synced {
@@ -147,6 +154,8 @@ impl RequestHandler {
             }
             request.extensions_mut().insert(Starting);
         }
+
+        // Choose the router, and attach what its handlers need to know about the caller.
         request.extensions_mut().insert(peer.clone());
         let router = match family {
             Family::Grpc => &self.services.grpc,
@@ -167,8 +176,8 @@ impl RequestHandler {
         Ok((router.clone(), request))
     }
 
-    /// Returns the peer to use for this request. A peer whose certificate has expired is authenticated only if the
-    /// request is a renewal.
+    /// Refuses a request whose certificate has expired, unless it is a renewal within the grace period. Returns the
+    /// peer for the request, in which such a renewal's certificate counts as verified.
     fn check_expiry(
         &self,
         peer: &Peer,
@@ -177,6 +186,7 @@ impl RequestHandler {
     ) -> Result<Peer, Box<Response<Body>>> {
         // Use the system clock, as the TLS handshake does. It may have jumped since the connection was opened.
         let now = Timestamp::now();
+        // A certificate may have expired before the handshake (`peer.expired`), or while the connection was open.
         let lapsed = peer.verified.as_ref().filter(|leaf| leaf.identity.has_grace_period() && leaf.not_after < now);
         let Some(leaf) = peer.expired.as_ref().or(lapsed) else { return Ok(peer.clone()) };
         origin.is(Some(&leaf.identity));

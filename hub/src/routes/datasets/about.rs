@@ -54,7 +54,7 @@ pub(crate) async fn show(
     extensions: Extensions,
 ) -> Result<Json<Box<About>>, ApiError> {
     let namespace = namespace.as_str();
-    let on = |name, subresource| ActionTarget::Resource {
+    let target = |name, subresource| ActionTarget::Resource {
         group: DATA_GROUP,
         resource: "datasets",
         subresource,
@@ -62,7 +62,9 @@ pub(crate) async fn show(
         name,
     };
     let may_read =
-        ["tree", "file"].into_iter().all(|part| allowed(&extensions, Verb::Get, on(&name, part), None).is_ok());
+        ["tree", "file"].into_iter().all(|part| allowed(&extensions, Verb::Get, target(&name, part), None).is_ok());
+
+    // Wait until an agent has read the version's tables, unless the caller may not see them anyway.
     let deadline = Instant::now() + Duration::from_secs(query.wait.min(MAX_WAIT_SECONDS));
     let dataset = loop {
         let dataset = Box::new(dataset(&state.objects, namespace, &name).await?);
@@ -72,6 +74,8 @@ pub(crate) async fn show(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
+
+    // Begin with what every caller may see, and then add the parts that need further rights.
     let shown = version(&dataset, query.version.as_deref())?;
     let mut about = Box::new(About {
         owner: dataset.metadata.owner().map(str::to_owned),
@@ -83,8 +87,8 @@ pub(crate) async fn show(
         ..About::default()
     });
     // Only a caller who may list the namespace's datasets sees the readers. A guest must not learn who is in the team.
-    if allowed(&extensions, Verb::List, on("", ""), None).is_ok() {
-        about.readers = Some(readers(&extensions, namespace, on(&name, "file")));
+    if allowed(&extensions, Verb::List, target("", ""), None).is_ok() {
+        about.readers = Some(readers(&extensions, namespace, target(&name, "file")));
     }
     if may_read {
         Box::pin(add_contents(&state, &dataset, shown, &query, &mut about)).await?;
@@ -107,7 +111,10 @@ fn readers(extensions: &Extensions, namespace: &str, files: ActionTarget<'_>) ->
     readers.into_iter().collect()
 }
 
-/// A version's description, or why the hubs do not have it. `None` if the version was not described.
+/// Reads the description of a version's tables and README from the hubs' blocks.
+///
+/// Returns `None` if no description was ever made. The inner error is a message for the user, if the description's
+/// blocks are lost.
 async fn read(state: &RoutesState, version: &Version) -> Result<Option<Result<Contents, String>>, ApiError> {
     let Some(Ok(root)) = version.contents_root.as_ref().map(|root| root.parse()) else { return Ok(None) };
     let get = state.blocks.getter();
@@ -125,7 +132,9 @@ async fn add_contents(
 ) -> Result<(), ApiError> {
     (about.contents_state, about.contents_message) = availability(dataset, shown);
     let Some(status) = &dataset.status else { return Ok(()) };
-    if let Some(described) = if query.version.is_some() { shown } else { status.described_version() } {
+    // Without a requested version, use the newest version whose tables have been read.
+    let described = if query.version.is_some() { shown } else { status.described_version() };
+    if let Some(described) = described {
         match read(state, described).await? {
             Some(Ok(contents)) => {
                 about.contents_version = Some(described.number);
@@ -138,12 +147,16 @@ async fn add_contents(
             None => {}
         }
     }
+
+    // Read the tables as of `since`. If the dataset did not exist yet, compare with no tables.
     let Some(since) = query.since.as_deref() else { return Ok(()) };
     let old = if status.is_newer_than(since, Timestamp::now()) { None } else { version(dataset, Some(since))? };
     let old_contents = match old {
         Some(old) => read(state, old).await?.unwrap_or_else(|| Err(availability(dataset, Some(old)).1)),
         None => Ok(Contents::default()),
     };
+
+    // Compare the columns if both versions are described. Otherwise the note says which description is missing.
     match (old_contents, &about.contents) {
         (Ok(old), Some(new)) if about.contents_state == Availability::Described => {
             about.column_changes = Some(changes::between(&old, new));

@@ -55,6 +55,7 @@ pub(crate) async fn create(
     if !(1..=MAX_TTL).contains(&ttl) {
         return Err(ApiError::BadRequest(format!("ttlSeconds is {ttl}; it must be from 1 to {MAX_TTL}")));
     }
+    // Find the best agents for this version, at most one per cluster, and ask each for its endpoint.
     let dataset = dataset(&state.objects, &namespace, &name).await?;
     let root = resolve(&state.objects, &dataset, reference.as_deref()).await?;
     let permit = Permit::of(&state.objects, &dataset).await?;
@@ -65,6 +66,7 @@ pub(crate) async fn create(
     agents.truncate(MAX_AGENTS);
     let endpoints = endpoints(&state, &agents, &cluster).await;
 
+    // Create a key for each agent that answered, and record all keys in one audit entry.
     let now = state.issuer.clock.now();
     let mut expires = now + Duration::from_secs(ttl);
     let action = AuditAction::of_fleet("create", "accesskeys", &format!("{namespace}/{name}"));
@@ -98,7 +100,8 @@ pub(crate) async fn create(
     })))
 }
 
-/// The endpoint of each agent, if it answers in time and the reader can use it.
+/// Asks the agents for their endpoints, and returns one item for each agent, in order. An item is `None` if the agent
+/// did not answer in time, or the reader could not connect to its endpoint.
 async fn endpoints(state: &RoutesState, agents: &[Candidate], requested_cluster: &str) -> Vec<Option<ReadEndpoint>> {
     let questions = agents.iter().map(|agent| async move {
         // A loopback endpoint is usable from the agent's own machine, or by a user who names the cluster and may have a
@@ -110,8 +113,8 @@ async fn endpoints(state: &RoutesState, agents: &[Candidate], requested_cluster:
     without_stragglers(questions.collect()).await
 }
 
-/// Awaits the questions concurrently and returns the answers in the same order. After the first answer, the others get
-/// only [`STRAGGLER_TIMEOUT`] to arrive.
+/// Awaits the questions concurrently and returns the answers in the same order, with `None` for a late one. After the
+/// first `Some` answer, the others get only [`STRAGGLER_TIMEOUT`] to arrive.
 async fn without_stragglers<T>(questions: Vec<impl Future<Output = Option<T>>>) -> Vec<Option<T>> {
     let mut pending = FuturesUnordered::new();
     let mut answers = Vec::new();

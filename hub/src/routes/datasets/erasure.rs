@@ -40,11 +40,13 @@ pub(crate) async fn erase(
     if path.is_root() {
         return Err(ApiError::BadRequest("`path` must name the file or directory to erase".to_owned()));
     }
-    let get = async || {
+    let read_dataset = async || {
         let found = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
         found.ok_or_else(|| ApiError::NotFound(subject(&name)))
     };
-    let roots = erasure::roots(&get().await?.object.status.unwrap_or_default());
+
+    // Rewrite each manifest that contains the path, and store its new blocks.
+    let roots = erasure::roots(&read_dataset().await?.object.status.unwrap_or_default());
     let mut rewritten = BTreeMap::new();
     for root in &roots {
         let Some((built, blocks)) = rewrite(&state, *root, &path).await? else { continue };
@@ -55,8 +57,9 @@ pub(crate) async fn erase(
         rewritten.insert(root.to_string(), built);
     }
 
-    // The dataset is read again, because its caches and scans may have changed it meanwhile.
-    let Stored { object: mut dataset, revision } = get().await?;
+    // Read the dataset again, because its caches and scans may have changed it meanwhile. A manifest that was added
+    // since has not been rewritten, so the caller must then retry.
+    let Stored { object: mut dataset, revision } = read_dataset().await?;
     let retry = |message: String| ApiError::Unavailable { message, retry_after_seconds: 1 };
     let modified = || retry(format!("dataset {name} was modified concurrently: try again"));
     let status = dataset.status.get_or_insert_default();
@@ -79,7 +82,8 @@ pub(crate) async fn erase(
     Ok(Json(erased))
 }
 
-/// A manifest without `path`, and its new blocks. `None` if it does not have the path.
+/// Builds a copy of the manifest `root` without `path`, and returns it with its new blocks. Returns `None` if the
+/// manifest does not contain the path.
 async fn rewrite(
     state: &RoutesState,
     root: Root,
@@ -87,6 +91,7 @@ async fn rewrite(
 ) -> Result<Option<(Built, Vec<Bytes>)>, ApiError> {
     let get = state.blocks.getter();
     let path = path.clone();
+    // The closure's outer error is a failure to read the manifest. Its inner error goes to the caller unchanged.
     let rewritten = reading(state, move || {
         let edits = removal(root, &path, MAX_ENTRIES, &get)?;
         let blocks = RefCell::new(Vec::new());

@@ -67,7 +67,7 @@ enum FileError {
 }
 
 impl FileError {
-    /// Whether the source no longer has the file, so that trying again is useless.
+    /// Whether the file at the source differs from the one in the version, so that trying again is useless.
     fn is_change(&self) -> bool {
         match self {
             Self::Agent(AgentRequestError::Problem { problem, .. }) => {
@@ -79,7 +79,7 @@ impl FileError {
     }
 }
 
-/// An agent and the source that it is asked to read.
+/// One way to get the file: the agent of a cluster, and the source that it is asked to read.
 struct Supplier {
     cluster: String,
     source: Source,
@@ -110,7 +110,8 @@ struct Reading {
     used: BTreeSet<usize>,
 }
 
-/// `GET` and `HEAD file`. The headers come from the manifest, so an agent is asked only if the response has a body.
+/// `GET` and `HEAD file`: serves a file of a version, and honours range and conditional headers. The response's headers
+/// come from the manifest, so an agent is asked only if there is a body.
 pub(crate) async fn read(
     State(state): State<RoutesState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -134,6 +135,7 @@ pub(crate) async fn read(
         Answer::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
         Answer::Unsatisfiable => StatusCode::RANGE_NOT_SATISFIABLE,
     };
+    // Only a `GET` of at least one byte needs an agent.
     let body = match answer.body(&file).filter(|range| method == Method::GET && !range.is_empty()) {
         Some(range) => body(&state, &dataset, root, &path, file, range, (&caller, &query.cluster)).await?,
         None => Body::empty(),
@@ -141,9 +143,10 @@ pub(crate) async fn read(
     Ok((status, AppendHeaders(answer.headers(&file, &tag)), [("fluvial-root", root.to_string())], body).into_response())
 }
 
-/// Follows the symbolic links in a path, and returns the resolved path and its entry. Resolving takes a lookup for each
-/// component, so the path is first looked up as it is.
+/// Follows the symbolic links in a path, and returns the resolved path and its entry.
 async fn follow(state: &RoutesState, root: Root, path: RelativePath) -> Result<(RelativePath, Item), ApiError> {
+    // Resolving takes a lookup for each component, so try the path as it is first. These outcomes can mean that it ends
+    // in a link or passes through one.
     match tree::look_up(state, root, &path).await {
         Ok(Item::Symlink { .. }) | Err(ApiError::NoSuchFile { .. } | ApiError::BadRequest(_)) => {}
         found => return Ok((path, found?)),
@@ -155,7 +158,8 @@ async fn follow(state: &RoutesState, root: Root, path: RelativePath) -> Result<(
     Ok((path, item))
 }
 
-/// Turns the candidates into suppliers, in the order in which a download tries them.
+/// Turns the candidate agents into suppliers, in the order in which a download tries them. `digest` is set if the
+/// download can verify the file, and `source_count` is the number of usable sources.
 fn ordered_suppliers(
     candidates: Vec<Candidate>,
     dataset: &Dataset,
@@ -175,6 +179,7 @@ fn ordered_suppliers(
         let mut version = DatasetVersion::new(dataset, root, &source).read_by(dataset, caller.user_info());
         // Check the digest instead of the mtime, unless the path may name a different file on that cluster's machine.
         version.check_mtime &= digest.is_none() || !source.reached_by(&cluster);
+        // Only the first supplier of each cluster may fall back to the other sources.
         let has_fallbacks = source_count > 1 && clusters.insert(cluster.clone());
         let (request, health) = Default::default();
         suppliers.push(Supplier { cluster, source, version, has_fallbacks, request, health });
@@ -184,7 +189,8 @@ fn ordered_suppliers(
     suppliers
 }
 
-/// Streams a range from the agents that can read it.
+/// Returns a body that streams `range` of a file from the agents that can read it. The cluster `preferred` is tried
+/// first. Fails immediately if no agent delivers the first chunk.
 async fn body(
     state: &RoutesState,
     dataset: &Dataset,
@@ -201,13 +207,15 @@ async fn body(
     if sources.is_empty() {
         return Err(ApiError::VersionGone { message: reads::no_copy_left(dataset, &root.to_string()) });
     }
-    // `others` are the sources that have not recently delivered this file with a wrong digest.
+    // A source counts as damaged if it has recently delivered this file with a wrong digest. `others` are the rest.
     let others = file.digest.map_or_else(|| sources.clone(), |digest| state.wrong_files.others(digest, &sources));
     let error = FileError::Changed(names(sources.iter().filter(|source| !others.contains(source))));
     let mismatch = ApiError::SourceChanged { message: format!("file \"{}\": {error}", path.as_str()) };
     if others.is_empty() {
         return Err(mismatch);
     }
+
+    // Find the agents that may read the sources.
     let permit = Permit::of(&state.objects, dataset).await?;
     let mut candidates = candidates(&state.objects, dataset, &permit, root, client).await?;
     // Avoid the damaged sources only if some agent can read one of the others.
@@ -233,8 +241,8 @@ async fn body(
     });
     // Read the first chunk before responding, so that a failure gets a proper error status.
     let first = match reading.chunk().await {
-        // The other sources no longer have the file, so report the wrong digest from the damaged sources. Forget their
-        // failures, so that the next download tries them again.
+        // The undamaged sources no longer have the file, so report the wrong digest of the damaged ones. Forget that
+        // damage, so that the next download tries those sources again.
         Err(ApiError::SourceChanged { .. }) if has_others => {
             file.digest.into_iter().for_each(|digest| state.wrong_files.forget(digest));
             return Err(mismatch);
@@ -247,6 +255,8 @@ async fn body(
         }
         first => first?,
     };
+
+    // Stream the remaining chunks. A failure can now only abort the response.
     let rest = futures::stream::try_unfold(reading, |mut reading| async move {
         if reading.left.is_empty() {
             return Ok(None);
@@ -260,6 +270,7 @@ async fn body(
 /// Whether the version can be read only from the dataset's own sources, and those have moved on to a later version.
 fn is_replaced(dataset: &Dataset, root: Root, sources: &[Source]) -> bool {
     let is_earlier = |status: &DatasetStatus| status.version_of(&root.to_string()) != status.version_at_sources();
+    // A source without a root is one of the dataset's live sources, and not a copy of a fixed version.
     sources.iter().all(|source| source.root.is_none()) && dataset.status.as_ref().is_some_and(is_earlier)
 }
 
@@ -272,6 +283,7 @@ impl Reading {
     /// Reads the next chunk, which is never empty, from the first supplier that delivers it. After the last chunk of a
     /// whole file, checks the file's digest.
     async fn chunk(&mut self) -> Result<Bytes, ApiError> {
+        // `health` tracks each supplier's recent failures, and `at` is a supplier's index.
         let this = &*self;
         let health: Vec<&Health> = this.suppliers.iter().map(|supplier| &supplier.health).collect();
         let attempt = |at: usize| this.chunk_from(&this.suppliers[at]).map_ok(move |data| (at, data));
@@ -282,6 +294,7 @@ impl Reading {
         if let Some(digest) = self.digest {
             self.hasher.update(&data);
             if self.left.is_empty() && digest != Digest::from_bytes(*self.hasher.finalize().as_bytes()) {
+                // Any of the sources that were used may be the damaged one, so remember them all.
                 let used = self.used.iter().map(|at| &self.suppliers[*at].source);
                 used.clone().for_each(|source| self.state.wrong_files.add(digest, source));
                 return Err(ApiError::SourceChanged { message: self.describe(&FileError::Changed(names(used))) });
@@ -336,11 +349,15 @@ impl Reading {
     }
 
     /// Chooses the error to return when all suppliers have failed. `errors` has one error for each supplier.
+    ///
+    /// The result is `SourceChanged` if the file has changed in every source, and otherwise `Unavailable`, which
+    /// invites a retry. Its message comes from the first supplier that had an agent.
     fn failure(&self, errors: Vec<FileError>) -> ApiError {
         let mut unchanged: Vec<&Source> = self.sources.iter().collect();
         let mut first = None;
         for (at, (supplier, error)) in self.suppliers.iter().zip(errors).enumerate() {
             match error {
+                // If the hub could not even build the request for the best supplier, return that error unchanged.
                 FileError::Hub(refusal) if at == 0 => return *refusal,
                 FileError::Agent(AgentRequestError::NoAgent) => {}
                 error => {

@@ -38,7 +38,8 @@ pub(crate) async fn show(
     let version = query.for_listing().resolve(&requested)?;
     let namespaces = connected_namespaces(&state, &namespace).await?;
     let mut graph = Graph::default();
-    // Collect the datasets with a new version that the leader has not yet compared with the earlier versions.
+    // Add the datasets to the graph. Set aside each one whose newest version the leader has yet to compare with the
+    // earlier ones, because its lineage depends on that comparison.
     let mut uncompared = Vec::new();
     for namespace in &namespaces {
         let add = |dataset: &Dataset| {
@@ -50,6 +51,8 @@ pub(crate) async fn show(
         };
         visit(objects, &caller, namespace, &["madeBy", "earlierUids"], add).await?;
     }
+
+    // Run the missing comparisons in memory, and add those datasets too.
     let get = state.blocks.getter();
     let compare = move || {
         let all = uncompared.iter_mut().chain([&mut *requested]);
@@ -58,6 +61,8 @@ pub(crate) async fn show(
     };
     let (compared, requested) = tree::reading(&state, compare).await?;
     compared.iter().for_each(|dataset| graph.add_dataset(dataset));
+
+    // Add the jobs that have inputs, and extract the part of the graph around the requested version.
     for namespace in &namespaces {
         visit(objects, &caller, namespace, &["inputs"], |process| graph.add_process(process)).await?;
     }
@@ -86,16 +91,18 @@ async fn connected_namespaces(state: &RoutesState, namespace: &str) -> Result<BT
     Ok(connected)
 }
 
-/// Marks the versions whose datasets have been deleted. A dataset that the caller may not get is left unmarked.
+/// Marks the versions in `lineage` whose datasets have been deleted. A dataset that the caller may not get is left
+/// unmarked. A version without a namespace belongs to `own_namespace`.
 async fn mark_deleted(
     objects: &Objects,
     caller: &Extensions,
-    home: &str,
+    own_namespace: &str,
     lineage: &mut Lineage,
 ) -> Result<(), ApiError> {
+    // Caches the answer by dataset uid. A dataset of the same name with another uid means that this one was deleted.
     let mut is_deleted = BTreeMap::new();
     for id in versions_in(lineage).collect::<Vec<_>>() {
-        let namespace = if id.namespace.is_empty() { home } else { &id.namespace };
+        let namespace = if id.namespace.is_empty() { own_namespace } else { &id.namespace };
         if !is_deleted.contains_key(&id.uid) && may_get::<Dataset>(caller, namespace, &id.dataset) {
             let found = objects.get::<Dataset>(namespace, &id.dataset, Consistency::Stale).await?;
             is_deleted.insert(id.uid.clone(), found.is_none_or(|stored| stored.object.metadata.uid != id.uid));

@@ -13,7 +13,7 @@ use crate::status::ApiError;
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MachineQuery {
-    /// Boot ID and mount namespace, as agents report them.
+    /// The machine's identity, in the form that agents report: its boot ID and mount namespace.
     machine: String,
     /// Also list the clusters that are not Ready, because their mounts may still exist on the machine.
     #[serde(default)]

@@ -33,7 +33,7 @@ use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
 use crate::status::ApiError;
 
-/// The longest event after decompression. Spark puts its whole plan into a facet.
+/// The size limit of an event after decompression. It is large because Spark includes its whole query plan.
 const MAX_EVENT_BYTES: usize = 8 << 20;
 /// How many URIs one query looks for.
 const URIS_AT_ONCE: usize = 200;
@@ -43,7 +43,7 @@ const URIS_AT_ONCE: usize = 200;
 pub(crate) struct Recorded {
     inputs: Vec<String>,
     outputs: Vec<String>,
-    /// The places that belong to no dataset which the caller sees.
+    /// The run's inputs and outputs that match no dataset visible to the caller.
     unmatched: Vec<String>,
     warnings: Vec<String>,
 }
@@ -58,7 +58,7 @@ struct Holder {
     version: Option<u64>,
 }
 
-/// A dataset that a place belongs to, and the version that the place names.
+/// A dataset that a run's input or output refers to, with the version if it names one.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Match {
     namespace: String,
@@ -78,19 +78,21 @@ pub(crate) async fn accept(
     let (who, rights) = caller(&extensions);
     let user = who.user_info().ok_or(ApiError::Unauthorized)?.user;
     let now = state.issuer.clock.now();
-    let open = open_runs::Key::new(user, id);
+    let open_run = open_runs::Key::new(user, id);
     // The event has no outcome, so the run has not ended.
     if event.has_failed().is_none() {
-        open.add(&state.objects, &event, now).await?;
+        open_run.add(&state.objects, &event, now).await?;
         return Ok(Json(Recorded::default()));
     }
-    let (mut run, revision) = open.get(&state.objects).await?;
+
+    // The run has ended: merge this event with the earlier ones, record the run, and delete the stored events.
+    let (mut run, revision) = open_run.get(&state.objects).await?;
     let has_start = run.started.is_some();
     event.add_to(&mut run, now).map_err(ApiError::BadRequest)?;
     let filter = RowFilter::of(&rights, &who);
     let mut report = Report { state: &state, extensions: &extensions, filter, now, recorded: Recorded::default() };
     Box::pin(report.record(&run, has_start, event.producer(user, now))).await?;
-    open.remove(&state.objects, revision).await?;
+    open_run.remove(&state.objects, revision).await?;
     Ok(Json(report.recorded))
 }
 
@@ -108,7 +110,7 @@ fn parse(body: &[u8]) -> Result<Event, ApiError> {
     serde_json::from_slice(if decompressed.is_empty() { body } else { &decompressed }).map_err(|error| invalid(&error))
 }
 
-/// The recording of one finished run.
+/// The state needed to record one finished run: the caller's rights, and the response that is being built.
 struct Report<'a> {
     state: &'a RoutesState,
     extensions: &'a Extensions,
@@ -118,9 +120,11 @@ struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// Records a finished run, with its inputs, as the producer in each dataset that its outputs belong to.
+    /// Records a finished run, with its inputs, as the producer of each dataset that it wrote to. `has_start` says
+    /// whether an earlier event reported when the run began.
     async fn record(&mut self, run: &Run, has_start: bool, mut producer: Producer) -> Result<(), ApiError> {
         let started = run.started.unwrap_or(self.now);
+        // Match the run's outputs and inputs to datasets.
         let mut outputs = BTreeSet::new();
         for (place, matches) in self.find(&run.outputs, false).await? {
             if matches.is_empty() {
@@ -138,6 +142,8 @@ impl Report<'_> {
             let named = version.as_deref().map(|reference| status.resolve(reference)).transpose();
             named.map_err(|why| ApiError::NoSuchVersion { dataset: name.clone(), why })?;
         }
+
+        // Store the run in each output dataset, with the version that the dataset had when the run began.
         for Match { namespace, name, version } in outputs {
             let mut stored = producer.clone();
             // Inputs in the output's own namespace are stored without a namespace.
@@ -162,8 +168,8 @@ impl Report<'_> {
         Ok(())
     }
 
-    /// The matches of one output that the caller may change. Several teams may have registered the same place, so it is
-    /// an error only if the caller may change none.
+    /// Keeps those datasets of one output that the caller may update. Several teams may have registered the same
+    /// location, so it is an error only if the caller may update none of them.
     fn changeable(&self, matches: Vec<Match>) -> Result<Vec<Match>, ApiError> {
         let check = |Match { namespace, name, .. }: &Match| {
             let on =
@@ -171,7 +177,10 @@ impl Report<'_> {
             allowed(self.extensions, Verb::Update, on, None)
         };
         let (permitted, refused): (Vec<_>, Vec<_>) = matches.into_iter().partition(|matched| check(matched).is_ok());
-        refused.iter().filter(|_| permitted.is_empty()).try_for_each(check)?;
+        if permitted.is_empty() {
+            // Return the first refusal, if there was any match.
+            refused.iter().try_for_each(check)?;
+        }
         Ok(permitted)
     }
 
@@ -182,6 +191,7 @@ impl Report<'_> {
         started: Timestamp,
         others: &mut Vec<String>,
     ) -> Result<Vec<VersionId>, ApiError> {
+        // Match each input to the datasets that the caller can see.
         let mut wanted = BTreeSet::new();
         for (place, mut matches) in self.find(&run.inputs, true).await? {
             matches.retain(|matched| self.filter.shows_dataset(&matched.namespace, &matched.name));
@@ -190,6 +200,8 @@ impl Report<'_> {
             }
             wanted.extend(matches);
         }
+
+        // Find the version that was read: the one that the input names, or else the current one at the run's start.
         let mut inputs = BTreeSet::new();
         for Match { namespace, name, version } in wanted {
             let found = self.state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
@@ -210,6 +222,8 @@ impl Report<'_> {
                 )),
             }
         }
+
+        // Report all inputs in the response, but keep only `MAX_INPUTS` matched and `MAX_INPUTS` unmatched ones.
         self.recorded.inputs.extend(inputs.iter().map(ToString::to_string));
         self.recorded.unmatched.extend(others.iter().cloned());
         let unknown = others.iter().filter(|place| place.starts_with("fluvial://")).take(MAX_INPUTS);
@@ -225,14 +239,14 @@ impl Report<'_> {
         Ok(inputs.into_iter().take(MAX_INPUTS).collect())
     }
 
-    /// Finds the datasets that each place belongs to: those with the innermost source that contains the place. For an
-    /// input, copies count as well as sources.
+    /// Finds the datasets that each of a run's inputs or outputs belongs to. A URI belongs to the datasets with the
+    /// innermost source that contains it. For an input, copies count as well as sources.
     async fn find<'p>(
         &self,
         places: &'p BTreeSet<Place>,
         is_input: bool,
     ) -> Result<Vec<(&'p Place, Vec<Match>)>, ApiError> {
-        // Query for every URI that could contain one of the places, and then pick the innermost match for each place.
+        // Query the catalog for every URI that could contain one of the locations.
         let enclosing_uris =
             |place: &Place| if let Place::Location(uri) = place { containing_uris(uri) } else { Vec::new() };
         let uris = Vec::from_iter(
@@ -241,6 +255,7 @@ impl Report<'_> {
         let mut holders: Vec<Holder> = Vec::new();
         for batch in uris.chunks(URIS_AT_ONCE) {
             let literals: Vec<String> = batch.iter().map(|uri| sql_literal(uri)).collect();
+            // Each entry has the expression for the version, the table and a condition on its rows.
             let tables = [
                 Some(("null", "sources", "1")),
                 is_input.then_some(("version", "copies", "kind in ('home', 'mirror')")),
@@ -254,6 +269,8 @@ impl Report<'_> {
                 holders.extend(self.state.rows(&sql, &self.filter).await?);
             }
         }
+
+        // Pick the innermost match for each location. A reference to a dataset by name needs no search.
         let matches = |place: &Place| {
             if let Place::Dataset { namespace, name, version } = place.clone() {
                 return vec![Match { namespace, name, version }];

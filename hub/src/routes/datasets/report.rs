@@ -26,6 +26,7 @@ pub(crate) async fn of_dataset(State(state): State<RoutesState>, name: Name) -> 
     respond(&state, vec![(None, dataset.status.unwrap_or_default().report)], cutover).await
 }
 
+/// Serves the file report in the status of an operation, such as a backup or a restore.
 pub(crate) async fn of_operation<O: Operation>(
     State(state): State<RoutesState>,
     name: Name,
@@ -34,7 +35,8 @@ pub(crate) async fn of_operation<O: Operation>(
     respond(&state, vec![(None, report)], None).await
 }
 
-/// Serves a migration's reports: those from the checks of its copies, and those of its pass.
+/// Serves a migration's file reports: one for each copy that it has verified, and those of its copying pass and its
+/// source.
 pub(crate) async fn of_migration(State(state): State<RoutesState>, name: Name) -> Result<Response, ApiError> {
     let status = read::<DataMigrate>(&state, name).await?.status.unwrap_or_default();
     let checked = status.copies.into_iter().map(|copy| (Some(copy.uri), copy.report));
@@ -92,9 +94,10 @@ struct AfterCutover {
     took_back: bool,
 }
 
-/// Corrects a report row of a cutover's last pass. That pass reports every file that Fluvial did not write as
-/// `Foreign`. If the cutover excluded the file, the row is dropped in favour of [`excluded_row`]. If it took the file
-/// back, the row becomes `Added`.
+/// Corrects a row in the report of a cutover's last copying pass. Returns `None` if the row should be dropped.
+///
+/// That pass reports every file that Fluvial did not write as `Foreign`. If the cutover excluded the file, the row is
+/// dropped in favour of [`excluded_row`]. If it added the file back to the dataset, the row becomes `Added`.
 fn after_cutover(mut row: Map<String, Value>, cutover: Option<&AfterCutover>) -> Option<Map<String, Value>> {
     let Some(AfterCutover { excluded, took_back }) = cutover else { return Some(row) };
     if row.get("reason") != Some(&json!(FileReason::Foreign)) {
@@ -102,7 +105,7 @@ fn after_cutover(mut row: Map<String, Value>, cutover: Option<&AfterCutover>) ->
     }
     let name = row.get("path")?.as_str()?;
     if RelativePath::parse(name).is_err() {
-        // This key is not a valid path, so it can never be in the dataset. It stays foreign without an exclusion.
+        // This object key is not a valid path, so it can never be in the dataset. Its row stays `Foreign`.
         return Some(row);
     }
     let path = std::path::Path::new(name);
@@ -119,8 +122,9 @@ fn after_cutover(mut row: Map<String, Value>, cutover: Option<&AfterCutover>) ->
     Some(row)
 }
 
-/// Whether the summary counts rows with this row's reason. A dataset reuses the report of a pass, but shows only the
-/// rows about its sources.
+/// Whether a report should show this row: its summary must count the row's reason, or have no counts at all.
+///
+/// A dataset reuses the report of a copying pass, but counts only the reasons about its sources.
 fn is_counted(summary: &Summary, row: &Map<String, Value>) -> bool {
     let reason = row.get("reason").and_then(Value::as_str).unwrap_or_default();
     summary.reasons.is_empty() || summary.reasons.contains_key(reason)
@@ -135,6 +139,7 @@ async fn respond(
 ) -> Result<Response, ApiError> {
     let get = state.blocks.getter();
     stream_lines(state, move |send| {
+        // Begin with the paths that the cutover excluded. `send` returns false once the client has disconnected.
         if !cutover.iter().flat_map(|cutover| &cutover.excluded).all(|path| send(excluded_row(path))) {
             return;
         }
@@ -145,7 +150,7 @@ async fn respond(
                 let row = row.map_err(|error| error.to_string());
                 let row =
                     row.and_then(|row| serde_json::from_str::<Map<_, _>>(&row).map_err(|error| error.to_string()));
-                let is_open = match row {
+                let keep_going = match row {
                     Ok(row) if !is_counted(&summary, &row) => continue,
                     Ok(row) => {
                         let Some(mut row) = after_cutover(row, cutover.as_ref()) else { continue };
@@ -157,7 +162,7 @@ async fn respond(
                         false
                     }
                 };
-                if !is_open {
+                if !keep_going {
                     return;
                 }
             }

@@ -48,6 +48,7 @@ pub(crate) async fn wait(
     Path((namespace, name)): Path<(String, String)>,
 ) -> Result<Json<Value>, ApiError> {
     let deadline = Instant::now() + PATIENCE;
+    // The loop returns while a scan is possible, and breaks with the reason if none is.
     let why = loop {
         let dataset = Box::new(dataset(&state.objects, &namespace, &name).await?);
         match rescan::freshness(&dataset) {
@@ -63,7 +64,7 @@ pub(crate) async fn wait(
     Ok(Json(json!({ "done": true, "warning": why })))
 }
 
-/// A message if the cluster that scans the dataset is not Ready.
+/// Returns why the scan cannot proceed if the dataset's scanning cluster is not Ready, and otherwise `None`.
 async fn absent_scanner(state: &RoutesState, dataset: &Dataset) -> Result<Option<String>, ApiError> {
     let Some(name) = dataset.status.as_ref().and_then(|status| status.source_cluster.as_ref()) else { return Ok(None) };
     let cluster = state.objects.get::<Cluster>("", name, Consistency::Stale).await?;

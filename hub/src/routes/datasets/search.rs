@@ -12,10 +12,10 @@ use crate::routes::state::RoutesState;
 use crate::status::ApiError;
 
 const MAX_TEXT_BYTES: usize = 1024;
-/// Each word takes a pass over the index, and memory for each dataset that has it.
+/// The most words in a search. Each word costs a pass over the index, and memory for each dataset that matches it.
 const MAX_WORDS: usize = 16;
 
-/// `GET search`.
+/// `GET search`: searches the datasets and files that the caller may see, and returns the ranked results.
 pub(crate) async fn find(
     State(state): State<RoutesState>,
     Query(request): Query<Request>,

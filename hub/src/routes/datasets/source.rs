@@ -37,8 +37,8 @@ use crate::routes::upload::{Remote, Upload, refused};
 use crate::status::ApiError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a change that runs into a write hold waits for the cutover to end. Longer than a cutover's default
-/// deadline.
+/// How long a change waits for its confirmation while a cutover has paused the dataset's writers. This is longer than a
+/// cutover's default deadline.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long one request waits for a scan.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -119,6 +119,7 @@ fn read_only(name: &str, why: &str) -> ApiError {
     refused(StatusCode::CONFLICT, "ReadOnly", format!("dataset \"{}\" cannot be written: {why}", printable(name)))
 }
 
+/// Whether a cutover has asked the dataset's writers to pause.
 fn is_held(dataset: &Dataset) -> bool {
     dataset.status.as_ref().is_some_and(|status| status.write_hold.is_some())
 }
@@ -130,6 +131,7 @@ fn has_source(dataset: &Dataset, source: &Endpoint) -> bool {
         .any(|current| current.uri == source.uri && current.server() == source.server())
 }
 
+/// The error for a change whose source was replaced, as by a cutover, before the change was confirmed.
 fn switched() -> ApiError {
     let message = "the dataset got another source meanwhile, which may lack this change; repeat it".to_owned();
     refused(StatusCode::CONFLICT, "SourceSwitched", message)
@@ -176,8 +178,8 @@ impl Writable {
         read_only(&self.dataset.metadata.name, why)
     }
 
-    /// A handle to the path `inside` of a source, through an agent that may write there. The cluster that scans the
-    /// sources is preferred.
+    /// Returns a handle to the path `inside` of the source `endpoint`, through an agent that may write there. The
+    /// cluster that scans the sources is preferred.
     async fn remote(&self, (endpoint, inside): (&Endpoint, RelativePath)) -> Result<Box<Remote>, ApiError> {
         let objects = &self.state.objects;
         let meta = &self.dataset.metadata;
@@ -194,9 +196,12 @@ impl Writable {
         // lent only for reading. Another cluster then stands in.
         let needs_identity = endpoint.identity.is_some();
         let confine = |cluster: &str| self.permit.confine(cluster, std::slice::from_ref(endpoint));
-        if needs_identity || confine(&cluster).is_err() || !found.is_some_and(|found| writes::can_write(&found.object))
-        {
+        let may_need_stand_in = needs_identity
+            || confine(&cluster).is_err()
+            || !found.is_some_and(|found| writes::can_write(&found.object));
+        if may_need_stand_in {
             let mut all = crate::reads::clusters(objects, needs_identity).await?;
+            // Consider only the clusters that the grants allow, with the scanning cluster first.
             all.retain(|other| confine(&other.metadata.name).is_ok());
             all.sort_by_key(|other| other.metadata.name != cluster);
             cluster = writes::stand_in(&self.dataset, &all).map_or(cluster, |other| other.metadata.name.clone());
@@ -230,15 +235,13 @@ impl Writable {
             writers.extend(mounts.filter(|mount| writes::is_writer(mount, &self.dataset)));
         })
         .await?;
-        writers.first().map_or(Ok(()), |mount| {
-            let name = &mount.metadata.name;
-            let cluster = &mount.spec.cluster;
-            Err(self
-                .read_only(&format!("it is ReadWriteOnce, and mount \"{name}\" on cluster \"{cluster}\" writes to it")))
-        })
+        let Some(mount) = writers.first() else { return Ok(()) };
+        let name = &mount.metadata.name;
+        let cluster = &mount.spec.cluster;
+        Err(self.read_only(&format!("it is ReadWriteOnce, and mount \"{name}\" on cluster \"{cluster}\" writes to it")))
     }
 
-    /// How a change appears in the audit log.
+    /// The audit action for a change to the dataset's source: `delete` for a removal, and otherwise `update`.
     fn audited(&self, call: &Call) -> AuditAction {
         let verb = if *call == Call::Remove { "delete" } else { "update" };
         let meta = &self.dataset.metadata;
@@ -265,6 +268,7 @@ impl Writable {
             let action = self.audited(&call);
             let (code, outcome) = match remote.call(call, data).await {
                 Ok(_) => (200, Ok(())),
+                // After a timeout the change may have been made, so it is audited and counted too.
                 Err(unknown @ ApiError::Timeout { .. }) => (504, Err(unknown)),
                 Err(error) => return Err(error),
             };
@@ -279,7 +283,7 @@ impl Writable {
     }
 
     /// Counts a change in the dataset's status, so that a scan follows, and returns the change's number. Waits while a
-    /// cutover holds writes, and fails if the source was switched.
+    /// cutover has paused the writers, and fails if the dataset no longer has `source`.
     async fn count(&self, source: &Endpoint) -> Result<u64, ApiError> {
         let meta = &self.dataset.metadata;
         let deadline = Instant::now() + HOLD_TIMEOUT;
@@ -308,6 +312,7 @@ pub(crate) async fn list(
 ) -> Result<Json<Listing>, ApiError> {
     let writable = Writable::open(&state, &names).await?;
     let path = path(Some(&query.path))?;
+    // A directory above the mount points of the sources is in no source, so the hub lists it itself.
     let below = writable.sources.names_below(&path);
     if !below.is_empty() {
         let names = if query.stat { [path.name().unwrap_or_default().to_owned()].into() } else { below };
@@ -316,6 +321,7 @@ pub(crate) async fn list(
     }
     let call = if query.stat { Call::Stat } else { Call::List { after: query.after } };
     let mut listing = writable.readable(&path).await?.call(call, Bytes::new()).await?;
+    // Leave out the entries that belong to other people who share the same folder or bucket.
     listing.items.retain(|item| query.stat || path.join(&item.name).is_ok_and(|path| !writable.sources.hides(&path)));
     Ok(Json(listing))
 }
@@ -340,7 +346,8 @@ pub(crate) async fn read(
     Ok(chunks.concat())
 }
 
-/// `PUT source/file`: the body is a file, or a piece of one.
+/// `PUT source/file`: writes the body to a file in the source. A large file can be sent in several requests with one
+/// `upload` id; only the last of them, without `more`, completes the change.
 pub(crate) async fn put(
     State(state): State<RoutesState>,
     Path(names): Names,
@@ -352,15 +359,17 @@ pub(crate) async fn put(
     if !is_whole && upload.is_none() {
         return Err(ApiError::BadRequest("offset and more need upload=ID, with any unique text".to_owned()));
     }
-    let parse = |text: String| {
+    let parse_mode = |text: String| {
         let invalid =
             || ApiError::BadRequest(format!("mode is \"{}\"; it must be 0 to 777 in octal", printable(&text)));
         u32::from_str_radix(&text, 8).ok().filter(|mode| *mode <= 0o777).ok_or_else(invalid)
     };
     let size = if is_whole { size.or(body.size_hint().exact()) } else { size };
-    let mode = mode.map(parse).transpose()?;
+    let mode = mode.map(parse_mode).transpose()?;
     let mut upload = Upload::at(upload, offset, NewFile { size, mode, exclusive });
     let mut frames = body.into_data_stream();
+
+    // Forward the body to an agent. The last chunk is held back, because sending it commits the file.
     let mut used = None;
     let written = Box::pin(async {
         let remote = used.insert(Writable::open(&state, &names).await?.replaceable(&path).await?);
@@ -376,6 +385,7 @@ pub(crate) async fn put(
     })
     .await;
     if written.is_err() {
+        // If this request began the upload, discard what it has sent.
         if let Some(remote) = used
             && offset == 0
         {
@@ -418,6 +428,7 @@ pub(crate) async fn make_directory(
 ) -> Result<Json<Value>, ApiError> {
     let writable = Writable::open(&state, &names).await?;
     let path = path(Some(&query.path))?;
+    // A directory above the mount point of a source always exists, so nothing changes.
     if !writable.sources.names_below(&path).is_empty() {
         return Ok(Json(json!({ "change": 0 })));
     }
@@ -452,6 +463,8 @@ pub(crate) async fn scan(
     let deadline = Instant::now() + SCAN_TIMEOUT;
     loop {
         let status = dataset(&state.objects, &namespace, &name).await?.status.map(Box::new).unwrap_or_default();
+        // Fix the default in the first round, so that later changes do not prolong the wait. A number that was never
+        // issued stands for the latest change.
         let change = (*change.get_or_insert(status.scan.source_changes)).min(status.scan.source_changes);
         let done = status.scan.listed_changes >= change;
         if done || Instant::now() >= deadline {

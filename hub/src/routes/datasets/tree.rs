@@ -40,7 +40,8 @@ pub(crate) struct TreeQuery {
     /// Describe the path itself, whatever its type.
     #[serde(default)]
     stat: bool,
-    /// The client will read no file, so a time may select a version whose files are no longer stored.
+    /// Set if the client only lists and reads no file. A point in time may then select a version whose files are no
+    /// longer stored.
     #[serde(default)]
     listing: bool,
 }
@@ -54,6 +55,7 @@ pub(crate) struct DiffQuery {
     renames: bool,
 }
 
+/// Waits for one of the permits that limit concurrent reads of manifests. Fails with 429 if none is free in time.
 async fn permit(state: &RoutesState) -> Result<OwnedSemaphorePermit, ApiError> {
     let waiting = tokio::time::timeout(TREE_PERMIT_TIMEOUT, state.permits.clone().acquire_owned()).await;
     let busy = || ApiError::TooManyRequests { message: "too many trees are being read: try again".to_owned() };
@@ -80,7 +82,8 @@ pub(crate) fn read_error(error: ReadError) -> ApiError {
     }
 }
 
-/// Runs a tree read on the blocking pool, holding a permit.
+/// Runs `work`, which reads manifest blocks, on a blocking thread. It first waits for one of the permits that limit
+/// such reads.
 pub(crate) async fn reading<T: Send + 'static>(
     state: &RoutesState,
     work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
@@ -114,6 +117,7 @@ pub(crate) async fn list(
     let directory = path(query.path.as_deref())?;
     if query.stat {
         let mut item = look_up(&state, root, &directory).await?;
+        // The mode of the top directory comes from the dataset's status, if that has one.
         let top_mode = dataset.status.as_ref().and_then(|status| status.top_mode);
         if directory.is_root()
             && let (Item::Directory { mode, .. }, Some(top_mode)) = (&mut item, top_mode)
@@ -126,10 +130,10 @@ pub(crate) async fn list(
     }
     let limit = query.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
     let get = state.blocks.getter();
-    let place = directory.clone();
+    let listed_path = directory.clone();
     let after = query.after.filter(|name| !name.is_empty());
     // One extra entry shows whether there is another page.
-    let mut found = reading(&state, move || list_tree(root, &place, after.as_deref(), limit + 1, &get)).await?;
+    let mut found = reading(&state, move || list_tree(root, &listed_path, after.as_deref(), limit + 1, &get)).await?;
     let more = found.len() > limit;
     found.truncate(limit);
     let next = if more { found.last().map(|last| last.name.clone()) } else { None };
@@ -149,6 +153,7 @@ fn named(name: &str, item: &Item) -> Value {
     shown
 }
 
+/// The JSON that describes a file, directory or link, without its name.
 fn entry(entry: &Entry) -> Value {
     match entry {
         Entry::File(file) => json!({
@@ -172,6 +177,7 @@ pub(crate) async fn diff(
     extensions: Extensions,
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
+    // If the dataset did not exist yet at `from`, compare with an empty tree, whose block no hub stores.
     let (empty, empty_block) = empty_tree();
     let is_new =
         dataset.status.as_ref().is_some_and(|status| status.is_newer_than(&query.from, jiff::Timestamp::now()));
@@ -184,6 +190,8 @@ pub(crate) async fn diff(
     let [from, to] = [from, to].map(|root| with_digests(&dataset, root).unwrap_or(root));
     let stored = state.blocks.getter();
     let get = move |hash: &BlockHash| if *hash == empty.block() { Some(empty_block.clone()) } else { stored(hash) };
+
+    // The blocking thread reports whether both versions have digests before its first line, in time for the header.
     let (compared, has_all_digests) = tokio::sync::oneshot::channel();
     let lines = stream_lines(&state, move |send| {
         let _ = compared.send(has_digests(from, &get) && has_digests(to, &get));
@@ -195,10 +203,11 @@ pub(crate) async fn diff(
     Ok(([("fluvial-compared", compared)], lines).into_response())
 }
 
-/// The manifest of the same version in which every file has a digest, if there is one.
+/// Returns the root of an equivalent manifest in which every file has a digest, or `None` if the version has no such
+/// manifest.
 fn with_digests(dataset: &Dataset, root: Root) -> Option<Root> {
     let digests = dataset.status.as_ref()?.version_of(&root.to_string())?.digests();
-    digests.root.parse().ok().filter(|_| digests.missing == 0)
+    if digests.missing == 0 { digests.root.parse().ok() } else { None }
 }
 
 /// Streams the JSON lines that `work` sends from a blocking thread. Sending returns false once the client has
@@ -238,9 +247,10 @@ fn compare(
     mut send: impl FnMut(Value) -> bool,
 ) {
     let mut visit = |difference: Difference| {
+        // Skip a difference that is only a missing digest, and the removal at a renamed file's old path.
         let shown = difference.ignoring_unknown_digests().filter(|difference| !renames.is_old_path(&difference.path));
-        let open = shown.is_none_or(|difference| send(line(&difference, renames.old_path(&difference.path))));
-        if open { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        let keep_going = shown.is_none_or(|difference| send(line(&difference, renames.old_path(&difference.path))));
+        if keep_going { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     if let Err(error) = diff_trees(from, to, get, &mut visit) {
         send(json!({ "error": error.to_string() }));
@@ -266,6 +276,7 @@ fn line(difference: &Difference, old_path: Option<&RelativePath>) -> Value {
     }
 }
 
+/// The name under which a diff reports this changed property of an entry.
 const fn aspect(aspect: Aspect) -> &'static str {
     match aspect {
         Aspect::Kind => "type",

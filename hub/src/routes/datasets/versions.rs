@@ -36,7 +36,8 @@ type Name = Path<(String, String)>;
 pub(crate) struct VersionQuery {
     #[serde(alias = "root")]
     version: Option<String>,
-    /// The client will read no file, so a time may select a version whose files are no longer stored.
+    /// Set if the client only lists and reads no file. A point in time may then select a version whose files are no
+    /// longer stored.
     #[serde(default)]
     listing: bool,
 }
@@ -94,6 +95,7 @@ pub(crate) async fn list(
         *kept_bytes.entry(&copy.storage).or_default() += copy.kept_bytes;
     }
     let mut answer = json!({ "items": items, "keptBytes": kept_bytes });
+    // A reference that does not resolve as a number, tag or root may be a time. Then explain what it selected.
     if let Some((status, reference)) = dataset.status.as_ref().zip(query.version.as_deref())
         && status.resolve(reference).is_err()
         && let Some(Ok(selection)) = status.select_by_time(reference, Timestamp::now())
@@ -172,8 +174,8 @@ pub(crate) async fn release(
     update(&state, name, &caller, ("delete", "datasets/rollback"), &edit).await
 }
 
-/// Applies `edit` and stores the dataset with an audit record. `edit` returns the number of the version that the
-/// response describes.
+/// Applies `edit` to the dataset and stores it with an audit record of `verb` and `resource`, retrying after a
+/// conflict. `edit` returns the number of the version that the response describes.
 pub(crate) async fn update(
     state: &RoutesState,
     Path((namespace, name)): Name,

@@ -49,6 +49,7 @@ struct CredentialRequest {
 }
 
 impl CredentialRequest {
+    /// The requested lifetime of the credentials, or the default. Fails if it is zero or above the maximum.
     fn lifetime(&self) -> Result<Duration, ApiError> {
         let life = self.ttl_seconds.map_or(LIFETIME, Duration::from_secs);
         if (Duration::from_secs(1)..=LIFETIME_MAX).contains(&life) {
@@ -64,7 +65,9 @@ async fn user(state: &RoutesState, name: &str) -> Result<Stored<User>, ApiError>
     found.ok_or_else(|| ApiError::NotFound(Subject::new(&User::INFO, name)))
 }
 
-/// `POST users/NAME/credentials`: `{"csr": PEM}` or `{"token": true}`, and `"ttlSeconds"`.
+/// `POST users/NAME/credentials`: issues a certificate for `{"csr": PEM}`, or a bearer token for `{"token": true}`.
+///
+/// `ttlSeconds` sets the lifetime. The caller must be allowed to impersonate the user.
 pub(crate) async fn create(
     State(state): State<RoutesState>,
     Path(name): Path<String>,
@@ -85,6 +88,7 @@ pub(crate) async fn create(
         (Some(csr), false) => certificate(&state, &user, csr, life, &origin).await,
         (None, true) => {
             let response = token(&state, &user, life, &origin).await?;
+            // Wait until this hub knows the token, so that the caller can use it immediately.
             rights.catch_up(&*state.objects.store).await;
             Ok(response)
         }
@@ -140,6 +144,8 @@ async fn token(
     let mut object = UserToken::new("", secret.id(), spec);
     begin(&mut object.metadata, now);
     object.metadata.owner_references = vec![user.object.as_owner()];
+
+    // Store the token with its audit record, unless the user has changed since the caller was authorized.
     let mut txn = Txn::create(object.key(), state.objects.encode(&object)?);
     txn.compares.push(Compare::UnchangedSince { key: user.object.key(), revision: user.revision });
     let mut entry = origin.entry(&AuditAction::of_fleet("create", "usertokens", secret.id()), 201, now);

@@ -26,8 +26,10 @@ use crate::status::{ApiError, Subject};
 /// options.
 const SECRET_PATHS: [&str; 3] = ["metaurl", "bucket", "ca_file"];
 
-/// `GET accessgrants/NAME/impact?stale=`. With `stale`, this hub answers from its own replica and needs no majority.
-/// The response names objects only in the namespaces whose datasets the caller may list.
+/// `GET accessgrants/NAME/impact?stale=`: lists what would stop working if the AccessGrant were deleted.
+///
+/// With `stale`, this hub answers from its own replica and needs no majority. The response names objects only in the
+/// namespaces whose datasets the caller may list.
 pub(crate) async fn show(
     State(state): State<RoutesState>,
     Path(name): Path<String>,
@@ -40,6 +42,8 @@ pub(crate) async fn show(
     if !grants.specs.contains_key(&name) {
         return Err(ApiError::NotFound(Subject::new(&AccessGrant::INFO, &name)));
     }
+
+    // Feed the analysis every object that can name a cluster, folder or Storage, and every assignment.
     let storages = objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|stored| stored.object).collect();
     let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
     let mut analysis =
@@ -53,6 +57,8 @@ pub(crate) async fn show(
         page.iter().for_each(|kv| analysis.add_assignment(&kv.key));
     })
     .await?;
+
+    // Hide the names of objects in the namespaces whose datasets the caller may not list.
     let mut items = analysis.finish();
     for item in &mut items {
         let namespace = &item.namespace;

@@ -19,15 +19,18 @@ use crate::routes::state::RoutesState;
 use crate::sessions::second_agent_refused_at;
 use crate::status::{ApiError, Subject};
 
-/// `GET health`. If the response has no `machine`, `problem` says why. `missingFeatures` lists the features that this
-/// hub supports and the agent lacks. `agentRefusedAt` is set while a second agent of the cluster is being refused.
-/// `routes` lists the cluster's routes that are slow or missing.
+/// `GET health`: asks a cluster's agent for the measurements of its machine.
+///
+/// If the response has no `machine`, `problem` says why. `missingFeatures` lists the features that this hub supports
+/// and the agent lacks. `agentRefusedAt` is set while a second agent of the cluster is being refused. `routes` lists
+/// the cluster's routes that are slow or missing.
 pub(crate) async fn show(State(state): State<RoutesState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
     let found = state.objects.get::<Cluster>("", &name, Consistency::Stale).await?;
     let status = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Cluster::INFO, &name)))?.object.status;
     let status = status.unwrap_or_default();
     let mut missing = features::supported();
     missing.retain(|feature| !status.features.contains(feature));
+    // Find out whether this is the fleet's only cluster, by listing a page of one.
     let first = ListRequest {
         prefix: Cluster::INFO.prefix(),
         limit: Some(1),

@@ -26,8 +26,11 @@ use crate::status::ApiError;
 /// How long a removal may take to begin, unless the request says otherwise.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `GET hubs?details=true`. `changing` means that a change of voters is in progress. With details, each hub is asked
-/// for its state, version and machine; `lag` is how many revisions it is behind the most advanced one.
+/// `GET hubs?details=true`: lists the fleet's hubs with their roles. `changing` means that the set of voters is
+/// changing.
+///
+/// With details, each hub is asked for its state, version and machine. `lag` is how many revisions it is behind the
+/// most advanced hub.
 pub(crate) async fn list(State(state): State<RoutesState>, RawQuery(query): RawQuery) -> Response {
     let leader = state.objects.store.confirmed_leadership().await.leader;
     let describe = |hub: &Hub| {
@@ -95,6 +98,8 @@ pub(crate) async fn leave(
             timeout.as_secs()
         ))
     })?;
+
+    // Refuse unless another voting hub stays in the fleet.
     let key = hub_key(id);
     let hubs = admitted_hubs(&state.objects, Consistency::Linearizable).await?;
     let stays = |other: u64| other != id && hubs.iter().any(|hub| hub.id == other && !hub.leaving);
@@ -112,6 +117,8 @@ pub(crate) async fn leave(
             "hub {id} is the last one that votes, and removing it would make the fleet unusable{others}"
         )));
     }
+
+    // Mark the hub's record as leaving. The leader then carries out the removal.
     let missing = || ApiError::NoSuchPath { path: format!("hub {id}") };
     let stored = state.objects.store.get(&key, Consistency::Linearizable).await?.ok_or_else(missing)?;
     let unreadable = |error: serde_json::Error| ApiError::Internal { message: error.to_string() };

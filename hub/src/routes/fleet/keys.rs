@@ -55,7 +55,8 @@ pub(crate) async fn show(State(state): State<RoutesState>) -> Result<Response, A
     Ok(axum::Json(Value::Object(keys)).into_response())
 }
 
-/// A key's id in use and, during a rotation, the phase and what the rotation is waiting for.
+/// Describes a shared key as JSON: the id of the key in use and, during a rotation, its phase and what it is waiting
+/// for.
 async fn described(state: &RoutesState, key: SharedKey) -> Result<Value, ApiError> {
     let Some(progress) = leader::rotation_status(&state.objects, key, state.issuer.clock.now()).await? else {
         let id = state.issuer.keys.in_use(key);
@@ -72,7 +73,9 @@ async fn described(state: &RoutesState, key: SharedKey) -> Result<Value, ApiErro
     }))
 }
 
-/// `POST hubs/keys/KEY`: `{"action": "rotate"}`, `{"action": "finish", "now": false}` or `{"action": "undo"}`.
+/// `POST hubs/keys/KEY`: begins, finishes or undoes the rotation of a shared key, and responds with its new state.
+///
+/// The body is `{"action": "rotate"}`, `{"action": "finish", "now": false}` or `{"action": "undo"}`.
 pub(crate) async fn change(
     State(state): State<RoutesState>,
     Path(key): Path<String>,
@@ -93,33 +96,33 @@ pub(crate) async fn change(
     }
     let clock = &state.issuer.clock;
     let objects = state.objects.recorded(&origin, audit_action(request.action.verb(), key), 200, clock);
-    let none = || ApiError::NotNow { message: format!("no rotation of the {key} key is under way") };
+    let no_rotation = || ApiError::NotNow { message: format!("no rotation of the {key} key is under way") };
     match request.action {
         Action::Rotate => {
             state.issuer.keys.rotate(key, &objects, clock).await?;
         }
         Action::Finish => {
-            // This call only checks the request. The leader finishes the rotation after `request_finish` has recorded
-            // it.
-            finish(&state, key, request.now, &extensions).await?;
+            check_finish(&state, key, request.now, &extensions).await?;
+            // Only record the request. The leader then finishes the rotation.
             let when = if request.now { Finish::Now } else { Finish::WhenSettled };
             let asked = leader::request_finish(&objects, key, when).await;
             if !asked.map_err(failed)? {
-                return Err(none());
+                return Err(no_rotation());
             }
         }
         Action::Undo => {
             let undone = leader::undo(&objects, key).await;
             if !undone.map_err(failed)? {
-                return Err(none());
+                return Err(no_rotation());
             }
         }
     }
     Ok(axum::Json(described(&state, key).await?).into_response())
 }
 
-/// Validates a finish request, rejecting one that would lock the caller out.
-async fn finish(state: &RoutesState, key: SharedKey, now: bool, extensions: &Extensions) -> Result<(), ApiError> {
+/// Checks a request to finish a key's rotation. Unless `now` is set, it is refused if the caller's own certificate is
+/// from the CA that would be retired, since that would lock the caller out.
+async fn check_finish(state: &RoutesState, key: SharedKey, now: bool, extensions: &Extensions) -> Result<(), ApiError> {
     if key == SharedKey::Secrets {
         return Err(ApiError::BadRequest("the rotation of the secrets key ends by itself".into()));
     }

@@ -12,7 +12,8 @@ use serde_json::Value;
 use crate::catalog::{Format, QueryEngine, QueryError, RowFilter};
 use crate::routes::state::RoutesState;
 
-/// Each query has a column for every label of its family, and the value as `n`.
+/// The fleet's metrics, each with the catalog query that computes it. A query returns one column for each of the
+/// metric's labels, and the value in the column `n`.
 const FLEET: &[(Family, &str)] = &[
     (families::CLUSTERS, "select state, count(*) as n from clusters group by state"),
     (families::DATASETS, "select phase, count(*) as n from datasets group by phase"),
@@ -71,6 +72,7 @@ async fn own(state: &RoutesState, scrape: &mut Scrape) {
     scrape.sample(&families::REVISION, &[], state.objects.store.revision());
     if let Some(room) = state.objects.store.space().room() {
         scrape.sample(&families::DISK_ROOM, &[], room.bytes);
+        // The pressure rises by 1 when space is low, and by 1 more when writes are refused.
         scrape.sample(&families::DISK_PRESSURE, &[], u8::from(room.is_low()) + u8::from(room.refuses_writes()));
     }
     let memory = &state.metrics.memory;
@@ -85,7 +87,7 @@ async fn own(state: &RoutesState, scrape: &mut Scrape) {
 
 /// Adds the metrics of the fleet, each from an SQL query on the catalog.
 async fn fleet(catalog: &QueryEngine, scrape: &mut Scrape) -> Result<(), QueryError> {
-    // The condition goes into a `case`, because only there does SQLite stop evaluating at the first false term.
+    // Put the condition into a `case`, because only there does SQLite skip the remaining terms after a false one.
     let count = |condition| {
         format!("select kind, sum(case when {condition} then 1 else 0 end) as n from operations o group by kind")
     };

@@ -37,7 +37,10 @@ struct SaveRequest {
     stale: bool,
 }
 
-/// `POST hubs/snapshot`: `{"derivation": {…}, "key": KEY}` and `"stale"`, answered with the snapshot as it is written.
+/// `POST hubs/snapshot`: streams a snapshot of the hub, encrypted with the key in the request.
+///
+/// The body is `{"derivation": {…}, "key": KEY}`. With `"stale": true`, the hub saves its own replica and needs no
+/// majority.
 pub(crate) async fn save(State(state): State<RoutesState>, body: Bytes) -> Result<Response, ApiError> {
     let bad = |what: &str| ApiError::BadRequest(what.to_owned());
     if body.len() > MAX_BODY {
@@ -56,8 +59,10 @@ pub(crate) async fn save(State(state): State<RoutesState>, body: Bytes) -> Resul
     Ok(([(CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(ReceiverStream::new(chunks))).into_response())
 }
 
-/// `POST hubs/snapshot/saved`, with `{"created": TIME, "revision": N}` from a snapshot's header. The client sends this
-/// request, because the hub cannot know whether the snapshot has reached a disk.
+/// `POST hubs/snapshot/saved`: records that a snapshot was saved, for the alert about old snapshots.
+///
+/// The body is `{"created": TIME, "revision": N}`, from the snapshot's header. The client reports this, because the hub
+/// cannot know whether the snapshot has reached a disk.
 pub(crate) async fn record(State(state): State<RoutesState>, body: Bytes) -> Result<Response, ApiError> {
     let mut saved: SavedSnapshot = serde_json::from_slice(&body)
         .map_err(|_| ApiError::BadRequest("expected {\"created\": TIME, \"revision\": NUMBER}".to_owned()))?;
@@ -88,6 +93,6 @@ pub(crate) async fn recovery(State(state): State<RoutesState>) -> Result<Respons
 
 /// `DELETE hubs/recovery`: ends the recovery, so that agents drop the work that is no longer assigned to them.
 pub(crate) async fn settle(State(state): State<RoutesState>) -> Result<Response, ApiError> {
-    let was = recovery::end(&state.objects).await?;
-    Ok(axum::Json(json!({ "recovering": false, "ended": was })).into_response())
+    let was_recovering = recovery::end(&state.objects).await?;
+    Ok(axum::Json(json!({ "recovering": false, "ended": was_recovering })).into_response())
 }

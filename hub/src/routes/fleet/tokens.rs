@@ -22,7 +22,10 @@ use crate::status::ApiError;
 /// Maximum request size.
 const MAX_BODY: usize = 64 * 1024;
 
-/// `POST tokens`: `{"cluster": NAME}`, `{"hub": true}` or `{"policy": {…}}`, and `"ttlSeconds"`.
+/// `POST tokens`: creates a token with which a cluster or a hub can join the fleet, and responds with it and the join
+/// command.
+///
+/// The body is `{"cluster": NAME}`, `{"hub": true}` or `{"policy": {…}}`, with an optional `"ttlSeconds"`.
 pub(crate) async fn create(
     State(state): State<RoutesState>,
     extensions: Extensions,

@@ -17,7 +17,7 @@ use crate::access::Verb;
 use crate::api::allowed;
 use crate::status::ApiError;
 
-/// Far more than a single object may have.
+/// The size limit of a response from the REST API. It is far above the size of any single object.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
 
 pub(super) struct Api {
@@ -64,6 +64,7 @@ impl Api {
                 ["reason", "message"].map(|field| answer[field].as_str().unwrap_or_default().to_owned());
             return Err(ApiError::Refused { code: head.status, reason, message });
         }
+        // As in Kubernetes, each warning is a header of the form `299 - "text"`.
         let quoted = head.headers.get_all(WARNING).iter().filter_map(|value| value.as_bytes().strip_prefix(b"299 - "));
         let mut warnings = self.warnings.locked();
         for warning in quoted.filter_map(|text| serde_json::from_slice::<String>(text).ok()) {

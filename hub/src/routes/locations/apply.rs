@@ -19,7 +19,7 @@ use crate::audit::{AuditAction, Origin};
 use crate::routes::state::RoutesState;
 use crate::status::ApiError;
 
-/// How long a handover waits for the planner, and for other writers of its datasets.
+/// How long the transfer of a copy to another dataset waits for the planner, and for other writers of both datasets.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDOVER_PAUSE: Duration = Duration::from_millis(20);
 
@@ -45,6 +45,7 @@ impl<'a> Write<'a> {
         if let Some(known) = known {
             object = merge_patch(&known.to_value().map_err(internal)?, &object);
         }
+        // Send only the fields that a user may set: the name, labels, annotations and spec.
         let annotations = object["metadata"]["annotations"].take();
         let mut metadata = json!({ "namespace": meta.namespace, "name": meta.name, "labels": meta.labels });
         if annotations.is_object() {
@@ -72,13 +73,17 @@ impl<'a> Write<'a> {
     /// the object.
     async fn store(&self, api: &Api) -> Result<(), ApiError> {
         let Some(secret) = self.secret else { return self.send(api, "").await.map(drop) };
+
+        // Read any Secret of that name. Without values to store, a failed read counts as no Secret.
         let all = collection(&Secret::INFO, &secret.namespace);
         let path = format!("{all}/{}", secret.name);
         let stored = match api.call(Method::GET, &path, None).await {
             Err(error) if error.code() == StatusCode::NOT_FOUND || secret.values.0.is_empty() => None,
             stored => Some(stored?),
         };
+        // `None` if there is no such Secret, and otherwise whether its label says that it belongs to this object.
         let is_own = stored.as_ref().map(|stored| stored["metadata"]["labels"][OPTIONS_OF] == secret.owner);
+        // The object no longer has secret options, so delete its Secret after the write.
         if secret.values.0.is_empty() {
             self.send(api, "").await?;
             if is_own == Some(true) {
@@ -112,6 +117,8 @@ impl<'a> Write<'a> {
             Some(created) => created,
             None => self.send(api, "").await?,
         };
+
+        // Make the object the Secret's owner. This needs the object's uid, which exists only now.
         let reference = json!({
             "apiVersion": owner["apiVersion"], "kind": owner["kind"],
             "name": owner["metadata"]["name"], "uid": owner["metadata"]["uid"],
@@ -128,6 +135,7 @@ fn merge_patch(old: &Value, new: &Value) -> Value {
     Value::Object(patch)
 }
 
+/// The writes that a plan needs: its new or changed Storages, and then its new or changed datasets.
 fn writes<'a>(known: &Known, plan: &'a Plan) -> Result<Vec<Write<'a>>, ApiError> {
     let mut writes = Vec::new();
     for (storage, _) in &plan.resolved.storages {
@@ -144,6 +152,7 @@ pub(super) async fn check(api: &Api, namespace: &str, known: &Known, plan: &Plan
     for write in writes(known, plan)? {
         write.send(api, "?dryRun=All").await?;
     }
+    // Moving a copy between datasets needs the rights to delete its old dataset and to update its new one.
     for (handover, dataset) in plan.handovers.iter().zip(plan.resolved.datasets.iter().cycle()) {
         api.authorize(Verb::Delete, &Dataset::INFO, namespace, &handover.from)?;
         api.authorize(Verb::Update, &Dataset::INFO, namespace, &dataset.metadata.name)?;
@@ -151,7 +160,8 @@ pub(super) async fn check(api: &Api, namespace: &str, known: &Known, plan: &Plan
     Ok(())
 }
 
-/// Writes a plan's Storages, datasets and Secrets, and then hands over its copies.
+/// Writes a plan's Storages, datasets and Secrets. Then moves the existing copies that the plan reuses to its first
+/// dataset, retrying until `HANDOVER_TIMEOUT`.
 pub(super) async fn store(state: &RoutesState, api: &Api, known: &Known, plan: &Plan) -> Result<(), ApiError> {
     for write in writes(known, plan)? {
         write.store(api).await?;
@@ -183,6 +193,7 @@ async fn try_handover(state: &RoutesState, api: &Api, to: &Dataset, handover: &H
     let from = objects.get::<Dataset>(&meta.namespace, &handover.from, Consistency::Stale).await?;
     let to = objects.get::<Dataset>(&meta.namespace, &meta.name, Consistency::Stale).await?;
     let Some((from, mut to)) = from.zip(to) else { return Ok(false) };
+    // If the copy stays in the same dataset, there is only one object to change.
     let mut from = (handover.from != meta.name).then_some(from);
     if !locations::hand_over(handover, from.as_mut().map(|from| &mut from.object), &mut to.object, &storage.object) {
         return Ok(false);

@@ -23,7 +23,7 @@ const MAX_LOCATIONS: usize = 256;
 /// How many clusters of a shared fleet try a location before it counts as unusable.
 const MAX_PROBES: usize = 4;
 
-/// A request whose locations have been tried.
+/// A request on folders and URIs, after agents have checked that they can open each location.
 pub(super) struct Command {
     pub request: LocationRequest,
     /// The namespace and the annotations of the caller's objects.
@@ -31,13 +31,14 @@ pub(super) struct Command {
     pub operation: Option<DataMigrate>,
     pub sources: Vec<Argument>,
     pub targets: Vec<Argument>,
-    /// About the request's patterns.
+    /// The warnings about the request's include and exclude patterns.
     pub warnings: Vec<String>,
     is_own_fleet: bool,
     may_register_storages: bool,
 }
 
-/// How much an agent finds out about a location on a server. A folder is always probed, since that costs nothing.
+/// How much an agent finds out about a location on a server: only its settings, or also whether it is usable. A folder
+/// is always probed, since that costs nothing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Depth {
     Settings,
@@ -54,10 +55,13 @@ fn operation(request: &LocationRequest) -> Result<Option<DataMigrate>, ApiError>
     let [source] = &request.sources[..] else { return Err(refuse("needs exactly one source")) };
     match operation.spec.mode {
         MigrateMode::Sync | MigrateMode::Verify => {}
+        // The request names no mode, so replace the DataMigrate's own default.
         _ if given["spec"]["mode"].is_null() => operation.spec.mode = MigrateMode::Sync,
         _ => return Err(refuse("must have the mode sync or verify")),
     }
-    if let (false, Some(version)) = (source.contains("://"), split_reference(source).1) {
+    if !source.contains("://")
+        && let (_, Some(version)) = split_reference(source)
+    {
         version.clone_into(&mut operation.spec.version);
     }
     Ok(Some(operation))
@@ -78,6 +82,8 @@ impl Command {
         let mut caller = ObjectMeta { namespace: namespace.to_owned(), ..ObjectMeta::default() };
         let is_administrator = is_administrator(&api.extensions);
         caller.annotations.insert(TRUSTED.to_owned(), is_administrator.to_string());
+
+        // Sort the sources and targets into names of objects, and URIs without duplicates.
         let mut names = [Vec::new(), Vec::new()];
         let mut located = Vec::new();
         for ((side, texts), names) in
@@ -99,6 +105,9 @@ impl Command {
                 }
             }
         }
+
+        // Load what the hub knows about the URIs. The fleet is the caller's own if the caller is an administrator, and
+        // `fluvial up` runs one of its clusters on the caller's machine.
         let uris: Vec<Uri> = located.iter().map(|(_, uri)| uri.clone()).collect();
         let known = Box::pin(known::load(state, api, namespace, &request, &uris)).await?;
         let is_own = |cluster: &Cluster| cluster.has_local_identity() && cluster.machine() == Some(&request.machine);
@@ -108,6 +117,8 @@ impl Command {
         let [sources, targets] = names;
         let mut command =
             Self { request, caller, operation, sources, targets, warnings, is_own_fleet, may_register_storages };
+
+        // If this may repeat an earlier command, resolve only the servers' settings. Probe after all if it does not.
         if locations::may_be_repeat(&command.inputs(&known), &ends) {
             let named = [command.sources.clone(), command.targets.clone()];
             Box::pin(command.locate_all(state, api, &known, ends.clone(), Depth::Settings)).await?;
@@ -139,6 +150,8 @@ impl Command {
             }
             locations::complete_end(&mut end, self.sources.first().and_then(Argument::location), known);
             let mut location = Box::new(Box::pin(self.locate(state, api, known, end.clone(), depth)).await?);
+            // If one file is copied to a target that is named like a file, locate the directory above the target
+            // instead.
             if let [Argument::Location(source)] = &mut self.sources[..]
                 && let Some(uri) = locations::rename_file(&self.request, source, &location, known)
             {
@@ -163,6 +176,7 @@ impl Command {
         }
     }
 
+    /// The command's sources and targets that are folders or URIs, and not names of objects.
     pub(super) fn locations(&self) -> Vec<&Location> {
         self.sources.iter().chain(&self.targets).filter_map(Argument::location).collect()
     }
@@ -172,7 +186,9 @@ impl Command {
         self.request.list.is_some() || self.request.compare
     }
 
-    /// The clusters that may open a location: those on the caller's machine, and then for a URI any that is Ready.
+    /// The names of the clusters that should try a location, best first and at most `MAX_PROBES`.
+    ///
+    /// Those on the caller's machine come first. Unless the location is a folder, any other Ready cluster follows.
     fn clusters(&self, known: &Known, uri: &Uri) -> Vec<String> {
         let is_here = |cluster: &&Cluster| cluster.machine() == Some(&self.request.machine);
         let (mut here, mut others): (Vec<_>, Vec<_>) = known.clusters.values().partition(is_here);
@@ -212,6 +228,7 @@ impl Command {
                 Err(error) => return Err(error),
             };
             location.end.settle(location.probed.settings.clone());
+            // In the caller's own fleet, the first cluster's answer is final even if it is a problem.
             if location.probed.problem.is_none() || self.is_own_fleet {
                 return Ok(location);
             }
@@ -230,7 +247,8 @@ impl Command {
         })
     }
 
-    /// Checks that the caller could register a location, since an agent is to open it in the caller's name.
+    /// Checks with a dry run that the caller could register the location as a Dataset or Storage. This is required
+    /// because an agent will open the location in the caller's name.
     async fn admit(&self, api: &Api, location: &Location) -> Result<(), ApiError> {
         let name = locations::first_name(&location.end.uri);
         let (path, object) = match location.end.side {

@@ -18,7 +18,7 @@ use crate::routes::agents::{AgentRequestError, ask};
 use crate::routes::state::RoutesState;
 use crate::status::ApiError;
 
-/// How long an agent may be busy or without a session, as when it has just started or changes its hub.
+/// How long failed requests to an agent are retried. It may be busy, have just started, or be changing its hub.
 const PATIENCE: Duration = Duration::from_secs(10);
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
@@ -72,6 +72,7 @@ pub(super) async fn inspect<T: DeserializeOwned>(
     let no_result = |why: String| InspectError::NoResult { cluster: cluster.to_owned(), why };
     let id = fresh_uid();
     let _stop = StopOnDrop { state, cluster, id: &id };
+    // Send the whole inspection until the agent has accepted it. After that, its id is enough.
     let poll = Inspect { id: id.clone(), ..Inspect::default() };
     let mut request = Inspect { inspection: json!(inspection).to_string().into(), secrets, ..poll.clone() };
     let started = Instant::now();
@@ -95,6 +96,7 @@ pub(super) async fn inspect<T: DeserializeOwned>(
             Err(AgentRequestError::Ask { status, .. }) => return Err(no_result(status.message().to_owned())),
             Err(AgentRequestError::NoAgent) => return Err(no_result("it is not connected".to_owned())),
         }
+        // Pause for a tenth of the time so far, so that long inspections are polled less often.
         tokio::time::sleep((started.elapsed() / 10).clamp(MIN_PAUSE, MAX_PAUSE)).await;
     }
 }

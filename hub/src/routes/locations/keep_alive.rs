@@ -9,12 +9,15 @@ use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
-/// Longer than a probe may take, and shorter than clients and proxies wait for a response.
+/// How long a response may take before the hub starts sending newlines to keep the connection open. This is longer than
+/// a probe may take, and shorter than the timeouts of clients and proxies.
 const FIRST_BYTE: Duration = Duration::from_secs(20);
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The response of `work`. If that takes long, the status is 200 whatever the outcome, and newlines precede the JSON. A
-/// failure is then recognised by its `kind`, which is `Status`.
+/// Returns the response of `work`, and keeps the connection alive if the work takes longer than `FIRST_BYTE`.
+///
+/// In that case the status is 200 whatever the outcome, and a newline is sent every `INTERVAL` until the JSON follows.
+/// The client recognises a failure by the JSON's `kind`, which is `Status`.
 pub(super) async fn respond(mut work: BoxFuture<'static, Response>) -> Response {
     if let Ok(response) = timeout(FIRST_BYTE, &mut work).await {
         return response;

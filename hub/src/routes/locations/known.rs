@@ -54,11 +54,13 @@ fn by_name<R: Resource>(objects: Vec<R>) -> BTreeMap<String, R> {
     objects.into_iter().map(|object| (object.meta().name.clone(), object)).collect()
 }
 
-/// An SQL query for the datasets whose sources or copies may lie above or below a location, or that have a name which
-/// it might get.
+/// Builds an SQL query for the datasets that may be related to `uri`: those with a source or copy above or below it,
+/// and those whose name begins with the name that it would get.
 ///
 /// Schemes and servers have several spellings, so the query only finds candidates.
 fn datasets_near(namespace: &str, uri: &Uri) -> String {
+    // Compare both URIs without their scheme, and with one trailing slash. They are near if one is a prefix of the
+    // other.
     let own = sql_literal(&format!("{}{}/", uri.authority(), uri.path().trim_end_matches('/')));
     let other = "rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/'";
     let namespace = sql_literal(namespace);
@@ -109,6 +111,8 @@ pub(super) async fn load(
     let objects = &state.objects;
     // Operations come first: one that ends meanwhile has then recorded its copy in the dataset that is read later.
     let operations = active_operations(state, namespace).await?;
+
+    // Load the clusters and Storages that the caller may list, or that the namespace is granted.
     let grants = fluvial_hub_core::grants::load(objects).await?;
     let sees_all = |info| api.authorize(Verb::List, info, "", "").is_ok();
     let sees_clusters = sees_all(&Cluster::INFO);
@@ -122,6 +126,8 @@ pub(super) async fn load(
         operations,
         ..Known::default()
     };
+
+    // Collect the datasets that the request names, and those being copied to a Storage above or below a URI.
     let is_near = |storage: &&Storage| {
         Uri::parse(&storage.spec.uri).is_ok_and(|root| uris.iter().any(|uri| root.contains(uri) || uri.contains(&root)))
     };
@@ -136,6 +142,8 @@ pub(super) async fn load(
         names.extend(written.map(|(_, name)| name.to_owned()));
         near.push(storage);
     }
+
+    // Read the secret options of those Storages, and count their copies.
     for storage in &near {
         let values = secrets(objects, api, &storage.metadata, &storage.spec.encrypt_options).await?;
         known.secrets.insert(storage.metadata.uid.clone(), values);
@@ -145,6 +153,8 @@ pub(super) async fn load(
         let sql = format!("select storage as name, count(*) as copies from homes where storage in ({near}) group by 1");
         known.copies = rows(state, &sql).await?.into_iter().map(|row| (row.name, row.copies)).collect();
     }
+
+    // Add the datasets near the URIs, and read all collected datasets with their secret options.
     for uri in uris {
         names.extend(rows(state, &datasets_near(namespace, uri)).await?.into_iter().map(|row| row.name));
     }
@@ -157,6 +167,8 @@ pub(super) async fn load(
         }
         known.datasets.insert(name.clone(), dataset);
     }
+
+    // Find out which of these datasets a Placement or a mount uses.
     let is_placed = |placement: &Placement| {
         known.datasets.values().any(|dataset| placement.spec.datasets.includes(&dataset.metadata))
     };
@@ -183,6 +195,7 @@ async fn secrets(
     let mut values = SecretValues::default();
     for option in options {
         let secret = &option.value_from.secret_key_ref;
+        // A namespaced owner can use only its own namespace's Secrets. A Storage has none, so its reference names one.
         let named = if secret.namespace.is_empty() { DEFAULT_NAMESPACE } else { secret.namespace.as_str() };
         let namespace = if owner.namespace.is_empty() { named } else { owner.namespace.as_str() };
         if secret.cluster.is_empty()

@@ -27,12 +27,13 @@ const ROUNDS_PER_TARGET: usize = 16;
 struct DryRun<'a> {
     state: &'a RoutesState,
     namespace: &'a str,
-    /// These take precedence over the stored Secrets.
+    /// The Secrets that the command would write. They take precedence over the stored ones.
     secrets: &'a [PlannedSecret],
     preview: Preview,
 }
 
-/// Answers with the final status of a sync's dry run, given the objects as the request would leave them.
+/// Runs a sync as a dry run in memory, and puts its final status into `answer`. `resolved` has the datasets, Storages
+/// and Secrets as the request would leave them.
 pub(super) async fn sync(
     state: &RoutesState,
     mut operation: DataMigrate,
@@ -49,7 +50,7 @@ pub(super) async fn sync(
     resolved.storages.iter().try_for_each(|(storage, _)| run.preview.put(storage))?;
     clock::begin(&mut operation.metadata, state.issuer.clock.now());
     "dry-run".clone_into(&mut operation.metadata.name);
-    // A schedule is previewed by one of its runs.
+    // A recurring sync is previewed as a single run, so remove its schedule and trigger.
     let common = &mut operation.spec.common;
     common.dry_run = true;
     common.policy.clear();
@@ -58,6 +59,7 @@ pub(super) async fn sync(
     operation.status = None;
     run.preview.put(&operation)?;
 
+    // A sync to several targets has one child operation for each, whose status is reported too.
     let ended = Box::pin(run.drive(&operation)).await?;
     let targets = ended.status.as_ref().map_or(&[][..], |status| &status.targets);
     for target in targets {
@@ -71,7 +73,8 @@ pub(super) async fn sync(
     Ok(())
 }
 
-/// The dataset after a scan, if one is due. If the scan fails, the condition `Scanned` says why.
+/// Returns the dataset as it would be after a scan, without storing anything. It is scanned only if a scan is due. If
+/// the scan fails, its condition `Scanned` says why.
 pub(super) async fn scanned(
     state: &RoutesState,
     dataset: &Dataset,
@@ -105,6 +108,8 @@ impl<'a> DryRun<'a> {
     async fn drive(&mut self, operation: &DataMigrate) -> Result<Box<DataMigrate>, ApiError> {
         let name = &operation.metadata.name;
         let mut may_scan = true;
+        // In each round, have agents estimate the assigned passes. If nothing is assigned, the operation may be waiting
+        // for a scan of its dataset.
         for _ in 0..ROUNDS_PER_TARGET * (1 + operation.spec.to.storages.len()) {
             let assigned = self.preview.plan_operations().await?;
             if !assigned.is_empty() {
@@ -126,7 +131,8 @@ impl<'a> DryRun<'a> {
         Ok(ended)
     }
 
-    /// Has an agent scan the dataset if a scan is due. Returns whether the last scan succeeded.
+    /// Has an agent run each scan that the dataset needs. Returns true if at least one scan ran and the last one
+    /// succeeded.
     async fn scan(&mut self, name: &str) -> Result<bool, ApiError> {
         let mut dataset = Box::new(self.get::<Dataset>(name).await?);
         let mut has_succeeded = false;
@@ -143,6 +149,7 @@ impl<'a> DryRun<'a> {
     async fn estimate(&self, cluster: &str, work: &Work, assigned: &[(String, Work)]) -> Result<(), ApiError> {
         let relay =
             assigned.iter().find(|(_, other)| matches!(other, Work::Serve(_)) && other.operation() == work.operation());
+        // The relay serves until it is dropped, so it finishes first only if it fails.
         let served = async {
             match relay {
                 Some((cluster, relay)) => Box::pin(self.ask(cluster, relay)).await,
@@ -159,6 +166,7 @@ impl<'a> DryRun<'a> {
 
     /// Has an agent run `work` as an inspection. Returns its final report, or the problem with which the work failed.
     async fn ask(&self, cluster: &str, work: &Work) -> Result<Result<Report, Problem>, ApiError> {
+        // Collect the secrets of every endpoint that the agent will open. Planned Secrets override stored ones.
         let nearby_places = work.preconditions().into_iter().flat_map(Preconditions::endpoints);
         let endpoints: Vec<Endpoint> = work.endpoints().chain(nearby_places).cloned().collect();
         let mut secrets = reads::secrets(&self.state.objects, &endpoints).await?;
@@ -183,7 +191,7 @@ impl<'a> DryRun<'a> {
         }
     }
 
-    /// An operation as JSON. The path of its report is added to the answer.
+    /// Returns an operation as JSON. If it has a file report, the API path of that report is added to `answer`.
     fn show(&self, operation: &DataMigrate, answer: &mut LocationAnswer) -> Result<Value, ApiError> {
         if let Some(summary) = operation.status.as_ref().and_then(|status| status.operation.report.as_ref())
             && let Some(path) = report::path_of(self.state, self.namespace, summary)?

@@ -50,6 +50,7 @@ pub(super) async fn as_source(
     let boundary = Boundary::of(&grants, &clusters, asker);
     boundary.confine(cluster, &mut prepared.endpoint);
     let sources = vec![(*prepared.endpoint).clone()];
+    // Lend the agent's cloud identity if an IdentityGrant allows it.
     if prepared.endpoint.identity.is_some() {
         let stored = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
         let stored = stored.iter().map(|stored| &stored.object);
@@ -57,6 +58,7 @@ pub(super) async fn as_source(
         loans.grants.extend(probed::automatic_grant(asker, &sources, clusters.values()));
         lending::lend(&loans, cluster, &mut prepared.endpoint);
     }
+    // Check the grants as if the cluster were to cache this source.
     match boundary.refusal(cluster, &Work::Cache(CacheWork { sources, ..CacheWork::default() })) {
         Some(message) => Err(ApiError::Forbidden { subject: None, message }),
         None => Ok(prepared),
@@ -101,8 +103,8 @@ pub(super) async fn probe(
     }
 }
 
-/// Asks only which server the agent's configuration selects for a location. If the agent cannot tell, the result
-/// contains a problem.
+/// Asks an agent only which server its configuration selects for a location, without probing that server. If the agent
+/// is too old for that, the result contains a problem.
 pub(super) async fn settings(
     state: &RoutesState,
     cluster: &str,

@@ -26,7 +26,8 @@ const ATTEMPTS: usize = 8;
 /// because the namespace's other commands wait meanwhile, and the rule's first syncs repeat the checks.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Checks the rule before anything is stored, and adds its plan to the answer.
+/// Checks the request's CopyRule with a dry run, adds what it would do to `answer`, and checks that its targets are
+/// free.
 pub(super) async fn plan(
     state: &RoutesState,
     api: &Api,
@@ -37,11 +38,13 @@ pub(super) async fn plan(
 ) -> Result<(), ApiError> {
     let admitted = write(api, namespace, request, resolved, "?dryRun=All", answer).await?;
     let rule = Box::new(CopyRule::from_value(&admitted).map_err(internal)?);
+    // The plan names datasets. A caller who may not list them gets no plan, and so cannot ask for a dry run.
     let may_see_plan = api.authorize(Verb::List, &Dataset::INFO, namespace, "");
     if !request.dry_run && may_see_plan.is_err() {
         return Ok(());
     }
     may_see_plan?;
+    // Only a dry run takes the time to scan the datasets first.
     let mut datasets = resolved.datasets.clone();
     if request.dry_run {
         for dataset in &mut datasets {
@@ -53,7 +56,8 @@ pub(super) async fn plan(
     }
     let storages = resolved.storages.iter().map(|(storage, _)| storage.clone()).collect();
     answer.rule_plan = Some(Box::pin(rule_plan::plan(state, &rule, datasets, storages)).await?);
-    let compared = Box::pin(compare(state, request, resolved, &rule));
+    // A real command waits only briefly for this check, because the rule's first syncs repeat it.
+    let compared = Box::pin(check_first_syncs(state, request, resolved, &rule));
     if request.dry_run {
         compared.await
     } else {
@@ -88,8 +92,9 @@ pub(super) async fn apply(
     Ok(())
 }
 
-/// Previews the first sync to each place that has no copy yet, and fails if that place is not free.
-async fn compare(
+/// Previews the first sync to each of the rule's targets that has no copy yet. Fails if a preview shows that the
+/// target's folder or bucket is not free.
+async fn check_first_syncs(
     state: &RoutesState,
     request: &LocationRequest,
     resolved: &Resolved,
@@ -107,7 +112,8 @@ async fn compare(
     Ok(())
 }
 
-/// Applies the request to the stored rule, or creates the rule. Returns the API's answer.
+/// Creates the request's CopyRule, or merges the request into the stored rule, and retries after a conflict. `query` is
+/// appended to the URL, as for a dry run. Returns the API's response.
 async fn write(
     api: &Api,
     namespace: &str,

@@ -43,8 +43,10 @@ use crate::status::{ApiError, Subject};
 /// Maximum attempts to adopt one copy while other writers keep changing its dataset.
 const ATTEMPTS: usize = 8;
 
-/// `POST adopt?dryRun=&continue=`. The response has the next page of copies, and a `continue` token unless the page is
-/// the last.
+/// `POST adopt?dryRun=&continue=`: finds the copies in a Storage, and records each in its dataset.
+///
+/// One request handles one page of copies. The response has each copy's outcome, and a `continue` token unless the page
+/// is the last.
 pub(crate) async fn adopt(
     State(state): State<RoutesState>,
     Path(name): Path<String>,
@@ -62,6 +64,8 @@ pub(crate) async fn adopt(
             .and_then(|(id, page)| Some((id.to_owned(), page.parse::<u32>().ok()?)))
             .ok_or_else(|| ApiError::BadRequest("`continue` must be the value in the last answer".to_owned()))?,
     };
+
+    // Ask the Storage's agent for the page.
     let dry_run = options.dry_run()?;
     let clusters = clusters(&state.objects, false)
         .await?
@@ -69,6 +73,8 @@ pub(crate) async fn adopt(
         .map(|cluster| (cluster.metadata.name.clone(), cluster))
         .collect();
     let page = Box::pin(inventory_page(&state, &storage, &clusters, (&id, number), dry_run)).await?;
+
+    // Adopt each copy of the page, unless it overlaps data that is already registered.
     let storages = state.objects.list::<Storage>(Consistency::Stale).await?;
     let storages = storages.into_iter().map(|stored| (stored.object.metadata.name.clone(), stored.object)).collect();
     let act = AuditAction::of_fleet("adopt", "storages", &name);
@@ -125,8 +131,8 @@ pub(crate) async fn inventory_page(
     }
 }
 
-/// The places that an adopted copy could overlap: all backup repositories, and the sources and copies whose paths lie
-/// above or below one of `copies`.
+/// Lists the registered data that an adopted copy could overlap: all backup repositories, and the datasets' sources and
+/// copies whose paths lie above or below one of `copies`.
 async fn occupants(
     objects: &Objects,
     storage: &Storage,
@@ -171,8 +177,8 @@ impl Adopter<'_> {
         allowed(self.extensions, verb, on, None)
     }
 
-    /// Records one found copy in its dataset, and creates the dataset if needed. The copy then counts as an occupant,
-    /// so that no later copy may overlap it.
+    /// Records one found copy in its dataset, creates the dataset if needed, and retries after a conflict. The copy is
+    /// then added to `occupants`, so that no later copy may overlap it.
     async fn adopt(&mut self, found: &FoundCopy) -> Result<Adoption, ApiError> {
         let (namespace, name) = adoption::name_of(found).unwrap_or_default();
         for _ in 0..ATTEMPTS {
@@ -190,12 +196,14 @@ impl Adopter<'_> {
                 now: self.state.issuer.clock.now(),
             };
             let (adoption, dataset) = adoption::adopt(&inputs, found);
+            // Without a changed dataset, there is nothing to store.
             let Some(mut dataset) = dataset else { return Ok(adoption) };
             let txn = match &existing {
                 Some(stored) => Txn::replace(dataset.key(), stored.revision, self.objects.encode(&dataset)?),
                 None => self.admit(&mut dataset).await?,
             };
             if self.dry_run || matches!(self.objects.txn(txn).await?, TxnOutcome::Committed { .. }) {
+                // The adopted copy is the last one in the dataset's list.
                 let copy = dataset.status.as_ref().and_then(|status| status.homes.last()).map(kinds::DatasetCopy::id);
                 let places = overlaps::of_dataset(&dataset, &self.storages).into_iter();
                 self.occupants.extend(places.filter(|occupant| Some(&occupant.copy) == copy.as_ref()));
@@ -205,7 +213,8 @@ impl Adopter<'_> {
         Ok(Adoption::skipped(found, "its dataset kept changing: run the command again".to_owned()))
     }
 
-    /// Completes a new dataset, and returns the transaction that creates it. Its namespace is created if it is missing.
+    /// Fills in a new dataset's metadata, passes it through admission, and returns the transaction that creates it. A
+    /// missing namespace is created immediately, except in a dry run.
     async fn admit(&self, dataset: &mut Dataset) -> Result<Txn, ApiError> {
         let info = &Dataset::INFO;
         let clock = &self.state.issuer.clock;
@@ -217,6 +226,8 @@ impl Adopter<'_> {
         let kind = kind.ok_or_else(|| ApiError::Internal { message: "datasets are not a known kind".to_owned() })?;
         let mut object = dataset.to_value().map_err(|error| ApiError::Internal { message: error.to_string() })?;
         admission::validate(kind, &object, None).map_err(refused)?;
+
+        // Create the namespace if it is missing. A dry run cannot, so it skips the admission, which needs one.
         let name = &dataset.metadata.namespace;
         if self.objects.get::<Namespace>("", name, Consistency::Linearizable).await?.is_none() {
             self.authorize(Verb::Create, &Namespace::INFO, "", "")?;

@@ -91,6 +91,7 @@ pub(crate) async fn transfer(
     let mut from = from.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
     let to = state.objects.get::<Dataset>(&namespace, recipient, Consistency::Linearizable).await?;
     let mut to = to.ok_or_else(|| ApiError::NotFound(subject(recipient)))?;
+    // Unless the caller is an administrator, the namespace must be granted every Storage that holds a copy.
     if !is_administrator(&extensions) {
         let homes = from.object.status.iter().flat_map(|status| &status.homes);
         let needs: Vec<Need> = homes.map(|copy| Need::Storage(copy.storage.clone())).collect();

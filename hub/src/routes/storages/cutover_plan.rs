@@ -64,11 +64,12 @@ pub(crate) async fn lost_sources(
     for kv in &page.items {
         items.extend(search.plan(&objects.decode::<Dataset>(kv)?.object, query.to.as_deref()));
     }
-    let next = page.items.last().filter(|_| page.more).and_then(|kv| kv.key.strip_prefix(&prefix));
+    let next = if page.more { page.items.last().and_then(|kv| kv.key.strip_prefix(&prefix)) } else { None };
     Ok(Json(LostSources { items, next: next.map(str::to_owned) }))
 }
 
-/// `GET loss`: the files that were added or changed since a version.
+/// `GET loss`: reports what going back to an earlier version would lose, which is the files that were added or changed
+/// since then.
 pub(crate) async fn loss(
     State(state): State<RoutesState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -83,6 +84,8 @@ pub(crate) async fn loss(
         loss.lines.push(format!("version {number} of {:.0} is the current one, so no file goes back", version.time));
         return Ok(Json(loss));
     }
+
+    // Compare that version with the current one, and count the files.
     let from = resolve(&state.objects, &dataset, Some(&number.to_string())).await?;
     let to = resolve(&state.objects, &dataset, None).await?;
     let get = state.blocks.getter();
@@ -95,6 +98,8 @@ pub(crate) async fn loss(
         Ok(loss)
     });
     let mut loss = compared.await?;
+
+    // Put a summary before the list, and a hint after it if the list is incomplete.
     let files = if loss.files == 1 { "1 file".to_owned() } else { format!("{} files", loss.files) };
     let time = version.time;
     loss.lines

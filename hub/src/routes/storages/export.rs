@@ -99,8 +99,9 @@ fn check_name(name: &str) -> Result<(), ApiError> {
     )))
 }
 
-/// `POST export` with `{"name", "allVersions"}`. The response is the summary, or a Status if the export fails after it
-/// has started.
+/// `POST export` with `{"name", "allVersions"}`: exports the catalog as Parquet files to a Storage.
+///
+/// The response's body is the summary, or a Kubernetes Status if the export fails after it has started.
 pub(crate) async fn create(
     State(state): State<RoutesState>,
     Path(storage): Path<String>,
@@ -119,10 +120,11 @@ pub(crate) async fn create(
     let permit =
         permit.map_err(|_| ApiError::TooManyRequests { message: "this hub is running another export".into() })?;
 
+    // Check the directory, and claim it by creating the file `_STARTED`.
     let directory = format!("{CATALOG_DIRECTORY}/{name}");
     let uri = format!("{}/{directory}", storage.spec.uri.trim_end_matches('/'));
     let endpoint = route::storage_endpoint(&storage, Uri::parse(&storage.spec.uri).map_err(internal)?);
-    check_place(&state, &storage, Uri::parse(&uri).map_err(internal)?).await?;
+    check_directory(&state, &storage, Uri::parse(&uri).map_err(internal)?).await?;
     let engine = state.catalog.with_limits(Limits { time: TABLE_TIMEOUT, connections: 1, ..Limits::default() });
     let export = Box::new(Export { state, extensions, engine, filter, storage, endpoint, directory });
     export.put("_STARTED", format!("{started_at}\n").into()).await.map_err(|error| match error {
@@ -142,6 +144,7 @@ pub(crate) async fn create(
             status.to_string().into()
         })
     };
+    // Send a space every few seconds until the work ends with its JSON.
     let chunks = futures::stream::unfold(Some(work.boxed()), |work| async move {
         let mut work = work?;
         Some(match tokio::time::timeout(KEEP_ALIVE, &mut work).await {
@@ -154,7 +157,7 @@ pub(crate) async fn create(
 
 /// Refuses an export directory inside a source, a copy or a repository, because their readers could then read the
 /// catalog.
-async fn check_place(state: &RoutesState, storage: &Storage, uri: Uri) -> Result<(), ApiError> {
+async fn check_directory(state: &RoutesState, storage: &Storage, uri: Uri) -> Result<(), ApiError> {
     #[derive(Deserialize)]
     struct Row {
         namespace: String,
@@ -163,13 +166,16 @@ async fn check_place(state: &RoutesState, storage: &Storage, uri: Uri) -> Result
     fn by_name<R: fluvial_model::resource::Resource>(all: Vec<crate::objects::Stored<R>>) -> BTreeMap<String, R> {
         all.into_iter().map(|stored| (stored.object.meta().name.clone(), stored.object)).collect()
     }
-    // Schemes and servers have several spellings, so the query only finds candidates. The overlap check below decides.
+    // Query the datasets with a source or copy above the directory. Schemes and servers have several spellings, so the
+    // query only finds candidates.
     let rest = sql_literal(&format!("{}{}/", uri.authority(), uri.path()));
     let is_above = format!("instr({rest}, rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/') = 1");
     let sql = format!(
         "select namespace, dataset from sources where {is_above} union select namespace, dataset from homes where {is_above}"
     );
     let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
+
+    // Collect where those datasets and all backup repositories keep their data.
     let objects = &state.objects;
     let storages = by_name(objects.list::<Storage>(Consistency::Linearizable).await?);
     let clusters = by_name(objects.list::<Cluster>(Consistency::Stale).await?);
@@ -179,6 +185,8 @@ async fn check_place(state: &RoutesState, storage: &Storage, uri: Uri) -> Result
         let found = objects.get::<Dataset>(&namespace, &dataset, Consistency::Stale).await?;
         occupants.extend(found.iter().flat_map(|found| overlaps::of_dataset(&found.object, &storages)));
     }
+
+    // Apply the overlap check for the target of a copy. The placeholder `("-", "")` names no real dataset.
     let endpoint = &route::storage_endpoint(storage, uri);
     let target =
         Target { endpoint, cluster: &storage.spec.cluster, dataset: ("-", ""), advice: "choose another Storage" };
@@ -187,7 +195,7 @@ async fn check_place(state: &RoutesState, storage: &Storage, uri: Uri) -> Result
     overlaps::preconditions(target, &occupants, &clusters).map(drop).map_err(refused)
 }
 
-/// Checks that the caller may export to `storage` now, and returns the rows that they may see.
+/// Checks that the caller may export to `storage` now, and returns the filter for the rows that they may see.
 fn authorize(state: &RoutesState, extensions: &Extensions, storage: &str) -> Result<RowFilter, ApiError> {
     let cache: AuthorizationCache = extensions.get().cloned().unwrap_or_default();
     if let Some(bearer) = extensions.get::<Bearer>() {
@@ -203,6 +211,7 @@ impl Export {
     async fn run(&self, mut summary: Summary) -> Result<Bytes, ApiError> {
         for table in TABLES {
             let condition = match table.name {
+                // A condition on `version` makes these tables list every version, and not only the current one.
                 "files" | "directories" if summary.all_versions => " WHERE version > 0",
                 // Skip this table, which has rows only in a query that names two versions.
                 "file_changes" => continue,
@@ -224,11 +233,14 @@ impl Export {
         let read = self.engine.read(&sql, &self.filter, Arc::default(), move |statement| {
             let mut rows = statement.raw_query();
             while let Some(row) = rows.next()? {
-                if writer.push(row).transpose().is_some_and(|part| sender.blocking_send(part).is_err()) {
+                // Send each completed file, or an encoding error, to the upload. Stop if the upload has ended.
+                if let Some(part) = writer.push(row).transpose()
+                    && sender.blocking_send(part).is_err()
+                {
                     return Ok(());
                 }
             }
-            // Only a failed upload closes the channel, and it reports its own error.
+            // Ignore a closed channel: it means that the upload has failed, and the upload reports that error.
             let _ = sender.blocking_send(writer.finish());
             Ok(())
         });
@@ -247,7 +259,8 @@ impl Export {
         Ok(totals)
     }
 
-    /// Uploads a file into the export's directory, after checking that the caller's rights have not changed.
+    /// Uploads a new file into the export's directory, after checking that the caller's rights have not changed. Fails
+    /// if the file already exists.
     async fn put(&self, name: &str, data: Bytes) -> Result<(), ApiError> {
         if authorize(&self.state, &self.extensions, &self.storage.metadata.name)? != self.filter {
             return Err(ApiError::NotNow { message: "your rights changed during the export: run it again".into() });

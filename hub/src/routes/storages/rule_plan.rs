@@ -34,7 +34,7 @@ fn by_name<R: Resource>(objects: impl IntoIterator<Item = R>) -> BTreeMap<String
 
 #[derive(Deserialize)]
 pub(crate) struct PlanQuery {
-    /// The body's spec is a [`RuleChange`] to the stored rule.
+    /// Whether the body's spec is a [`RuleChange`] to merge into the stored rule, and not a complete spec.
     #[serde(default)]
     merge: bool,
 }
@@ -56,6 +56,8 @@ pub(crate) async fn create(
         name: "",
     };
     allowed(&extensions, Verb::List, datasets, None)?;
+
+    // Build the rule from the body, merged with the stored rule if the query says so.
     let unreadable =
         |error: &dyn std::error::Error| ApiError::BadRequest(format!("the body must be a CopyRule: {error}"));
     let body: Value = serde_json::from_slice(&body).map_err(|error| unreadable(&error))?;
@@ -70,7 +72,7 @@ pub(crate) async fn create(
     };
     // The warnings would reveal the stored rule, so it is ignored for a caller who may not read it.
     let may_read = allowed(&extensions, Verb::Get, stored, None);
-    let old = old.filter(|_| may_read.is_ok());
+    let old = if may_read.is_ok() { old } else { None };
     let spec = if query.merge {
         may_read?;
         let change = RuleChange::deserialize(&body["spec"]).map_err(|error| unreadable(&error))?;
@@ -82,6 +84,8 @@ pub(crate) async fn create(
     rule.metadata.creation_timestamp = old.as_ref().and_then(|old| old.metadata.creation_timestamp);
     // Mark the rule as the API would when storing it, because an administrator's rule is exempt from grants.
     rule.metadata.annotations.insert(TRUSTED.to_owned(), is_administrator(&extensions).to_string());
+
+    // Validate the rule as admission would, and plan it.
     let object = rule.to_value().map_err(|error| unreadable(&error))?;
     let refused = |error| admission::refused(Subject::new(&CopyRule::INFO, &name), error);
     admission::validate(&Kind::of::<CopyRule>(), &object, None).map_err(refused)?;
@@ -91,7 +95,7 @@ pub(crate) async fn create(
     Ok(Json(RulePlan { warnings, ..Box::pin(plan(&state, &rule, Vec::new(), Vec::new())).await? }))
 }
 
-/// The rules that protect these datasets now. They may name the paths of the copies.
+/// The names of the CopyRules that currently protect any of these datasets.
 fn rule_names(datasets: &[Dataset]) -> BTreeSet<String> {
     let states = datasets
         .iter()
@@ -101,7 +105,8 @@ fn rule_names(datasets: &[Dataset]) -> BTreeSet<String> {
     states.map(|state| state.rule.clone()).filter(|name| !name.is_empty()).collect()
 }
 
-/// Plans a valid rule. The given datasets and Storages need not be stored, and replace stored ones of the same names.
+/// Computes the copies that a valid rule would make, and their cost. `selected` and `given_storages` are objects that
+/// need not be stored yet; they replace stored ones of the same names.
 pub(crate) async fn plan(
     state: &RoutesState,
     rule: &CopyRule,
@@ -142,6 +147,8 @@ pub(crate) async fn plan(
     for name in rule_names(&selected) {
         others.extend(objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?.map(|stored| stored.object));
     }
+
+    // Load the other inputs of the planner's decision.
     let grants = &fluvial_hub_core::grants::load(objects).await?;
     let stored_storages = objects.list::<Storage>(Consistency::Stale).await?;
     let storages = by_name(stored_storages.into_iter().map(|stored| stored.object).chain(given_storages));
@@ -149,7 +156,7 @@ pub(crate) async fn plan(
     let clusters = by_name(clusters(objects, true).await?);
     let now = state.issuer.clock.now();
 
-    // Each planned copy takes room in its Storage, which the following datasets then cannot use.
+    // Plan the datasets one by one. Each planned copy takes room in its Storage, which later datasets cannot use.
     let used = storages.iter().map(|(name, storage)| (name.clone(), storage.allocated_bytes()));
     let used = RefCell::new(used.collect::<BTreeMap<String, u64>>());
     let used_bytes = |storage: &str| used.borrow().get(storage).copied().unwrap_or_default();
@@ -179,6 +186,8 @@ pub(crate) async fn plan(
         plan.unmet += u64::from(item.problem.is_some());
         plan.items.push(item);
     }
+
+    // Add up the bytes and costs of all copies.
     let copies = || plan.items.iter().flat_map(|item| &item.copies);
     // A total cost is unknown as soon as the cost of one copy is.
     let total =

@@ -39,8 +39,11 @@ pub(crate) struct CheckQuery {
     cluster: Option<String>,
 }
 
-/// `POST check`. `writable` is null if the agent could not run the check. If the Storage asks for an agent's cloud
-/// identity, `lentOn` names the clusters that lend it.
+/// `POST check`: has an agent test whether it can write to a Storage. A result from the Storage's own agent is also
+/// stored in its condition `Ready`.
+///
+/// `writable` is null if the agent could not run the check. If the Storage asks for an agent's cloud identity, `lentOn`
+/// names the clusters that lend it.
 pub(crate) async fn check(
     State(state): State<RoutesState>,
     Path(name): Path<String>,
@@ -119,6 +122,9 @@ async fn ask_agent(
     if uri.is_local() && cluster != own {
         return Err(ApiError::BadRequest(format!("only cluster \"{own}\" reaches {uri}")));
     }
+
+    // If the Storage uses an agent's cloud identity, find the clusters that lend theirs for writing. The checking
+    // cluster must then be new enough for that.
     let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, uri)]).await?;
     let mut lent_on = if need_identity(&endpoints) { clusters(&state.objects, true).await? } else { Vec::new() };
     lent_on.retain(|cluster| {
@@ -130,6 +136,8 @@ async fn ask_agent(
     {
         return Err(ApiError::NotNow { message });
     }
+
+    // Ask the agent. `writable` is `None` if it could not run the check at all.
     let secrets = secrets(&state.objects, &endpoints).await?;
     let question = CheckStorage {
         endpoint: json!(endpoints[0]).to_string().into_bytes().into(),

@@ -18,7 +18,7 @@ const MAX_BYTES: usize = 4 << 20;
 const MAX_RUN_BYTES: usize = 256 << 10;
 const ATTEMPTS: usize = 5;
 
-/// Where one run of one user is stored.
+/// The store key of one unfinished run, and the prefix that all runs of its user share.
 pub(super) struct Key {
     of_user: String,
     key: String,
@@ -30,7 +30,7 @@ impl Key {
         Self { key: format!("{of_user}{}", short_hash(run, 32)), of_user }
     }
 
-    /// The run, and its revision if it is stored.
+    /// Reads the run and its revision. If nothing is stored yet, returns an empty run and no revision.
     pub async fn get(&self, objects: &Objects) -> Result<(Run, Option<Revision>), ApiError> {
         let stored = objects.store.get(&self.key, Consistency::Linearizable).await?;
         let run = stored.as_ref().and_then(|stored| serde_json::from_slice(&stored.value).ok());
@@ -64,7 +64,8 @@ impl Key {
         Err(ApiError::Unavailable { message, retry_after_seconds: 1 })
     }
 
-    /// The deletions that bring the user's other runs within the limits.
+    /// Returns the operations that delete the user's oldest other runs, so that the rest are within `MAX_RUNS` and
+    /// `MAX_BYTES`.
     async fn excess(&self, objects: &Objects) -> Result<Vec<Op>, ApiError> {
         let mut others = Vec::new();
         visit_all(&*objects.store, &self.of_user, Consistency::Stale, |page| {
@@ -75,16 +76,19 @@ impl Key {
             );
         })
         .await?;
+        // Walk from the most recently written run to the oldest. `newer` counts the runs before this one in that walk,
+        // and the `+ 1` leaves room for the run that is being stored.
         others.sort();
         let mut bytes = 0;
         let beyond = others.into_iter().rev().enumerate().filter(|(newer, (_, size, _))| {
             bytes += size;
             newer + 1 >= MAX_RUNS || bytes > MAX_BYTES
         });
-        // A transaction of etcd has at most 128 operations.
+        // A transaction of etcd has at most 128 operations, so leave any further runs to the next event.
         Ok(beyond.take(100).map(|(_, (.., key))| Op::Delete { key }).collect())
     }
 
+    /// Deletes the stored run if it is still at `revision`. `None` means that it was never stored.
     pub async fn remove(&self, objects: &Objects, revision: Option<Revision>) -> Result<(), ApiError> {
         if let Some(revision) = revision {
             // A conflict is ignored. The run then stays stored until newer runs push it out.
