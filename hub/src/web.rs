@@ -46,7 +46,7 @@ static FILES: [(&str, &str, &[u8]); 7] = [
     ("licenses.txt", "text/plain; charset=utf-8", include_bytes!("../../ui/dist/licenses.txt")),
 ];
 
-/// One entity tag for the whole bundle.
+/// The HTTP `ETag` that all files of the bundle share: a hash of their contents.
 static ETAG: LazyLock<String> = LazyLock::new(|| {
     let mut hasher = blake3::Hasher::new();
     for (_, _, contents) in &FILES {
@@ -111,6 +111,7 @@ async fn providers(objects: &Objects) -> Vec<IdentityProvider> {
     all.filter(|provider| provider.metadata.annotations.contains_key(CLIENT_ID)).collect()
 }
 
+/// The sign-in settings that the page loads from `/ui/config`: the OAuth parameters of each identity provider.
 fn config(providers: &[IdentityProvider]) -> Value {
     let describe = |provider: &IdentityProvider| {
         let annotations = &provider.metadata.annotations;

@@ -38,6 +38,7 @@ struct TokenUser {
     origin: Origin,
 }
 
+/// Builds the PostgreSQL server, with the same limits on a query's time, rows and bytes as the HTTP endpoint.
 pub(crate) fn server(api: ApiState, rights: AuthorizationCache, audit: AuditBuffer) -> Server {
     let Limits { time, rows, bytes, .. } = api.catalog.limits();
     let backend = Backend { api, rights, providers: Arc::default(), audit };
@@ -45,6 +46,7 @@ pub(crate) fn server(api: ApiState, rights: AuthorizationCache, audit: AuditBuff
 }
 
 impl Backend {
+    /// Writes a refused login or query to the audit log, with the HTTP status `code` of the refusal.
     fn audit_refusal(&self, origin: &Origin, code: StatusCode) {
         let action = AuditAction::of_fleet(Verb::Query.as_str(), "query", "");
         self.audit.put(origin.entry(&action, code.as_u16().into(), self.api.clock.now()));
@@ -53,6 +55,7 @@ impl Backend {
 
 #[dyn_async]
 impl Authenticator for Backend {
+    /// Authenticates the token that a client has sent as its password. A refused token is audited.
     async fn log_in(&self, address: SocketAddr, token: SecretString) -> Result<Box<dyn User>> {
         if !self.rights.are_known() {
             return Err(SqlError::fatal(state::CANNOT_CONNECT_NOW, "this hub is starting: try again"));
@@ -64,6 +67,7 @@ impl Authenticator for Backend {
             let message = format!("{error}; the password is the token from `fluvial user kubeconfig NAME --token`");
             SqlError::fatal(state::INVALID_PASSWORD, format!("password authentication failed: {message}"))
         })?;
+        // Later audit entries of this connection name the authenticated user.
         origin.is(Some(&identity));
         Ok(Box::new(TokenUser { backend: self.clone(), bearer, caller: Caller(Some(identity)), origin }))
     }
@@ -75,10 +79,13 @@ impl User for TokenUser {
         self.caller.user_info().map_or("", |who| who.user)
     }
 
+    /// The user's share of the hub's memory budget.
     fn memory(&self) -> Account {
         self.backend.api.memory.budget().account(self.name())
     }
 
+    /// Checks that the token is still valid and that its user may run queries. An invalid token is a fatal error, which
+    /// ends the connection. Both refusals are audited.
     fn authorize(&self) -> Result<()> {
         let Backend { api, rights, .. } = &self.backend;
         self.bearer.check(rights, api.clock.now()).map_err(|error| {
@@ -91,6 +98,7 @@ impl User for TokenUser {
         })
     }
 
+    /// Runs a query on the up-to-date catalog, and returns only the rows that the caller may see.
     async fn query(&self, query: Query) -> Result<ResultSet> {
         let Backend { api, rights, .. } = &self.backend;
         // A linearizable read makes sure that this hub has applied every acknowledged write before the query runs.
@@ -111,6 +119,7 @@ impl User for TokenUser {
     }
 }
 
+/// Converts the error of a catalog query to a PostgreSQL error with the matching SQLSTATE code.
 fn sql_error(error: QueryError) -> SqlError {
     let state = match error {
         QueryError::Sql { message } => return SqlError::of_sqlite(message),

@@ -14,7 +14,7 @@ use crate::stop::Stop;
 pub(crate) struct Backend {
     files: Arc<Files>,
     stop: Stop,
-    /// How often a part of a pack has been read.
+    /// The number of ranged reads of pack files so far.
     pub(crate) blob_reads: AtomicU64,
 }
 
@@ -23,6 +23,8 @@ impl Backend {
         Self { files, stop, blob_reads: AtomicU64::new(0) }
     }
 
+    /// Records an error in `stop`, where the operation's caller finds it, and passes only a placeholder to
+    /// `rustic_core`.
     fn convert_error<T>(&self, result: Result<T, TransferError>) -> RusticResult<T> {
         result.map_err(|error| {
             self.stop.fail(error.into());
@@ -30,7 +32,8 @@ impl Backend {
         })
     }
 
-    /// Converts the result of a read. A pack that is missing or cut short is recorded first, and thus as damage.
+    /// Like `convert_error`, for a read. If a pack file is missing or truncated, the recorded error says that the
+    /// repository is damaged, because `stop` keeps only the first error.
     fn convert_read(&self, kind: FileType, id: &Id, read: Result<Bytes, TransferError>) -> RusticResult<Bytes> {
         if let (FileType::Pack, Err(error)) = (kind, &read)
             && let Some(damage) = damage_behind(error, self.files.backend(), id)
@@ -41,10 +44,12 @@ impl Backend {
     }
 }
 
+/// The file name for an id: its hexadecimal digits.
 fn name_of(id: &Id) -> String {
     id.to_hex().as_str().to_owned()
 }
 
+/// The folder that holds the files of a type. Returns `None` for the config, which is in the repository's root.
 const fn folder(kind: FileType) -> Option<Folder> {
     match kind {
         FileType::Config => None,
@@ -55,7 +60,8 @@ const fn folder(kind: FileType) -> Option<Folder> {
     }
 }
 
-fn located(kind: FileType, name: &str) -> RepositoryPath<'_> {
+/// The path in the repository of the file `name` of the given type.
+fn repository_path(kind: FileType, name: &str) -> RepositoryPath<'_> {
     folder(kind).map_or(RepositoryPath::Config, |folder| RepositoryPath::In(folder, name))
 }
 
@@ -64,23 +70,26 @@ impl ReadBackend for Backend {
         self.files.backend().to_owned()
     }
 
+    /// Lists the ids and sizes of the files of one type. Skips names that are not ids, such as those of temporary
+    /// files.
     fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
-        let small = |size: u64| u32::try_from(size).unwrap_or(u32::MAX);
+        let saturate = |size: u64| u32::try_from(size).unwrap_or(u32::MAX);
         let Some(folder) = folder(kind) else {
+            // The config is a single file without an id, so it is listed under the default id if it exists.
             let size = self.convert_error(self.files.config_size())?;
-            return Ok(size.map(|size| (Id::default(), small(size))).into_iter().collect());
+            return Ok(size.map(|size| (Id::default(), saturate(size))).into_iter().collect());
         };
         let listed = self.convert_error(self.files.list(folder))?;
-        Ok(listed.into_iter().filter_map(|(name, size)| Some((name.parse().ok()?, small(size)))).collect())
+        Ok(listed.into_iter().filter_map(|(name, size)| Some((name.parse().ok()?, saturate(size)))).collect())
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.convert_read(kind, id, self.files.read(located(kind, &name_of(id))))
+        self.convert_read(kind, id, self.files.read(repository_path(kind, &name_of(id))))
     }
 
-    fn read_partial(&self, kind: FileType, id: &Id, _: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
+    fn read_partial(&self, kind: FileType, id: &Id, _cacheable: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
         self.blob_reads.fetch_add(1, Ordering::Relaxed);
-        let read = self.files.read_range(located(kind, &name_of(id)), offset.into(), length.into());
+        let read = self.files.read_range(repository_path(kind, &name_of(id)), offset.into(), length.into());
         self.convert_read(kind, id, read)
     }
 
@@ -94,17 +103,17 @@ impl WriteBackend for Backend {
         self.convert_error(self.files.create())
     }
 
-    fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
+    fn write_bytes(&self, kind: FileType, id: &Id, _cacheable: bool, content: BytesList) -> RusticResult<()> {
         if self.stop.stopped() {
             return Err(Stop::placeholder_error());
         }
-        self.convert_error(self.files.write(located(kind, &name_of(id)), content.slice()))
+        self.convert_error(self.files.write(repository_path(kind, &name_of(id)), content.slice()))
     }
 
-    fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
+    fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
         if self.stop.stopped() {
             return Err(Stop::placeholder_error());
         }
-        self.convert_error(self.files.remove(located(kind, &name_of(id))))
+        self.convert_error(self.files.remove(repository_path(kind, &name_of(id))))
     }
 }

@@ -25,7 +25,10 @@ pub(crate) struct CatalogFile {
     pub(crate) contents: File,
 }
 
-/// Writes the files for a snapshot of `root` to `scratch`, and returns them in name order.
+/// Writes the metadata files for a snapshot of the manifest `root` to the directory `scratch`, and returns them in name
+/// order.
+///
+/// They hold the dataset's entry, the digest of each file and, if it has rows, the report.
 pub(crate) fn write(
     scratch: &Path,
     entry: &Entry,
@@ -64,7 +67,10 @@ fn spool<T: AsRef<[u8]>>(
     })
 }
 
-/// Stores the rows of a snapshot's report that concern `paths`, or all if there are none.
+/// Copies a snapshot's report of the files that it lacks into `blocks`, and returns the report's summary.
+///
+/// Keeps only the rows that concern `paths`, or all rows if `paths` is empty. The summary is empty if the snapshot has
+/// no report.
 pub(crate) fn saved_report(
     repository: &Repository,
     indexed: &Indexed,
@@ -75,6 +81,7 @@ pub(crate) fn saved_report(
 ) -> Result<Summary, BackupError> {
     const OP: &str = "read the report of a snapshot";
     let Ok(node) = indexed.node_from_path(snapshot.tree, &dataset.catalog().join(REPORT)) else {
+        // There is no report, unless the lookup failed in the backend. `settle` returns the error in that case.
         return repository.stop.settle(Ok(Summary::default()));
     };
     let scratch = blocks.scratch()?;
@@ -82,13 +89,13 @@ pub(crate) fn saved_report(
     let failed = |error| BackupError::file(OP, &path, error);
     repository.convert_error(OP, indexed.dump(&node, &mut File::create(&path).map_err(failed)?))?;
     let selection = Selection::new(paths);
-    let chosen = |line: String| {
+    let parse_if_selected = |line: String| {
         // A row that cannot be parsed, such as one with a reason from a later release, is reported as a missing file.
         let row = serde_json::from_str(&line).unwrap_or_else(|_| ReportedFile::new("", FileReason::Missing, &line));
         RelativePath::parse(&row.path).ok().is_none_or(|path| selection.intersects(&path)).then_some(row)
     };
     let lines = BufReader::new(File::open(&path).map_err(failed)?).lines();
-    let rows = lines.filter_map(|line| line.map(chosen).map_err(failed).transpose());
+    let rows = lines.filter_map(|line| line.map(parse_if_selected).map_err(failed).transpose());
     let written = file_report::write(rows, |_, bytes| Ok(blocks.put(&bytes).map(drop)?));
     Ok(written.map_err(|error| TransferError::Build { why: fluvial_base::causes::chain(&error) })?.unwrap_or_default())
 }
@@ -103,6 +110,7 @@ pub(crate) struct SavedDigests {
 }
 
 impl SavedDigests {
+    /// Opens the file `digests` among a snapshot's metadata files. `backend` names the repository in errors.
     pub(crate) fn open(
         indexed: &Arc<Indexed>,
         snapshot: &SnapshotFile,

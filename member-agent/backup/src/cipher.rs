@@ -17,13 +17,13 @@ const COMPRESSED: u8 = 2;
 pub(crate) struct Cipher(Aes256CtrPoly1305Aes);
 
 impl Cipher {
-    /// `None` if the parts of the key have the wrong lengths.
+    /// Creates the cipher from a repository's master key. Returns `None` if the key's parts do not add up to 64 bytes.
     pub(crate) fn new(key: &MasterKey) -> Option<Self> {
         let bytes: [u8; 64] = [key.encrypt.as_slice(), &key.mac.k, &key.mac.r].concat().try_into().ok()?;
         Some(Self(Aes256CtrPoly1305Aes::new(&bytes.into())))
     }
 
-    /// Returns a new nonce, the ciphertext and its MAC.
+    /// Encrypts `plain` with a random nonce. Returns the nonce, the ciphertext and the MAC, concatenated in that order.
     pub(crate) fn encrypt(&self, plain: &[u8]) -> Vec<u8> {
         let nonce: [u8; NONCE_BYTES] = rand::random();
         let mut encrypted = Vec::with_capacity(NONCE_BYTES + plain.len() + MAC_BYTES);
@@ -34,13 +34,14 @@ impl Cipher {
         encrypted
     }
 
-    /// `None` if the MAC is wrong.
+    /// Decrypts the output of `encrypt`. Returns `None` if it is too short or its MAC is wrong.
     pub(crate) fn decrypt(&self, encrypted: &[u8]) -> Option<Vec<u8>> {
         let (nonce, rest) = encrypted.split_at_checked(NONCE_BYTES)?;
         self.0.decrypt(GenericArray::from_slice(nonce), rest).ok()
     }
 
-    /// Encodes a lock, an index or a snapshot. It is compressed if a zstd level is given.
+    /// Serializes a lock, an index or a snapshot as JSON and encrypts it. If `compression` has a zstd level, the JSON
+    /// is compressed first.
     pub(crate) fn encrypt_json(&self, value: &impl Serialize, compression: Option<i32>) -> Vec<u8> {
         let json = serde_json::to_vec(value).expect("the files of a repository have only strings as keys");
         match compression.and_then(|level| zstd::bulk::compress(&json, level).ok()) {
@@ -49,6 +50,7 @@ impl Cipher {
         }
     }
 
+    /// Reverses `encrypt_json`. Returns `None` if decryption, decompression or parsing fails.
     pub(crate) fn decrypt_json<T: DeserializeOwned>(&self, encrypted: &[u8]) -> Option<T> {
         let plain = self.decrypt(encrypted)?;
         let json = match plain.split_first() {

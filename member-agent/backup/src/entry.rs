@@ -6,8 +6,8 @@
 //! /NAMESPACE/NAME.fluvial/digests         BLAKE3 of every file, 32 bytes each, in path order
 //! /NAMESPACE/NAME.fluvial/report.jsonl    the files that the snapshot lacks, if any
 //! ```
-//! A dataset's name contains no dot, so the two never collide, and the entry sorts after the files: it is written when
-//! they have been read. Deliberately absent: values of secrets.
+//! A dataset's name contains no dot, so `NAME.fluvial` never collides with another dataset's directory. It also sorts
+//! after `NAME`, so the entry can be written after the files have been read. Deliberately absent: values of secrets.
 
 use std::path::PathBuf;
 
@@ -16,7 +16,7 @@ use fluvial_base::manifest::Totals;
 use rustic_core::repofile::StringList;
 use serde::{Deserialize, Serialize};
 
-/// The version of [`Entry`] that is written.
+/// The format version of the [`Entry`] that this release writes.
 pub const FORMAT: u32 = 1;
 /// The tag on every snapshot that Fluvial writes.
 pub(crate) const TAG: &str = "fluvial";
@@ -47,6 +47,7 @@ impl Dataset {
         PathBuf::from(format!("/{}/{}", self.namespace, self.catalog_name()))
     }
 
+    /// The name of the directory with the metadata files, which is next to the directory of the dataset's files.
     pub(crate) fn catalog_name(&self) -> String {
         format!("{}.fluvial", self.name)
     }
@@ -56,7 +57,8 @@ impl Dataset {
         format!("{TAG},{DATASET_TAG}{}/{},{}", self.namespace, self.name, operation_tag(operation))
     }
 
-    /// The dataset that a snapshot's tags name.
+    /// The dataset that a snapshot's tags name. Returns `None` if they name none, or if Fluvial did not write the
+    /// snapshot.
     pub(crate) fn of_tags(tags: &StringList) -> Option<Self> {
         tags.iter().find(|tag| *tag == TAG)?;
         let named = tags.iter().find_map(|tag| tag.strip_prefix(DATASET_TAG));
@@ -65,12 +67,13 @@ impl Dataset {
     }
 }
 
-/// The tag that names the namespace that made a snapshot.
+/// Formats the tag that records which namespace made a snapshot, by the namespace's uid and creation time.
 pub(crate) fn maker_tag(Incarnation { uid, created }: &Incarnation) -> String {
     format!("{NAMESPACE_TAG}{uid}@{created}")
 }
 
-/// The namespace that made a snapshot. Earlier releases did not record it.
+/// Reads from a snapshot's tags which namespace made it. Returns `None` for snapshots of earlier releases, which lack
+/// that tag.
 pub(crate) fn maker(tags: &StringList) -> Option<Incarnation> {
     let (uid, created) = tags.iter().find_map(|tag| tag.strip_prefix(NAMESPACE_TAG))?.split_once('@')?;
     Some(Incarnation { created: created.parse().ok()?, uid: uid.to_owned() })
@@ -87,9 +90,9 @@ pub(crate) fn operation_tag(operation: &str) -> String {
 pub struct Entry {
     /// The version of this format, which is [`FORMAT`] when this release writes it.
     pub format: u32,
-    /// The dataset.
+    /// The namespace and name of the dataset that was backed up.
     pub dataset: Dataset,
-    /// The manifest root of the files with their digests.
+    /// The root hash of the manifest that lists the saved files and their digests.
     pub root: String,
     /// The totals of the saved files, such as their number and size.
     pub totals: Totals,

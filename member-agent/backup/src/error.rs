@@ -14,7 +14,7 @@ pub enum BackupError {
     /// None of the repository's keys opens with the password.
     #[error("open repository {backend}: the password is wrong")]
     WrongPassword {
-        /// The repository.
+        /// The repository's location, without secrets.
         backend: String,
     },
     /// No repository exists at the location.
@@ -22,7 +22,7 @@ pub enum BackupError {
         "open repository {backend}: there is none; mount its volume, or create it with `fluvial repository create`"
     )]
     NoRepository {
-        /// The location.
+        /// The location where a repository was expected.
         backend: String,
     },
     /// The sources are empty, although they are expected to have files.
@@ -35,15 +35,15 @@ pub enum BackupError {
          intended, back up again"
     )]
     SourceVanished {
-        /// Files that were gone.
+        /// The number of listed files that were gone when the backup read them.
         vanished: u64,
-        /// Files that were listed.
+        /// The number of files that the backup listed.
         listed: u64,
     },
     /// A repository that this release cannot use.
     #[error("open repository {backend}: unsupported format {version}; only 1 and 2 can be used")]
     Version {
-        /// The repository.
+        /// The repository's location, without secrets.
         backend: String,
         /// The repository's format version.
         version: u32,
@@ -51,9 +51,9 @@ pub enum BackupError {
     /// Another process holds a conflicting lock.
     #[error("repository {backend} is locked by {holder}")]
     Locked {
-        /// The repository.
+        /// The repository's location, without secrets.
         backend: String,
-        /// The lock's process, host and time.
+        /// The process and host that hold the lock, and the lock's time.
         holder: String,
     },
     /// Our lock could not be renewed, and others will soon consider it stale.
@@ -61,7 +61,7 @@ pub enum BackupError {
         "repository {backend}: the lock could not be renewed for {minutes} minutes, so nothing more will be written"
     )]
     LockLost {
-        /// The repository.
+        /// The repository's location, without secrets.
         backend: String,
         /// Minutes since the last renewal.
         minutes: u64,
@@ -69,7 +69,7 @@ pub enum BackupError {
     /// The repository is corrupt.
     #[error("repository {backend} is damaged: {what}")]
     Damaged {
-        /// The repository.
+        /// The repository's location, without secrets.
         backend: String,
         /// A description of the damage.
         what: String,
@@ -77,7 +77,7 @@ pub enum BackupError {
     /// No snapshot matches.
     #[error("repository {backend}: there is no snapshot {wanted}")]
     NoSnapshot {
-        /// The repository.
+        /// The repository's location, without secrets.
         backend: String,
         /// The requested snapshot: an id prefix or `latest`.
         wanted: String,
@@ -85,7 +85,7 @@ pub enum BackupError {
     /// Several snapshots match the id prefix.
     #[error("repository {backend}: more than one snapshot begins with {wanted}; use a longer id prefix")]
     Ambiguous {
-        /// The repository.
+        /// The repository's location, without secrets.
         backend: String,
         /// The requested id prefix.
         wanted: String,
@@ -93,9 +93,9 @@ pub enum BackupError {
     /// A requested path does not exist in the snapshot.
     #[error("{snapshot}: there is no {path:?} in it")]
     NoPath {
-        /// The snapshot.
+        /// The snapshot that was searched.
         snapshot: String,
-        /// The path.
+        /// The requested path.
         path: String,
     },
     /// The repository cannot be used or decoded for another reason.
@@ -103,7 +103,7 @@ pub enum BackupError {
     Repository {
         /// The operation that failed.
         op: &'static str,
-        /// The repository.
+        /// The repository's location, without secrets.
         backend: String,
         /// The `rustic_core` error message.
         message: String,
@@ -113,7 +113,7 @@ pub enum BackupError {
     File {
         /// The operation that failed.
         op: &'static str,
-        /// The file.
+        /// The path of the local file.
         file: String,
         /// The cause.
         #[source]
@@ -138,8 +138,8 @@ impl BackupError {
             return Self::WrongPassword { backend };
         }
         let message = error.display_log();
-        // The library reveals an error's kind only in its message. With the right key, only damage keeps data from being
-        // decrypted.
+        // `rustic_core` reveals an error's kind only in its message. The password was right, so a failure to decrypt
+        // means that the data is damaged.
         if message.contains(&format!("related to {}", ErrorKind::Cryptography)) {
             let what =
                 "stored data cannot be decrypted; list the damage with `fluvial repository check NAME --read-data`";

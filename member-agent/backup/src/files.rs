@@ -1,7 +1,7 @@
 //! A repository's files, in a directory or bucket, in restic's layout.
 //!
-//! Writes are atomic and durable on return; in a directory they use a temporary file, fsync and rename. Calls block.
-//! Those to a bucket must not be made from a future.
+//! Writes are atomic and durable on return; in a directory they use a temporary file, fsync and rename. All calls
+//! block, and calls to a bucket must not be made from async code.
 
 use std::fs::{self, File as FsFile, OpenOptions};
 use std::io::{self, Write};
@@ -39,7 +39,8 @@ impl Folder {
         }
     }
 
-    /// A file's path. Packs fan out over 256 directories.
+    /// The path of the file `name` relative to the repository. Packs are spread over 256 directories by the first two
+    /// hexadecimal digits of their names.
     fn path(self, name: &str) -> String {
         match self {
             Self::Data => format!("data/{}/{name}", name.get(..2).unwrap_or_default()),
@@ -55,10 +56,11 @@ pub(crate) const CONFIG: &str = "config";
 pub(crate) struct Files {
     backend: String,
     at: At,
-    /// `None` if the backend can only be read.
+    /// The backend that writes go to. `None` if the location is read-only.
     writer: Option<Arc<dyn StorageBackend>>,
 }
 
+/// Where the repository is: in a local directory, or in a store with one reader for each of `Folder::ALL`.
 enum At {
     Directory(PathBuf),
     Store { root: Arc<dyn Reader>, folders: Vec<Arc<dyn Reader>>, handle: Handle },
@@ -82,7 +84,7 @@ impl Files {
         Ok(Self { backend, at, writer: location.open().ok() })
     }
 
-    /// A display name without secrets.
+    /// The repository's location for messages, without secrets.
     pub(crate) fn backend(&self) -> &str {
         &self.backend
     }
@@ -91,11 +93,13 @@ impl Files {
         matches!(self.at, At::Directory(_))
     }
 
+    /// Returns the backend for writing, or fails if the location is read-only. `op` and `path` only describe the error.
     fn writer(&self, op: &'static str, path: &str) -> Result<&dyn StorageBackend, TransferError> {
         let read_only = || TransferError::ReadOnly { op, backend: self.backend.clone(), path: path.to_owned() };
         self.writer.as_deref().ok_or_else(read_only)
     }
 
+    /// Returns a function that adds the operation, the repository and the path to an I/O error.
     fn failed(&self, op: &'static str, path: &str) -> impl Fn(io::Error) -> TransferError {
         move |error| TransferError::io(op, &self.backend, path, error)
     }
@@ -111,7 +115,7 @@ impl Files {
         Ok(())
     }
 
-    /// The size of the config, if there is one.
+    /// The size of the repository's config file in bytes, or `None` if it does not exist.
     pub(crate) fn config_size(&self) -> Result<Option<u64>, TransferError> {
         let size = match &self.at {
             At::Directory(root) => {
@@ -128,7 +132,7 @@ impl Files {
         }
     }
 
-    /// Lists the names and sizes of a folder's files, including unfinished ones.
+    /// Lists the names and sizes of a folder's files, including temporary ones. A missing folder counts as empty.
     pub(crate) fn list(&self, folder: Folder) -> Result<Vec<(String, u64)>, TransferError> {
         let listed = match &self.at {
             At::Directory(root) => list_directory(&root.join(folder.name()), folder == Folder::Data)
@@ -232,6 +236,7 @@ pub(crate) enum RepositoryPath<'a> {
 }
 
 impl RepositoryPath<'_> {
+    /// The path relative to the repository's root.
     fn text(self) -> String {
         match self {
             Self::Config => CONFIG.to_owned(),
@@ -285,16 +290,17 @@ fn list_store(backend: &Arc<dyn Reader>, handle: &Handle) -> Result<Vec<(String,
     })
 }
 
-/// Whether a name has the form that [`write_file`] and restic give to temporary files.
+/// Whether a name has the form of the temporary files of [`write_file`] and restic: a hexadecimal id, then `-tmp-`.
 fn is_unfinished(name: &str) -> bool {
     name.split_once("-tmp-").is_some_and(|(id, _)| id.len() == 64 && hex::decode(id).is_ok())
 }
 
-/// Writes a temporary file, syncs it, renames it, and syncs the directory.
+/// Writes `parts` to `file` atomically and durably: writes a temporary file, syncs it, renames it, and syncs the
+/// directory. Creates the directory if it is missing.
 fn write_file(file: &Path, parts: &[Bytes]) -> io::Result<()> {
     let folder = file.parent().unwrap_or(Path::new("/"));
     let name = file.file_name().unwrap_or_default().to_string_lossy();
-    // restic's temporary name format: it ignores names that are not ids.
+    // The temporary name is not a valid id, so restic ignores the file.
     let unfinished = folder.join(format!("{name}-tmp-{:08x}", rand::random::<u32>()));
     let create = || OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unfinished);
     let mut out = match create() {

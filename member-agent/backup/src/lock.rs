@@ -21,7 +21,7 @@ use crate::stop::Stop;
 /// Lock renewal interval.
 const RENEW: Duration = Duration::from_secs(5 * 60);
 /// The age at which a lock is stale.
-const ABANDONED: SignedDuration = SignedDuration::from_mins(30);
+const STALE_AGE: SignedDuration = SignedDuration::from_mins(30);
 /// Time without renewal after which work stops, because the lock will soon be stale.
 const LOST: Duration = Duration::from_secs(20 * 60);
 /// Delay between writing a lock and rechecking.
@@ -46,6 +46,7 @@ struct Content {
 }
 
 impl Content {
+    /// The contents of a new lock that this process takes now.
     fn own(exclusive: bool) -> Self {
         let hostname = hostname();
         let uid = nix::unistd::getuid().as_raw();
@@ -54,21 +55,24 @@ impl Content {
         Self { time: Timestamp::now(), exclusive, hostname, username, pid: std::process::id(), uid, gid }
     }
 
-    /// Whether the lock is stale.
-    fn is_abandoned(&self, name: &str, now: Timestamp) -> bool {
-        if now.duration_since(self.time) > ABANDONED {
+    /// Whether the lock in the file `name` is stale: it is too old, or its process on this host has ended.
+    fn is_stale(&self, name: &str, now: Timestamp) -> bool {
+        if now.duration_since(self.time) > STALE_AGE {
             return true;
         }
         if self.hostname != hostname() {
             return false;
         }
         if self.pid == std::process::id() {
+            // A lock with our pid that we do not hold was left by an earlier process.
             return !HELD.locked().contains(name);
         }
         let Ok(pid) = i32::try_from(self.pid) else { return true };
+        // Sending no signal only tests whether the process exists.
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), None) == Err(nix::errno::Errno::ESRCH)
     }
 
+    /// Describes the lock's holder for an error message.
     fn holder(&self) -> String {
         let kind = if self.exclusive { "an exclusive" } else { "a shared" };
         format!("process {} of {}, which has held {kind} lock since {}", self.pid, self.hostname, self.time)
@@ -93,17 +97,18 @@ struct Shared {
     stop: Stop,
     /// The current lock file name; empty once released.
     name: Mutex<String>,
-    given_up: Condvar,
+    released: Condvar,
 }
 
 impl Lock {
-    /// Takes a lock.
+    /// Takes a shared or an exclusive lock on the repository, and starts a thread that renews it.
     ///
     /// # Errors
-    /// [`BackupError::Locked`], and what the repository reports.
+    /// [`BackupError::Locked`], if another process holds a conflicting lock, or an error of the repository.
     pub(crate) fn take(files: Arc<Files>, cipher: Cipher, exclusive: bool, stop: Stop) -> Result<Self, BackupError> {
         let shared =
-            Arc::new(Shared { files, cipher, exclusive, stop, name: Mutex::default(), given_up: Condvar::new() });
+            Arc::new(Shared { files, cipher, exclusive, stop, name: Mutex::default(), released: Condvar::new() });
+        // We have no lock file yet, so there is none to exempt.
         shared.check_conflicts("")?;
         let name = shared.write()?;
         name.clone_into(&mut shared.name.locked());
@@ -120,7 +125,7 @@ impl Lock {
 impl Drop for Lock {
     fn drop(&mut self) {
         let name = std::mem::take(&mut *self.shared.name.locked());
-        self.shared.given_up.notify_all();
+        self.shared.released.notify_all();
         if let Some(renewer) = self.renewer.take() {
             // Release the lock even if the renewer panicked.
             let _ = renewer.join();
@@ -130,25 +135,25 @@ impl Drop for Lock {
 }
 
 impl Shared {
-    /// Fails if a conflicting lock exists. Removes stale locks.
+    /// Fails if a lock other than ours, the file `own`, conflicts with the one we want. Removes stale locks.
     fn check_conflicts(&self, own: &str) -> Result<(), BackupError> {
         let now = Timestamp::now();
         for (name, size) in self.files.list(Folder::Locks)? {
-            // An empty file is left by an interrupted upload and locks nothing.
+            // Skip our own lock, temporary files, and empty files, which interrupted uploads leave behind.
             if size == 0 || name == own || hex::decode(&name).is_err() {
                 continue;
             }
-            let sealed = match self.files.read(RepositoryPath::In(Folder::Locks, &name)) {
-                Ok(sealed) => sealed,
+            let encrypted = match self.files.read(RepositoryPath::In(Folder::Locks, &name)) {
+                Ok(encrypted) => encrypted,
                 // The lock was released after it was listed.
                 Err(fluvial_transfer::TransferError::NotFound { .. }) => continue,
                 Err(error) => return Err(error.into()),
             };
-            let Some(content) = self.cipher.decrypt_json::<Content>(&sealed) else {
+            let Some(content) = self.cipher.decrypt_json::<Content>(&encrypted) else {
                 let what = format!("lock {name} cannot be read");
                 return Err(BackupError::Damaged { backend: self.files.backend().to_owned(), what });
             };
-            if content.is_abandoned(&name, now) {
+            if content.is_stale(&name, now) {
                 self.files.remove(RepositoryPath::In(Folder::Locks, &name))?;
             } else if self.exclusive || content.exclusive {
                 return Err(BackupError::Locked { backend: self.files.backend().to_owned(), holder: content.holder() });
@@ -159,11 +164,11 @@ impl Shared {
 
     /// Writes a lock file with the current time, and returns its name.
     fn write(&self) -> Result<String, BackupError> {
-        let sealed = self.cipher.encrypt_json(&Content::own(self.exclusive), None);
-        let name = file_name(&sealed);
+        let encrypted = self.cipher.encrypt_json(&Content::own(self.exclusive), None);
+        let name = file_name(&encrypted);
         // Register before writing, so that other tasks in this process do not consider the lock stale.
         HELD.locked().insert(name.clone());
-        match self.files.write(RepositoryPath::In(Folder::Locks, &name), &[sealed.into()]) {
+        match self.files.write(RepositoryPath::In(Folder::Locks, &name), &[encrypted.into()]) {
             Ok(()) => Ok(name),
             Err(error) => {
                 HELD.locked().remove(&name);
@@ -172,6 +177,7 @@ impl Shared {
         }
     }
 
+    /// Deletes one of our lock files. A failure is only logged. An empty `name` means that there is no file.
     fn remove(&self, name: &str) {
         if name.is_empty() {
             return;
@@ -188,7 +194,7 @@ impl Shared {
         let mut renewed = Instant::now();
         let mut name = self.name.locked();
         while !name.is_empty() {
-            let (current, wait) = self.given_up.wait_timeout(name, RENEW).ignore_poison();
+            let (current, wait) = self.released.wait_timeout(name, RENEW).ignore_poison();
             name = current;
             if name.is_empty() || !wait.timed_out() {
                 continue;
@@ -219,7 +225,7 @@ mod tests {
     #[test]
     fn a_lock_of_another_machine_is_stale_after_half_an_hour() {
         let lock = Content { hostname: format!("not-{}", hostname()), ..Content::own(true) };
-        let is_stale = |minutes| lock.is_abandoned("lock", lock.time + SignedDuration::from_mins(minutes));
+        let is_stale = |minutes| lock.is_stale("lock", lock.time + SignedDuration::from_mins(minutes));
         assert_eq!([0, 29, 31].map(is_stale), [false, false, true]);
     }
 }

@@ -17,7 +17,7 @@ impl Meter {
             .map(|counter| counter.load(Ordering::Relaxed))
     }
 
-    /// Takes back the progress of a file that is read again or left out.
+    /// Subtracts from the progress the `bytes` already read of a file that is now read again or left out.
     pub(crate) fn discard(&self, bytes: u64) {
         self.counts.bytes_done.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -26,11 +26,13 @@ impl Meter {
         Counts::add(&self.counts.files_done, 1);
     }
 
+    /// Counts bytes that were read from the source.
     pub(crate) fn read(&self, bytes: u64) {
         Counts::add(&self.counts.bytes_done, bytes);
         Counts::add(&self.counts.bytes_read, bytes);
     }
 
+    /// Counts an unchanged file of this size as done, although none of it was read.
     pub(crate) fn unchanged(&self, bytes: u64) {
         Counts::add(&self.counts.bytes_done, bytes);
         self.file_done();

@@ -29,30 +29,32 @@ impl Packs {
     /// The length of a blob's data, or `None` if the index lacks the blob.
     ///
     /// # Errors
-    /// [`BackupError::Damaged`] if the index names a place that does not exist.
+    /// [`BackupError::Damaged`] if the blob's pack is missing, or too short to contain the blob.
     pub(crate) fn find(&self, indexed: &Indexed, blob: &impl PackedId) -> Result<Option<u32>, BackupError> {
         let Ok(entry) = indexed.get_index_entry(blob) else { return Ok(None) };
         let end = u64::from(entry.location.offset) + u64::from(entry.location.length);
         match self.sizes.get(&*entry.pack) {
             Some(size) if *size >= end => Ok(Some(entry.data_length())),
-            Some(_) => Err(lost(&self.backend, &entry.pack, CUT_SHORT)),
-            None => Err(lost(&self.backend, &entry.pack, MISSING)),
+            Some(_) => Err(damaged_pack(&self.backend, &entry.pack, CUT_SHORT)),
+            None => Err(damaged_pack(&self.backend, &entry.pack, MISSING)),
         }
     }
 }
 
-/// The damage that a failed read of a pack shows, if any.
+/// Translates a failed read of a pack into [`BackupError::Damaged`] if the pack is missing or truncated. Returns `None`
+/// for other errors.
 pub(crate) fn damage_behind(error: &TransferError, backend: &str, pack: &Id) -> Option<BackupError> {
     match error {
-        TransferError::NotFound { .. } => Some(lost(backend, pack, MISSING)),
+        TransferError::NotFound { .. } => Some(damaged_pack(backend, pack, MISSING)),
         TransferError::Io { source, .. } if source.kind() == io::ErrorKind::UnexpectedEof => {
-            Some(lost(backend, pack, CUT_SHORT))
+            Some(damaged_pack(backend, pack, CUT_SHORT))
         }
         _ => None,
     }
 }
 
-fn lost(backend: &str, pack: &Id, fault: &str) -> BackupError {
+/// The error for a damaged pack. `fault` says whether it is missing or truncated.
+fn damaged_pack(backend: &str, pack: &Id, fault: &str) -> BackupError {
     let what = format!("pack {} {fault}; put it back, or run `restic repair index`", pack.to_hex().as_str());
     BackupError::Damaged { backend: backend.to_owned(), what }
 }

@@ -37,7 +37,8 @@ const MAX_PROBLEMS: usize = 20;
 const CHECK_RETRIES: usize = 4;
 /// The size of the packs that pruning writes in a small repository, the same as restic's.
 const PACK: u64 = 16 << 20;
-/// Their size in a large repository. Each pack that is being written is held in memory.
+/// The size of the packs that pruning writes in a large repository. It is limited because each pack is held in memory
+/// while it is written.
 const MAX_PACK: u64 = 64 << 20;
 /// The zstd level. Higher levels cost more time than they save in I/O.
 const COMPRESSION: i32 = 1;
@@ -49,8 +50,8 @@ pub struct Target {
     pub location: Location,
     /// The repository's password.
     pub password: SecretString,
-    /// The untrimmed text of the password's file. It is tried if the password is wrong, and never encrypts a new
-    /// repository.
+    /// The text of the password's file, including surrounding whitespace. It is a fallback for opening a repository
+    /// that `password` does not open. A new repository never uses it.
     pub untrimmed_password: Option<SecretString>,
 }
 
@@ -78,7 +79,7 @@ pub struct Retention {
 pub struct Snapshot {
     /// The snapshot's id: 64 hexadecimal digits.
     pub id: String,
-    /// The start time.
+    /// When the backup started.
     pub time: Timestamp,
     /// The dataset, if Fluvial wrote the snapshot.
     pub dataset: Option<Dataset>,
@@ -97,7 +98,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Adds what the manifest of the snapshot's files says. restic's own totals also count the catalog files.
+    /// Sets the root hash and the totals from the manifest of the dataset's files. They replace restic's totals, which
+    /// also count Fluvial's metadata files.
     pub(crate) fn with_manifest(self, root: String, totals: Totals) -> Self {
         Self { root: Some(root), files: totals.files, bytes: totals.bytes, ..self }
     }
@@ -128,8 +130,8 @@ impl Repository {
             Err(error) => return Err(error),
         }
         let (files, stop, store) = open_store(target, handle, cancel)?;
-        let bare = rustic_core::Repository::new(&options(), &backends(&store));
-        let bare = bare.map_err(|error| BackupError::library("make", files.backend(), &error))?;
+        let unopened = rustic_core::Repository::new(&options(), &backends(&store));
+        let unopened = unopened.map_err(|error| BackupError::library("make", files.backend(), &error))?;
         files.create()?;
         let mut config = ConfigOptions::default();
         config.set_version = Some(2);
@@ -141,13 +143,13 @@ impl Repository {
         let mut key = KeyOptions::default();
         key.hostname = Some("fluvial".to_owned());
         key.with_created = true;
-        let made = bare.init(&Credentials::password(target.password.expose_secret()), &key, &config);
+        let made = unopened.init(&Credentials::password(target.password.expose_secret()), &key, &config);
         let made = made.map_err(|error| BackupError::library("make", files.backend(), &error));
         stop.settle(made)?;
         Ok(true)
     }
 
-    /// Opens a repository.
+    /// Opens a repository with the target's password, and checks that its format is supported.
     ///
     /// # Errors
     /// [`BackupError::NoRepository`], [`BackupError::WrongPassword`], [`BackupError::Version`], or a backend error.
@@ -158,11 +160,14 @@ impl Repository {
             return Err(BackupError::NoRepository { backend });
         }
         let open = |password: &str| {
-            let bare = rustic_core::Repository::new(&options(), &backends(&store));
-            bare.and_then(|bare| bare.open(&Credentials::password(password)))
+            let unopened = rustic_core::Repository::new(&options(), &backends(&store));
+            unopened
+                .and_then(|unopened| unopened.open(&Credentials::password(password)))
                 .map_err(|error| BackupError::library("open", &backend, &error))
         };
-        let turn = wait_for_key_derivation(handle);
+        // Try the password. If it is wrong, try the text of its file, first without and then with the final line
+        // breaks.
+        let derivation_permit = wait_for_key_derivation(handle);
         let mut opened = open(target.password.expose_secret());
         let untrimmed = target.untrimmed_password.iter().map(ExposeSecret::expose_secret);
         for password in untrimmed.flat_map(|text| [text.trim_end_matches(['\n', '\r']), text]) {
@@ -170,7 +175,7 @@ impl Repository {
                 opened = open(password);
             }
         }
-        drop(turn);
+        drop(derivation_permit);
         let inner = stop.settle(opened)?;
         let version = inner.config().version;
         if !(1..=2).contains(&version) {
@@ -184,6 +189,8 @@ impl Repository {
         self.files.backend()
     }
 
+    /// Converts the result of the `rustic_core` call `op`. A backend error or cancellation recorded in `stop` takes
+    /// precedence, even over success.
     pub(crate) fn convert_error<T>(
         &self,
         op: &'static str,
@@ -196,8 +203,10 @@ impl Repository {
         Lock::take(self.files.clone(), self.cipher.clone(), exclusive, self.stop.clone())
     }
 
-    /// Takes a shared lock for work that only reads. A repository that cannot be written, such as a full or
-    /// write-protected disk, is read without one. A prune elsewhere can then fail the work, but cannot falsify its data.
+    /// Takes a shared lock for work that only reads. Returns `None` if the lock cannot be written, as on a full or
+    /// write-protected disk.
+    ///
+    /// The work then runs without a lock. A concurrent prune can make it fail, but cannot make it read wrong data.
     pub(crate) fn lock_to_read(&self) -> Result<Option<Lock>, BackupError> {
         match self.lock(false) {
             Err(BackupError::Transfer(
@@ -217,9 +226,10 @@ impl Repository {
 
     /// Loads the index, for reading contents.
     pub(crate) fn indexed(&self) -> Result<Arc<Indexed>, BackupError> {
-        let again = rustic_core::Repository::new(&options(), &backends(&self.store));
-        let again = again.and_then(|bare| bare.open(&Credentials::Masterkey(self.inner.key())));
-        self.convert_error("read the index", again.and_then(|open| open.to_indexed())).map(Arc::new)
+        // `to_indexed` consumes its repository, so open a second one. The master key avoids deriving a key again.
+        let reopened = rustic_core::Repository::new(&options(), &backends(&self.store));
+        let reopened = reopened.and_then(|unopened| unopened.open(&Credentials::Masterkey(self.inner.key())));
+        self.convert_error("read the index", reopened.and_then(|open| open.to_indexed())).map(Arc::new)
     }
 
     /// The most recent snapshots, newest first, and the total number of snapshots.
@@ -260,10 +270,12 @@ impl Repository {
         damage.map_or(Ok(snapshots), Err)
     }
 
-    /// The snapshots that can be read, and an error that names one that cannot.
+    /// Reads all snapshots, skipping damaged ones. Returns them and, if any was skipped, an error that names one of
+    /// those.
     pub(crate) fn readable(&self) -> Result<(Vec<SnapshotFile>, Option<BackupError>), BackupError> {
         const OP: &str = "list snapshots";
-        // The library reads them in parallel, but gives up at the first damaged one, and does not name it.
+        // First try `rustic_core`'s parallel read. It gives up at a damaged snapshot without naming it, so in that case
+        // the snapshots are read one by one below.
         match self.convert_error(OP, self.inner.get_all_snapshots()) {
             Err(BackupError::Damaged { .. }) => {}
             all => return Ok((all?, None)),
@@ -296,16 +308,20 @@ impl Repository {
         incarnations: &BTreeMap<String, Incarnation>,
     ) -> Result<SnapshotFile, BackupError> {
         let backend = self.backend().to_owned();
-        let summary = wanted.to_owned();
+        let requested = wanted.to_owned();
         let (mut all, damage) = self.readable()?;
-        // A snapshot that cannot be read may be the wanted one, and it may always be the latest.
         let is_wanted =
             |snapshot: &SnapshotFile| !wanted.is_empty() && snapshot.id.to_hex().as_str().starts_with(wanted);
-        if let Some(damage) = damage.filter(|_| !all.iter().any(is_wanted)) {
+        // A damaged snapshot could be the wanted one, so fail unless a readable id matches. No id matches `latest`.
+        if let Some(damage) = damage
+            && !all.iter().any(is_wanted)
+        {
             return Err(damage);
         }
-        let own = |snapshot: &SnapshotFile| Dataset::of_tags(&snapshot.tags).as_ref() == Some(dataset);
-        let has_own = all.iter().any(own);
+        let is_of_dataset = |snapshot: &SnapshotFile| Dataset::of_tags(&snapshot.tags).as_ref() == Some(dataset);
+        let has_own = all.iter().any(is_of_dataset);
+
+        // Drop the snapshots that another namespace of the same name has made.
         all.retain(|snapshot| {
             let current = Dataset::of_tags(&snapshot.tags).and_then(|owner| incarnations.get(&owner.namespace));
             current.is_none_or(|current| owns(current, snapshot))
@@ -317,7 +333,9 @@ impl Repository {
         };
         if wanted == "latest" {
             // `latest` never selects another dataset's snapshot.
-            all.retain(|snapshot| if has_own { own(snapshot) } else { Dataset::of_tags(&snapshot.tags).is_none() });
+            all.retain(
+                |snapshot| if has_own { is_of_dataset(snapshot) } else { Dataset::of_tags(&snapshot.tags).is_none() },
+            );
             let wanted = format!("of {}/{}{hint}", dataset.namespace, dataset.name);
             return all
                 .into_iter()
@@ -326,9 +344,9 @@ impl Repository {
         }
         all.retain(is_wanted);
         match all.len() {
-            0 => Err(BackupError::NoSnapshot { backend, wanted: summary + hint }),
+            0 => Err(BackupError::NoSnapshot { backend, wanted: requested + hint }),
             1 => Ok(all.remove(0)),
-            _ => Err(BackupError::Ambiguous { backend, wanted: summary }),
+            _ => Err(BackupError::Ambiguous { backend, wanted: requested }),
         }
     }
 
@@ -338,7 +356,8 @@ impl Repository {
     /// # Errors
     /// [`BackupError::Locked`] if the repository is in use.
     pub fn prune(&self, retention: &Retention, only: Option<&Dataset>) -> Result<usize, BackupError> {
-        let _alone = self.lock(true)?;
+        let _exclusive_lock = self.lock(true)?;
+        // Find the snapshots that retention does not keep, separately for each dataset.
         let mut forgotten = Vec::new();
         if let Some(keep) = keep_options(retention) {
             let mut datasets: BTreeMap<Dataset, Vec<SnapshotFile>> = BTreeMap::new();
@@ -373,19 +392,20 @@ impl Repository {
     /// # Errors
     /// If the check cannot run. Corruption is returned as a result, not an error.
     pub fn check(&self, read_data: bool) -> Result<Checked, BackupError> {
-        let _shared = self.lock_to_read()?;
+        let _shared_lock = self.lock_to_read()?;
         let mut options = CheckOptions::default();
         options.read_data = read_data;
         let results = match retry_if_index_in_use(|| self.inner.check(options)) {
             Ok(results) => results,
             Err(error) => {
-                // A file is too corrupt to parse. Storage errors take precedence via `settle`.
+                // A file is too corrupt to parse, which is a finding. But if the storage has failed, `settle` returns
+                // that error instead.
                 let what = error.display_log();
                 return self.stop.settle(Ok(Checked { problems: vec![what] }));
             }
         };
-        let wrong = results.0.iter().filter(|(level, _)| format!("{level:?}") == "Error");
-        let mut problems: Vec<String> = wrong.map(|(_, problem)| in_one_line(&problem.to_string())).collect();
+        let errors = results.0.iter().filter(|(level, _)| format!("{level:?}") == "Error");
+        let mut problems: Vec<String> = errors.map(|(_, problem)| in_one_line(&problem.to_string())).collect();
         match self.stop.take() {
             // Missing data is a finding, not a failure of the check.
             Some(BackupError::Damaged { what, .. }) => problems.push(what),
@@ -401,8 +421,8 @@ impl Repository {
     }
 }
 
-/// Shortens a problem that the library's check has found. Its text may have a report of many lines about the cause, and
-/// advice about a program that our users do not have.
+/// Shortens a problem from `rustic_core`'s check to one line. Drops the long report about the cause, and the repair
+/// advice, which refers to a program that our users do not have.
 fn in_one_line(problem: &str) -> String {
     let line = problem.lines().next().unwrap_or_default().replace(" marked to-delete: false", "");
     let line = line.split(" To repair:").next().unwrap_or_default();
@@ -429,8 +449,10 @@ fn retry_if_index_in_use<T>(mut check: impl FnMut() -> T) -> T {
     check()
 }
 
-/// Deriving a key from a password takes 128 MiB, so a process opens one repository at a time. The wait is short, because
-/// opening also reads from a store, and one that hangs must not hold up the others.
+/// Waits for the process-wide permit to derive a key from a password, which takes 128 MiB.
+///
+/// Returns `None` after ten seconds, and the caller proceeds without the permit: its holder also reads from a store,
+/// and a store that hangs must not block other repositories.
 fn wait_for_key_derivation(handle: &Handle) -> Option<SemaphorePermit<'static>> {
     const LONGEST_WAIT: Duration = Duration::from_secs(10);
     static TURN: Semaphore = Semaphore::const_new(1);
@@ -441,6 +463,8 @@ fn backends(store: &Arc<Backend>) -> RepositoryBackends {
     RepositoryBackends::new(store.clone(), None)
 }
 
+/// Sets up access to a repository's location without contacting it. Returns its files, the stop signal of the
+/// operation, and the `rustic_core` backend that uses both.
 fn open_store(
     target: &Target,
     handle: &Handle,
@@ -456,12 +480,13 @@ fn options() -> RepositoryOptions {
     RepositoryOptions::default().no_cache(true)
 }
 
-/// Summarizes a snapshot. The root is left unset; it comes from the entry.
+/// Converts restic's snapshot file to a [`Snapshot`]. Leaves `root` unset, because only the snapshot's [`Entry`] has
+/// it.
 pub(crate) fn summarize(snapshot: &SnapshotFile) -> Snapshot {
     let summary = snapshot.summary.clone().unwrap_or_default();
     let dataset = Dataset::of_tags(&snapshot.tags);
     // Do not count the entry and digest files.
-    let own = if dataset.is_some() { 2 } else { 0 };
+    let metadata_files = if dataset.is_some() { 2 } else { 0 };
     Snapshot {
         id: snapshot.id.to_hex().as_str().to_owned(),
         time: Timestamp::from_nanosecond(snapshot.time.timestamp().as_nanosecond()).unwrap_or_default(),
@@ -469,7 +494,7 @@ pub(crate) fn summarize(snapshot: &SnapshotFile) -> Snapshot {
         root: None,
         paths: snapshot.paths.iter().cloned().collect(),
         host: snapshot.hostname.clone(),
-        files: summary.total_files_processed.saturating_sub(own),
+        files: summary.total_files_processed.saturating_sub(metadata_files),
         bytes: summary.total_bytes_processed,
         added_bytes: summary.data_added_packed,
     }
@@ -488,14 +513,14 @@ pub(crate) fn entry(
     let mut text = Vec::new();
     let read = indexed.dump(&node, &mut text);
     read.map_err(|error| BackupError::library("read the entry of a snapshot", backend, &error))?;
-    let what = |error: serde_json::Error| BackupError::Damaged {
+    let damaged = |error: serde_json::Error| BackupError::Damaged {
         backend: backend.to_owned(),
         what: format!("the entry of snapshot {}: {error}", snapshot.id),
     };
-    serde_json::from_slice(&text).map(Some).map_err(what)
+    serde_json::from_slice(&text).map(Some).map_err(damaged)
 }
 
-/// Whether this incarnation of a namespace has made the snapshot.
+/// Whether the snapshot was made by this very namespace, and not by another one of the same name.
 pub(crate) fn owns(namespace: &Incarnation, snapshot: &SnapshotFile) -> bool {
     namespace.owns(maker(&snapshot.tags).as_ref(), summarize(snapshot).time)
 }
@@ -506,6 +531,7 @@ fn by_maker(snapshots: Vec<SnapshotFile>) -> Vec<Vec<SnapshotFile>> {
     let makers: BTreeSet<Incarnation> = snapshots.iter().filter_map(|snapshot| maker(&snapshot.tags)).collect();
     let mut groups: BTreeMap<_, Vec<SnapshotFile>> = BTreeMap::new();
     for snapshot in snapshots {
+        // An old snapshot has no tag for its maker, so several makers may match. It goes to the last of them.
         groups.entry(makers.iter().rfind(|incarnation| owns(incarnation, &snapshot))).or_default().push(snapshot);
     }
     groups.into_values().collect()
@@ -520,6 +546,7 @@ fn expired(keep: &KeepOptions, all: &[SnapshotFile]) -> rustic_core::RusticResul
     let since = all.iter().filter(|snapshot| Some(&snapshot.time) > last_complete);
     let fullest = since.max_by_key(|snapshot| (summarize(snapshot).files, snapshot.time.timestamp()));
     let mut kept = BTreeSet::from_iter(fullest.map(|snapshot| snapshot.id));
+    // Apply the rules to the complete snapshots alone and to all snapshots, and keep what either run keeps.
     let now = library_time::Zoned::now();
     for snapshots in [complete, all.to_vec()].into_iter().filter(|snapshots| !snapshots.is_empty()) {
         kept.extend(

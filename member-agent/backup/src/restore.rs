@@ -40,9 +40,9 @@ use crate::tree::{Indexed, Node, Step, Walk, entry_of, is_restored, mode_from_re
 /// What to restore, and where.
 #[derive(Debug, Clone)]
 pub struct Restore {
-    /// The journal key. Reusing an id resumes the restore.
+    /// The id under which the copy's progress is journaled. Reusing an id resumes the restore.
     pub id: String,
-    /// The repository.
+    /// The repository to restore from.
     pub repository: Target,
     /// The beginning of a snapshot's id, or `latest`.
     pub snapshot: String,
@@ -51,16 +51,16 @@ pub struct Restore {
     /// The namespaces whose snapshots may be restored, or `None` for all. Snapshots written by other programs belong to
     /// no namespace and may always be restored.
     pub namespaces: Option<Vec<String>>,
-    /// The incarnation of each of those namespaces, by name. Snapshots made by another namespace of the same name are
-    /// not restored.
+    /// The identity (uid and creation time) of each namespace in `namespaces`, by name. Snapshots made by another
+    /// namespace of the same name are not restored.
     pub incarnations: BTreeMap<String, Incarnation>,
     /// Files and directories to restore; everything if there are none.
     pub paths: Vec<RelativePath>,
     /// The directory or prefix to create.
     pub target: Location,
-    /// Maximum in-flight parts.
+    /// The maximum number of file parts that are copied concurrently.
     pub streams: usize,
-    /// As [`CopyJob::memory`].
+    /// The limit on the bytes that the copy holds in memory; see [`CopyJob::memory`].
     pub memory: Option<u64>,
 }
 
@@ -75,8 +75,8 @@ pub struct Restored {
     pub copy: CopyReport,
     /// The mode of the top directory, if the snapshot records one.
     pub top_mode: Option<u32>,
-    /// The entries among the chosen paths that the backup could not save, or that a dataset cannot hold. The report's
-    /// rows are in the block store.
+    /// The report of selected entries that were not restored: the backup could not save them, or datasets do not
+    /// support them (such as devices). The report's rows are in the block store.
     pub lacks: Summary,
     /// How many directories and chunks were read from the repository.
     pub blob_reads: u64,
@@ -88,13 +88,16 @@ pub struct Restored {
 /// See [`BackupError`]. After any error, the same call resumes and [`fluvial_transfer::discard`] cleans up.
 pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Restored, BackupError>> {
     async move {
+        // Open the snapshot on a blocking thread. `guard` stops that thread if this future is dropped.
         let handle = Handle::current();
         let cancel = ctx.cancel.child_token();
         let guard = cancel.clone().drop_guard();
-        let asked = job.clone();
+        let job_for_thread = job.clone();
         let blocks = ctx.blocks.clone();
-        let opened = fluvial_runtime::spawn_blocking(move || open(&asked, &blocks, &handle, cancel)).await;
+        let opened = fluvial_runtime::spawn_blocking(move || open(&job_for_thread, &blocks, &handle, cancel)).await;
         let opened = opened.map_err(|_| TransferError::Cancelled { op: "restore" })??;
+
+        // Copy from the snapshot to the target.
         let source = SourceMount { path: RelativePath::root(), location: job.repository.location.clone() };
         let mut copy = CopyJob::new(job.id, vec![source], job.target.clone());
         copy.source_root = opened.root;
@@ -104,7 +107,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
         let mount = OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(opened.backend)) };
         let copied = Box::pin(copy_between(copy, ctx, vec![mount], target)).await;
         drop(guard);
-        // Dropping a lock waits for its thread and removes its file.
+        // Release the lock on a blocking thread, because that joins the renewing thread and removes the lock file.
         let lock = opened.lock;
         let _ = fluvial_runtime::spawn_blocking(move || drop(lock)).await;
         Ok(Restored {
@@ -150,7 +153,7 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     repository.stop.settle(read_snapshot(job, &repository, &snapshot, lock, blocks))
 }
 
-/// The snapshot that the job names, if the job may read it.
+/// Finds the snapshot that the job names. Fails if it belongs to a namespace that the job may not restore from.
 fn choose_snapshot(job: &Restore, repository: &Repository) -> Result<SnapshotFile, BackupError> {
     let snapshot = repository.find(&job.snapshot, &job.dataset, &job.incarnations)?;
     if let (Some(owner), Some(allowed)) = (Dataset::of_tags(&snapshot.tags), &job.namespaces)
@@ -172,10 +175,10 @@ fn read_snapshot(
     blocks: &BlockStore,
 ) -> Result<Opened, BackupError> {
     let indexed = repository.indexed()?;
-    let place = repository.files.backend();
+    let location = repository.files.backend();
     let owner = Dataset::of_tags(&snapshot.tags);
-    let entry = owner.as_ref().map(|owner| entry(&indexed, snapshot, owner, place)).transpose()?.flatten();
-    let top = top(repository, &indexed, snapshot, owner.as_ref())?;
+    let entry = owner.as_ref().map(|owner| entry(&indexed, snapshot, owner, location)).transpose()?.flatten();
+    let top = find_top(repository, &indexed, snapshot, owner.as_ref())?;
 
     // Only Fluvial's snapshots have an entry, a report and digests.
     let mut summary = summarize(snapshot);
@@ -184,22 +187,25 @@ fn read_snapshot(
     if let (Some(owner), Some(entry)) = (&owner, &entry) {
         summary = summary.with_manifest(entry.root.clone(), entry.totals);
         saved_lacks = Some(saved_report(repository, &indexed, snapshot, owner, &job.paths, blocks)?);
-        digests = Some(SavedDigests::open(&indexed, snapshot, owner, place)?);
+        digests = Some(SavedDigests::open(&indexed, snapshot, owner, location)?);
     }
 
-    let name = format!("snapshot {} in {place}", snapshot.id);
+    // List the selected entries, and the chunks of their files.
+    let name = format!("snapshot {} in {location}", snapshot.id);
     let mut contents = Contents::create(blocks)?;
     let packs = Packs::list(&repository.files)?;
     let tree = SnapshotTree { indexed: &indexed, packs: &packs, top: top.tree, backend: &name };
     let root = blocks.in_batches(|put| select(tree, digests, &job.paths, &mut contents, put))?;
-    // Only another program's snapshot can have entries that a dataset cannot hold, and it has no saved report.
+    // Fluvial's snapshots carry a report of the files that they lack. For another program's snapshot, report the
+    // unsupported entries that the walk has found instead.
     let lacks = saved_lacks.map_or_else(|| contents.listing.store_report(blocks), Ok)?;
+    // When everything is restored, the rebuilt manifest must be the one that the backup recorded.
     if let (Some(entry), Some(root)) = (&entry, root)
         && job.paths.is_empty()
         && entry.root != root.to_string()
     {
         let what = format!("snapshot {} has manifest root {root}, but its entry records {}", snapshot.id, entry.root);
-        return Err(BackupError::Damaged { backend: place.to_owned(), what });
+        return Err(BackupError::Damaged { backend: location.to_owned(), what });
     }
 
     let top_mode = top.mode;
@@ -212,11 +218,24 @@ fn read_snapshot(
         stop: repository.stop.clone(),
     }));
     let store = repository.store.clone();
-    Ok(Opened { repository: place.to_owned(), backend, snapshot: summary, entry, root, top_mode, lacks, lock, store })
+    Ok(Opened {
+        repository: location.to_owned(),
+        backend,
+        snapshot: summary,
+        entry,
+        root,
+        top_mode,
+        lacks,
+        lock,
+        store,
+    })
 }
 
-/// The tree to restore from: the dataset's directory, or a foreign snapshot's single path.
-fn top(
+/// Finds the directory of a snapshot to restore from.
+///
+/// In Fluvial's snapshots, that is the directory of the dataset `owner`. In others it is the backed-up path, or the
+/// root if there are several paths.
+fn find_top(
     repository: &Repository,
     indexed: &Indexed,
     snapshot: &SnapshotFile,
@@ -242,12 +261,14 @@ fn top(
 fn foreign_top(indexed: &Indexed, root: TreeId, path: &Path, backend: &str) -> Result<Top, BackupError> {
     let mut top = Top { tree: root, mode: None };
     let mut tree = root;
-    let mut typed = PathBuf::new();
+    let mut descended = PathBuf::new();
+    // Descend while each directory has a single entry. The deepest one whose path is a suffix of `path` wins.
     for _ in path.components().skip(1) {
         let nodes = read_directory(indexed, tree, backend)?;
         let [only] = nodes.as_slice() else { break };
-        typed.push(&*only.name);
-        if path.ends_with(&typed) {
+        descended.push(&*only.name);
+        if path.ends_with(&descended) {
+            // A file has no subtree, so its parent directory is used, without a mode.
             top = Top { tree: only.subtree.unwrap_or(tree), mode: only.subtree.and(only.mode).map(mode_from_restic) };
         }
         let Some(below) = only.subtree else { break };
@@ -269,7 +290,7 @@ struct SnapshotTree<'a> {
 /// Adds the selected entries to `contents`, and checks that every selected path exists. Returns the root of their manifest if
 /// the snapshot has digests.
 ///
-/// The manifest is built in any case, because that refuses a name that occurs twice and an entry below a link.
+/// The manifest is built in any case, because building it rejects duplicate names and entries below a symlink.
 fn select(
     tree: SnapshotTree<'_>,
     mut digests: Option<SavedDigests>,
@@ -278,12 +299,12 @@ fn select(
     put: &dyn Fn(Vec<u8>) -> Result<(), TransferError>,
 ) -> Result<Option<Root>, BackupError> {
     let SnapshotTree { indexed, top, backend, .. } = tree;
-    let digested = digests.is_some();
+    let has_digests = digests.is_some();
     let selection = Selection::new(paths);
     let mut missing = BTreeSet::from_iter(paths);
     let mut builder = TreeBuilder::new(|_, bytes| put(bytes));
     // Digests are stored in path order for all files, so walk the whole tree.
-    let walked = if digested { Selection::default() } else { selection.clone() };
+    let walked = if has_digests { Selection::default() } else { selection.clone() };
     for step in Walk::new(indexed.clone(), top, walked, backend)? {
         let (path, node) = match step? {
             Step::Node(path, node) => (path, node),
@@ -292,6 +313,7 @@ fn select(
                 continue;
             }
         };
+        // Every file consumes a digest, even if it is not restored, so that the digests stay in step with the walk.
         let digest: Option<Digest> = match (&mut digests, &node.kind) {
             (Some(digests), NodeType::File) => digests.next()?,
             _ => None,
@@ -312,15 +334,18 @@ fn select(
         add_chunks(tree, &path, &node, contents)?;
         contents.push(Listed { path, entry: entry.without_digest(), tag: tag_of(&node), mount: 0 })?;
     }
+
+    // Every requested path must have been found.
     contents.flush()?;
     if let Some(path) = missing.first() {
         return Err(BackupError::NoPath { snapshot: backend.to_owned(), path: path.to_string() });
     }
     let built = builder.finish().map_err(|error| TransferError::Build { why: error.to_string() })?;
-    Ok(digested.then_some(built.root))
+    Ok(has_digests.then_some(built.root))
 }
 
-/// Records where each chunk of a file begins. Fails if the repository lacks one, so that no write begins in vain.
+/// Records in `contents` where each chunk of a file begins. Fails if the repository lacks a chunk, so that the damage
+/// is found before anything is written.
 fn add_chunks(
     tree: SnapshotTree<'_>,
     path: &RelativePath,

@@ -51,9 +51,10 @@ use crate::tree::{Indexed, time_to_restic};
 /// The memory for data in flight if the caller sets no limit.
 const DEFAULT_MEMORY: u64 = 128 << 20;
 const SMALLEST_PACK: u64 = 4 << 20;
-/// Pruning would repack anything below 30% of its own packs, which have up to 64 MiB.
+/// The upper limit of a pack's size. It is above 30% of the 64 MiB packs that pruning writes, because pruning repacks
+/// anything smaller than that.
 const LARGEST_PACK: u64 = 20 << 20;
-/// A dataset's files are below the directories of its namespace and its name.
+/// The depth of the dataset's directory in a snapshot: only its namespace's directory is above it.
 const DATASET_DEPTH: usize = 1;
 
 /// What to back up, and where.
@@ -61,11 +62,11 @@ const DATASET_DEPTH: usize = 1;
 pub struct Save {
     /// The operation id. If the operation has already written a snapshot, that snapshot is returned.
     pub id: String,
-    /// The repository.
+    /// The repository to write the snapshot to.
     pub repository: Target,
-    /// The dataset.
+    /// The namespace and name of the dataset to back up.
     pub dataset: Dataset,
-    /// The incarnation of the dataset's namespace. Hubs of earlier releases do not send it.
+    /// The identity (uid and creation time) of the dataset's namespace. Hubs of earlier releases do not send it.
     pub incarnation: Option<Incarnation>,
     /// The sources from which the dataset's files are read.
     pub sources: Vec<OpenMount>,
@@ -85,7 +86,7 @@ pub struct Save {
 /// What was backed up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Saved {
-    /// The snapshot.
+    /// The snapshot that was written.
     pub snapshot: Snapshot,
     /// The manifest root of the saved files, with digests. Its blocks are in the block store.
     pub root: Root,
@@ -132,7 +133,7 @@ fn run(
     cancel: CancellationToken,
 ) -> Result<Saved, BackupError> {
     let repository = Repository::open(&job.repository, &handle, cancel)?;
-    let _shared = repository.lock(false)?;
+    let _shared_lock = repository.lock(false)?;
     // The snapshots are read before the index, so that the index has the blobs of each. A damaged snapshot does not stop
     // a backup, which needs none of the earlier ones.
     let (snapshots, _damage) = repository.readable()?;
@@ -140,6 +141,8 @@ fn run(
     if let Some(saved) = written_before(&repository, &indexed, &snapshots, &job, &blocks)? {
         return Ok(saved);
     }
+
+    // List the sources.
     let previous = previous_snapshot(snapshots, &job);
     let mut snapshot = new_snapshot(&repository, &job)?;
     let listing = handle.block_on(repository.stop.unless_cancelled(list(&job, scratch, &blocks)))?;
@@ -150,11 +153,13 @@ fn run(
     meter.files_total.store(listed.files, Ordering::Relaxed);
     meter.bytes_total.store(listed.bytes, Ordering::Relaxed);
 
+    // Open the previous snapshot, whose unchanged files need not be read again.
     snapshot.parent = previous.as_ref().map(|previous| previous.id);
     let open_parent = |previous| Parent::open(&indexed, &previous, &job.dataset, repository.files.backend());
     let parent = repository.stop.settle(previous.map(open_parent).transpose())?.flatten();
 
-    // A third of the memory is for files. The rest is for the pack that is being filled, and those that are being written.
+    // Store the files and trees. A third of the memory is for files. The rest is for the pack that is being filled, and
+    // those that are being written.
     let memory = job.memory.unwrap_or(DEFAULT_MEMORY);
     let pack_size = (memory * 2 / 3 / (1 + WRITES as u64)).clamp(SMALLEST_PACK, LARGEST_PACK);
     let backup = Arc::new(Backup {
@@ -174,6 +179,7 @@ fn run(
         repository.stop.settle(written.and_then(|written| closed.map(|()| written)))?;
     check_vanished(&backup.handle, &job.sources, report.count(FileReason::Vanished), listed.files)?;
 
+    // Write the snapshot, now that everything it refers to is durable.
     summary.backup_end = jiff::Zoned::now();
     summary.backup_duration = summary.backup_end.duration_since(&summary.backup_start).as_secs_f64();
     summary.total_duration = summary.backup_duration;
@@ -186,7 +192,8 @@ fn run(
     Ok(Saved { snapshot, root: built.root, totals: built.totals, bytes_read, files: report })
 }
 
-/// Lists the sources, or the version that they must have.
+/// Lists the entries to save: all that the sources have or, if the job has a `source_root`, those of that manifest.
+/// Fails if the sources lack a file of the manifest.
 async fn list(job: &Save, scratch: &Path, blocks: &BlockStore) -> Result<Listing, TransferError> {
     let listing = Listing::to_read(&scratch.join("source"), &job.sources, job.source_root, blocks).await?;
     let Some(root) = job.source_root else { return Ok(listing) };
@@ -195,7 +202,7 @@ async fn list(job: &Save, scratch: &Path, blocks: &BlockStore) -> Result<Listing
     Ok(version)
 }
 
-/// A snapshot that has all but its tree.
+/// Creates the snapshot record for a job, with its host, path and tags. The caller sets its tree later.
 fn new_snapshot(repository: &Repository, job: &Save) -> Result<SnapshotFile, BackupError> {
     let options = SnapshotOptions::default().host(Some(job.host.clone())).command(Some("fluvial backup".to_owned()));
     let snapshot = options.add_tags(&job.dataset.tags(&job.id)).and_then(|options| options.to_snapshot());
@@ -221,7 +228,8 @@ struct Written {
     report: Summary,
 }
 
-/// Gives the packer all that the snapshot needs: the dataset's files, then the catalog files that describe them.
+/// Stores all trees and contents of the snapshot: first the dataset's files, then the metadata files that describe
+/// them.
 fn write_trees(
     job: &Save,
     backup: &Backup,
@@ -238,6 +246,7 @@ fn write_trees(
     let built = write_files(batches, &mut trees, summary, blocks)?;
     let report = backup.listing.store_report(blocks)?;
 
+    // Add the metadata files in a directory next to the dataset's.
     let entry = crate::entry::Entry {
         format: FORMAT,
         dataset: dataset.clone(),
@@ -273,10 +282,13 @@ fn write_files(
                     Entry::Directory { mode } => tree_writer::directory(name, *mode),
                     Entry::Symlink { target } => tree_writer::link(name, target),
                     Entry::File(file) => {
-                        // Drop setuid and setgid: a snapshot has no owners, so restic would restore the file as root's.
+                        // Drop setuid and setgid: the snapshot records no owners, so restic would restore a program
+                        // that runs as root.
                         file.mode = written_mode(file.mode);
                         let time = time_to_restic(file.mtime_ns);
                         let mut node = tree_writer::file(name, file.size, file.mode, time, content);
+                        // The inode field holds a hash of the file's version token, by which the next backup detects
+                        // changes.
                         node.meta.inode = revision(&row.tag);
                         node
                     }
@@ -292,6 +304,7 @@ fn write_files(
     })
 }
 
+/// Adds one file of `size` bytes to the statistics of a snapshot.
 fn count_file(summary: &mut SnapshotSummary, size: u64, change: Change) {
     summary.total_files_processed += 1;
     summary.total_bytes_processed += size;
@@ -308,13 +321,15 @@ fn check_vanished(handle: &Handle, mounts: &[OpenMount], vanished: u64, listed: 
     if vanished > listed / 2 {
         return Err(BackupError::SourceVanished { vanished, listed });
     }
+    // Fewer files may also have vanished because a whole source is gone, so check that the file systems can still be
+    // read.
     for mount in mounts.iter().filter(|mount| vanished > 0 && mount.backend.source_detail() == Detail::Full) {
         handle.block_on(mount.backend.probe(Access::Read))?;
     }
     Ok(())
 }
 
-/// Finds the snapshot from an earlier, interrupted attempt of this operation.
+/// Returns the result of this operation if an earlier attempt has already written its snapshot, and otherwise `None`.
 fn written_before(
     repository: &Repository,
     indexed: &Indexed,

@@ -33,7 +33,7 @@ impl Stop {
         self.cancel.is_cancelled() || self.first.locked().is_some()
     }
 
-    /// Fails if the work must end. The reason is left for [`Self::take`].
+    /// Fails with a cancellation if the work must end. The actual reason stays recorded for [`Self::take`].
     pub(crate) fn check(&self) -> Result<(), TransferError> {
         if self.stopped() { Err(CANCELLED) } else { Ok(()) }
     }
@@ -51,7 +51,8 @@ impl Stop {
         first.or_else(|| self.cancel.is_cancelled().then_some(CANCELLED.into()))
     }
 
-    /// Returns the recorded error, which is more precise than the library's, or else `result`.
+    /// Takes and returns the recorded error or cancellation if there is one, even if `result` is `Ok`, and otherwise
+    /// returns `result`. The recorded error is more precise than the one from `rustic_core`.
     pub(crate) fn settle<T>(&self, result: Result<T, BackupError>) -> Result<T, BackupError> {
         match self.take() {
             Some(error) => Err(error),
@@ -59,7 +60,7 @@ impl Stop {
         }
     }
 
-    /// A placeholder error of the type that the library requires.
+    /// The error that the backend returns to `rustic_core` in place of the real one, which is recorded in `Stop`.
     pub(crate) fn placeholder_error() -> Box<RusticError> {
         RusticError::new(ErrorKind::Backend, "the operation has stopped; the reason is reported separately")
     }

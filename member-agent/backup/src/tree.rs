@@ -16,8 +16,8 @@ use crate::BackupError;
 /// about 1 MiB of a large one.
 pub(crate) type Indexed = rustic_core::Repository<IndexedFullStatus>;
 
-/// What Fluvial uses of an entry of a directory. A directory is decoded as a whole, and the library's nodes are twice as
-/// large.
+/// A directory entry of a snapshot, reduced to the fields that Fluvial uses. This halves the memory of a decoded
+/// directory compared with `rustic_core`'s nodes.
 #[derive(Deserialize)]
 #[serde(from = "repofile::Node")]
 pub(crate) struct Node {
@@ -67,6 +67,7 @@ pub(crate) fn mode_to_restic(mode: u32) -> u32 {
     SPECIAL.iter().fold(mode & 0o777, |all, (unix, go)| if mode & unix == 0 { all } else { all | go })
 }
 
+/// Converts a mode in restic's format to a Unix mode.
 pub(crate) fn mode_from_restic(mode: u32) -> u32 {
     SPECIAL.iter().fold(mode & 0o777, |all, (unix, go)| if mode & go == 0 { all } else { all | unix })
 }
@@ -76,6 +77,7 @@ pub(crate) fn time_to_restic(nanoseconds: i64) -> Option<jiff::Timestamp> {
     jiff::Timestamp::from_nanosecond(nanoseconds.into()).ok()
 }
 
+/// Converts a time to nanoseconds since the epoch, saturating at the limits of `i64`. A missing time becomes 0.
 fn time_from_restic(time: Option<jiff::Timestamp>) -> i64 {
     let nanoseconds = time.map_or(0, jiff::Timestamp::as_nanosecond);
     i64::try_from(nanoseconds).unwrap_or(if nanoseconds < 0 { i64::MIN } else { i64::MAX })
@@ -139,6 +141,7 @@ impl Walk {
         Ok(walk)
     }
 
+    /// Reads the directory `tree`, and makes it the one that the walk continues in.
     fn enter(&mut self, path: RelativePath, tree: TreeId) -> Result<(), BackupError> {
         let nodes = read_directory(&self.repository, tree, &self.backend)?;
         self.open.push((path, nodes.into_iter()));
@@ -153,21 +156,22 @@ impl Walk {
                 self.open.pop();
                 continue;
             };
+            // An invalid name is reported only if its whole directory is selected. Otherwise the entry is skipped.
             let is_selected = self.selection.contains(directory);
-            let shown = || {
+            let escaped_path = || {
                 let separator = if directory.is_root() { "" } else { "/" };
                 format!("{}{separator}{}", directory.as_str(), node.name.as_encoded_bytes().escape_ascii())
             };
             let name = match node.name.to_str() {
                 Some(name) => name,
-                None if is_selected => return Ok(Some(Step::NotUtf8(shown()))),
+                None if is_selected => return Ok(Some(Step::NotUtf8(escaped_path()))),
                 None => continue,
             };
             let path = match directory.join(name) {
                 Ok(path) => path,
                 Err(why) if is_selected => {
                     let backend = self.backend.clone();
-                    return Err(TransferError::BadEntry { backend, name: shown(), why: why.to_string() }.into());
+                    return Err(TransferError::BadEntry { backend, name: escaped_path(), why: why.to_string() }.into());
                 }
                 Err(_) => continue,
             };

@@ -14,10 +14,11 @@ use fluvial_transfer::{BlockStore, TransferError};
 use rusqlite::{Connection, params};
 use tempfile::TempDir;
 
-/// Entries that are written in one transaction.
+/// The number of entries that are written to the listing in one transaction.
 const BATCH: usize = 1000;
 
-/// The database is thrown away with the restore, so it needs neither a journal nor syncs. Its one transaction never ends.
+/// Creates the table of chunks. The database is deleted after the restore, so it needs no journal or syncs, and its
+/// single transaction is never committed.
 const CREATE: &str = "
     PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;
     CREATE TABLE chunks (path BLOB, end INTEGER, length INTEGER NOT NULL, id TEXT NOT NULL, PRIMARY KEY (path, end))
@@ -41,11 +42,13 @@ pub(super) struct Chunk {
     pub(super) length: u32,
 }
 
+/// Returns a function that converts an SQLite error of the chunk database `file`.
 fn failed(file: &Path) -> impl Fn(rusqlite::Error) -> TransferError {
     |source| TransferError::Journal { op: "list the chunks of a snapshot", file: file.display().to_string(), source }
 }
 
 impl Contents {
+    /// Creates an empty listing and an empty chunk database in a temporary directory.
     pub(super) fn create(blocks: &BlockStore) -> Result<Self, TransferError> {
         let scratch = blocks.scratch()?;
         let listing = Listing::create(&scratch.path().join("entries"))?;
@@ -59,7 +62,7 @@ impl Contents {
         call(&self.chunks.locked()).map_err(failed(&self.file))
     }
 
-    /// Adds an entry. The listing has it after [`Self::flush`] at the latest.
+    /// Adds an entry to the listing. Entries are buffered, so call [`Self::flush`] before reading the listing.
     pub(super) fn push(&mut self, row: Listed) -> Result<(), TransferError> {
         self.unwritten.push(row);
         if self.unwritten.len() < BATCH { Ok(()) } else { self.flush() }
@@ -74,6 +77,7 @@ impl Contents {
         self.listing.put(&std::mem::take(&mut self.unwritten))
     }
 
+    /// Records a chunk of the file `path`. It is keyed by its end offset, so that `chunk_at` can find it.
     pub(super) fn push_chunk(&self, path: &RelativePath, chunk: &Chunk) -> Result<(), TransferError> {
         let end = (chunk.start + u64::from(chunk.length)).cast_signed();
         self.with_chunks(|chunks| {

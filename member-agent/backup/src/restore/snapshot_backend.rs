@@ -51,6 +51,8 @@ impl Snapshot {
         self.contents.listing.get(path)?.ok_or_else(missing)
     }
 
+    /// Reads `length` bytes of a file from `offset`, or fewer at its end, by joining its chunks. Fails if `tag` is
+    /// given and is not the file's version token.
     fn read(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
         let file = self.stat("read", path)?;
         if tag.is_some_and(|tag| *tag != file.tag) {
@@ -67,15 +69,16 @@ impl Snapshot {
         Ok(data.into())
     }
 
-    /// Reads up to `most` bytes of a chunk, from the offset `at` in its file.
+    /// Reads up to `most` bytes of a chunk, starting at the file offset `at`. A `chunk` of `None` means that no chunk
+    /// covers that offset, which is reported as damage.
     fn read_chunk(&self, chunk: Option<Chunk>, at: u64, most: usize) -> Result<Bytes, BackupError> {
         let ends_early =
             || BackupError::Damaged { backend: self.name.clone(), what: "its contents end early".to_owned() };
         let chunk = chunk.ok_or_else(ends_early)?;
         let from = (at - chunk.start) as usize;
         let to = (from + most).min(chunk.length as usize);
-        // Only a chunk that two parts share is worth caching. The library's cache counts the bytes of blobs alone, and would
-        // hold millions of tiny ones.
+        // Cache only a chunk that is read in part, because another read will need the rest. `rustic_core` limits its
+        // cache by bytes alone, so it would otherwise hold millions of tiny chunks.
         let blob = if to - from == chunk.length as usize {
             self.repository.cat_blob(BlobType::Data, &chunk.id)
         } else {
@@ -90,7 +93,8 @@ fn found(Listed { path, entry, tag, .. }: Listed) -> Found {
     Found { path, entry, tag }
 }
 
-/// Converts the error of a copy from a snapshot in `repository`. Damage passes through the copy as an I/O error.
+/// Converts the error of a copy from a snapshot. The copy wraps damage to the repository in an I/O error, so that is
+/// unwrapped to [`BackupError::Damaged`] again.
 pub(super) fn restore_error(error: TransferError, repository: String) -> BackupError {
     if let TransferError::Io { path, source, .. } = &error
         && let Some(BackupError::Damaged { what, .. }) = source.get_ref().and_then(|cause| cause.downcast_ref())
@@ -106,7 +110,8 @@ impl Source for SnapshotBackend {
         &self.0.name
     }
 
-    /// A copy between local ends takes small files in batches, each on one thread.
+    /// Reports whether the repository is local, because a copy between local ends is faster: it handles small files in
+    /// batches, each on one thread.
     fn capabilities(&self) -> Capabilities {
         Capabilities { is_local: self.0.is_local, ..Capabilities::TREE }
     }
@@ -115,6 +120,7 @@ impl Source for SnapshotBackend {
         Ok(())
     }
 
+    /// Sends all selected entries to `sender`, page by page. Stops early if the receiver is gone.
     async fn list(&self, _: Detail, sender: mpsc::Sender<Found>) -> Result<(), TransferError> {
         let snapshot = self.0.clone();
         blocking(move || {
@@ -154,7 +160,7 @@ impl Source for SnapshotBackend {
         if self.0.is_local {
             return blocking(read).await;
         }
-        // Reading from a bucket waits for the runtime, so it never happens on the caller's thread.
+        // A read from a bucket blocks on the async runtime, so it must always run on another thread.
         fluvial_runtime::spawn_blocking(read).await.unwrap_or(Err(TransferError::Cancelled { op: "read a snapshot" }))
     }
 }

@@ -15,11 +15,13 @@ use super::parent::{Parent, ParentFile};
 use super::prefetch::{PART, Prefetch};
 use crate::BackupError;
 
-/// The batches that are stored at once, each on its own thread.
+/// The maximum number of batches that are stored concurrently, each on its own thread.
 const CONCURRENT_BATCHES: usize = 8;
-/// The entries of a batch. Those that need no request cost next to nothing.
+/// The maximum number of entries in a batch. It can be high, because entries that need no request to the source are
+/// cheap.
 const MOST_ENTRIES: usize = 256;
-/// The requests of a batch. A local folder serves them one after another, and a server gets them all at once.
+/// The maximum number of requests to the source in a batch. A local folder serves them one after another. A server
+/// receives them concurrently, so its limit is lower.
 const MOST_LOCAL_REQUESTS: usize = 64;
 const MOST_REMOTE_REQUESTS: usize = 8;
 
@@ -32,7 +34,7 @@ pub(super) struct Batches<'a> {
     page: VecDeque<Listed>,
     last: Option<RelativePath>,
     running: VecDeque<Running>,
-    /// No further batch begins while the running ones may hold this many bytes.
+    /// The memory limit in bytes. No further batch begins while the running ones together reach it.
     memory: u64,
 }
 
@@ -52,7 +54,8 @@ impl<'a> Batches<'a> {
         Self { backup, mounts, is_pinned, parent, page: VecDeque::new(), last: None, running: VecDeque::new(), memory }
     }
 
-    /// The entries of the next batch; `None` after the last.
+    /// Starts as many batches as the limits allow, waits for the oldest, and returns its stored entries. Returns `None`
+    /// after the last batch.
     pub(super) fn next(&mut self) -> Result<Option<Vec<Stored>>, BackupError> {
         while self.has_room()
             && let Some(batch) = self.begin_batch()?
@@ -65,12 +68,14 @@ impl<'a> Batches<'a> {
         stored.map(Some)
     }
 
+    /// Whether the limits on concurrency and memory allow another batch to start.
     fn has_room(&self) -> bool {
         self.running.len() < CONCURRENT_BATCHES
             && self.running.iter().map(|batch| batch.memory).sum::<u64>() < self.memory
     }
 
-    /// Begins to store the next entries; `None` if there are no more.
+    /// Collects the next entries into a batch, up to its limits on entries, requests and memory, and starts a task that
+    /// stores them. Returns `None` if no entries are left.
     fn begin_batch(&mut self) -> Result<Option<Running>, BackupError> {
         let are_local = self.mounts.iter().all(|mount| mount.backend.capabilities().is_local);
         let most_requests = if are_local { MOST_LOCAL_REQUESTS } else { MOST_REMOTE_REQUESTS };
@@ -79,10 +84,10 @@ impl<'a> Batches<'a> {
         let mut memory = 0;
         while batch.len() < MOST_ENTRIES && requests < most_requests && memory < PART {
             let Some(row) = self.next_row()? else { break };
-            let Some((entry, is_known)) = self.prepare(row)? else { continue };
-            let unread = if is_known { 0 } else { entry.row.entry.totals().bytes };
-            requests += usize::from(entry.needs_lookup || unread > 0);
-            memory += if unread > PART { LARGE_FILE_MEMORY } else { unread };
+            let Some((entry, is_in_parent)) = self.prepare(row)? else { continue };
+            let bytes_to_read = if is_in_parent { 0 } else { entry.row.entry.totals().bytes };
+            requests += usize::from(entry.needs_lookup || bytes_to_read > 0);
+            memory += if bytes_to_read > PART { LARGE_FILE_MEMORY } else { bytes_to_read };
             batch.push(entry);
         }
         if batch.is_empty() {
@@ -93,6 +98,7 @@ impl<'a> Batches<'a> {
         Ok(Some(Running { task: Task(self.backup.handle.spawn(store)), memory }))
     }
 
+    /// The next row of the listing, which is read a page at a time. Returns `None` at the end.
     fn next_row(&mut self) -> Result<Option<Listed>, TransferError> {
         if self.page.is_empty() {
             self.page = self.backup.listing.page(self.last.as_ref())?.into();
@@ -101,8 +107,11 @@ impl<'a> Batches<'a> {
         Ok(self.page.pop_front())
     }
 
-    /// Returns an entry, and whether the parent snapshot seems to have its contents. `None` if the listing has found that it
-    /// cannot be read.
+    /// Pairs a listed entry with its file in the parent snapshot. Also returns whether the parent seems to have its
+    /// contents, so that it need not be read.
+    ///
+    /// Returns `None` for a file that is left out, because it was listed as unreadable or archived and the parent lacks
+    /// it.
     fn prepare(&mut self, row: Listed) -> Result<Option<(Prefetch, bool)>, BackupError> {
         let Backup { listing, packer, .. } = &**self.backup;
         let mount = self.mounts[row.mount].clone();
@@ -111,16 +120,17 @@ impl<'a> Batches<'a> {
         // If a repair has dropped chunks of the file from the index, the file is read and stored again.
         let has_all_chunks = parent.as_ref().map_or(Ok(false), |parent| packer.had_all(&parent.content))?;
         let parent = parent.filter(|_| has_all_chunks);
-        let is_known =
+        let is_in_parent =
             |parent: &ParentFile| parent.is_unchanged(&row) || (needs_lookup && parent.has_contents_of(&row));
-        let is_known = parent.as_ref().is_some_and(is_known);
+        let is_in_parent = parent.as_ref().is_some_and(is_in_parent);
         if !row.entry.is_directory() {
+            // The listing may have reported a problem with the file. If the file is still attempted, clear that report.
             match listing.reported(&row.path)? {
-                Some(FileReason::Unreadable | FileReason::Archived) if !is_known => return Ok(None),
+                Some(FileReason::Unreadable | FileReason::Archived) if !is_in_parent => return Ok(None),
                 Some(FileReason::Unsupported) | None => {}
                 Some(_) => listing.clear_report(&row.path)?,
             }
         }
-        Ok(Some((Prefetch { mount, row, parent, needs_lookup, is_pinned: self.is_pinned }, is_known)))
+        Ok(Some((Prefetch { mount, row, parent, needs_lookup, is_pinned: self.is_pinned }, is_in_parent)))
     }
 }

@@ -1,4 +1,4 @@
-//! Cuts files into chunks where their contents say so, so that an insertion changes only the chunk around it.
+//! Content-defined chunking: cuts files by a rolling hash, so that an insertion changes only the chunk around it.
 //!
 //! The boundaries are restic's. They must stay as they are, or the next backup would store every changed file anew.
 
@@ -11,7 +11,8 @@ const WINDOW_BITS: u32 = 6;
 
 /// A repository's rules for chunks.
 pub(super) struct Chunker {
-    /// Its tables take longer to compute than a small file takes to save, so all files share them.
+    /// The rolling hash that each file clones. Its tables take longer to compute than a small file takes to save, so
+    /// they are computed once.
     rabin: Rabin64,
     smallest: usize,
     largest: usize,
@@ -20,6 +21,8 @@ pub(super) struct Chunker {
 }
 
 impl Chunker {
+    /// Reads the chunk sizes and the hash polynomial from a repository's config. For fixed-size chunks, the smallest
+    /// and the largest size are equal.
     pub(super) fn new(config: &ConfigFile) -> RusticResult<Self> {
         let is_fixed = config.chunker() == repofile::Chunker::FixedSize;
         let smallest = if is_fixed { config.chunk_size() } else { config.chunk_min_size() }.max(1);
@@ -28,7 +31,7 @@ impl Chunker {
         Ok(Self { rabin, smallest, largest, mask: (config.chunk_size() as u64).saturating_sub(1) })
     }
 
-    /// Begins a file.
+    /// Starts to cut a new file into chunks.
     pub(super) fn begin(&self) -> Chunks<'_> {
         Chunks { rules: self, rabin: None, chunk: Vec::new() }
     }
@@ -43,9 +46,11 @@ pub(super) struct Chunks<'a> {
 }
 
 impl Chunks<'_> {
-    /// Takes bytes from the front of `data` until a chunk is complete, or `data` is empty.
+    /// Consumes bytes from the front of `data`, and returns a chunk as soon as one is complete. Returns `None` if
+    /// `data` runs out first; the bytes are kept for the next call.
     pub(super) fn next(&mut self, data: &mut &[u8]) -> Option<Vec<u8>> {
         let rules = self.rules;
+        // A chunk cannot end before its minimum size, so those bytes are taken without hashing.
         self.take(data, rules.smallest.saturating_sub(self.chunk.len()).min(data.len()));
         if self.chunk.len() < rules.smallest {
             return None;
@@ -56,6 +61,7 @@ impl Chunks<'_> {
             rabin.reset_and_prefill_window(&mut window.iter().copied());
             rabin
         });
+        // Slide the hash over further bytes until it marks a boundary, or the chunk reaches its maximum size.
         let mut length = 0;
         for byte in data.iter().take(rules.largest - self.chunk.len()) {
             if rabin.hash & rules.mask == 0 {
@@ -78,6 +84,7 @@ impl Chunks<'_> {
         Some(self.chunk).filter(|chunk| !chunk.is_empty())
     }
 
+    /// Moves `length` bytes from the front of `data` to the current chunk.
     fn take(&mut self, data: &mut &[u8], length: usize) {
         let (taken, rest) = data.split_at(length);
         self.chunk.extend_from_slice(taken);

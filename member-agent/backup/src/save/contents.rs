@@ -25,13 +25,14 @@ use crate::catalog::CatalogFile;
 use crate::meter::Meter;
 use crate::stop::{CANCELLED, Stop};
 
-/// The parts of a large file that are read ahead.
+/// How many parts of a large file are read ahead.
 const PARTS_AHEAD: usize = 2;
-/// The chunks of a large file that other threads work on.
+/// How many chunks of a large file other threads may be storing at the same time.
 const CHUNKS_IN_FLIGHT: usize = 3;
-/// The memory that a large file takes for all of those, with chunks of the usual size.
+/// The estimated bytes of memory that storing a large file takes: its parts that are read ahead, and its chunks in
+/// flight.
 pub(super) const LARGE_FILE_MEMORY: u64 = (PARTS_AHEAD as u64 + 2) * PART;
-/// How many times a large file is begun if it keeps changing.
+/// The maximum number of attempts to store a large file that keeps changing.
 const ATTEMPTS: u32 = 3;
 
 /// What the threads of one backup share.
@@ -76,7 +77,8 @@ impl<T> Drop for Task<T> {
     }
 }
 
-/// Stores the entries of a batch. Those that fail are reported and left out. The caller must have a thread of its own.
+/// Stores the entries of a batch, and returns them. A file that cannot be read is reported and left out. This
+/// compresses and encrypts inline, so it must run on a thread of its own.
 pub(super) async fn store_batch(backup: &Arc<Backup>, mut batch: Vec<Prefetch>) -> Result<Vec<Stored>, BackupError> {
     let first_parts = join_all(batch.iter_mut().map(Prefetch::run)).await;
     let mut stored = Vec::with_capacity(batch.len());
@@ -93,7 +95,8 @@ pub(super) async fn store_batch(backup: &Arc<Backup>, mut batch: Vec<Prefetch>) 
     Ok(stored)
 }
 
-/// Reports an entry that has failed. A directory is saved all the same, for the sake of what is in it.
+/// Adds a failed entry to the backup's report. Returns `None` for a file, which is left out. A directory is returned to
+/// be saved anyway, because its contents need it.
 fn report(backup: &Backup, row: Listed, reason: FileReason, message: String) -> Result<Option<Stored>, TransferError> {
     backup.listing.report(&ReportedFile::new(&row.path, reason, message))?;
     let is_directory = row.entry.is_directory();
@@ -102,7 +105,8 @@ fn report(backup: &Backup, row: Listed, reason: FileReason, message: String) -> 
     Ok(is_directory.then_some(Stored { row, content: Vec::new(), change: Change::New }))
 }
 
-/// Stores an entry, and gives a file its digest. A large file that changes meanwhile is begun again.
+/// Stores an entry, and sets a file's digest in its row. Returns the ids of its chunks, and how it compares with the
+/// parent snapshot. Starts over if a large file changes while it is read.
 async fn store_entry(
     backup: &Arc<Backup>,
     entry: &mut Prefetch,
@@ -110,7 +114,7 @@ async fn store_entry(
 ) -> Result<(Vec<DataId>, Change), BackupError> {
     let mut attempt = 1;
     loop {
-        match store_state(backup, entry, first_part?).await {
+        match try_store_entry(backup, entry, first_part?).await {
             Err(BackupError::Transfer(TransferError::Changed { .. })) if !entry.is_pinned && attempt < ATTEMPTS => {}
             result => return result,
         }
@@ -120,12 +124,14 @@ async fn store_entry(
     }
 }
 
-/// Stores the state of an entry that its row describes.
-async fn store_state(
+/// Makes one attempt to store an entry, as its row describes it. Reuses the parent snapshot's chunks for an unchanged
+/// file. Returns the ids of the chunks, and how the entry compares with the parent.
+async fn try_store_entry(
     backup: &Arc<Backup>,
     entry: &mut Prefetch,
     first_part: Option<Bytes>,
 ) -> Result<(Vec<DataId>, Change), BackupError> {
+    // Directories and symlinks have no contents.
     let Entry::File(mut file) = entry.row.entry else {
         if !entry.row.entry.is_directory() {
             backup.meter.file_done();
@@ -146,6 +152,7 @@ async fn store_state(
     } else {
         Box::pin(store_large(backup, entry, first_part)).await?
     };
+    // Record the digest. If the listing already had one, the contents must match it.
     if file.digest.replace(digest).is_some_and(|expected| expected != digest) {
         return Err(TransferError::SourceDiffers { paths: vec![entry.row.path.clone()] }.into());
     }
@@ -154,6 +161,7 @@ async fn store_state(
     Ok((content, if entry.parent.is_some() { Change::Changed } else { Change::New }))
 }
 
+/// Cuts the whole contents of a file into chunks, stores them, and returns their ids.
 fn store_bytes(backup: &Backup, mut data: &[u8]) -> Result<Vec<DataId>, BackupError> {
     let mut chunks = backup.chunker.begin();
     let mut content = Vec::new();
@@ -164,7 +172,7 @@ fn store_bytes(backup: &Backup, mut data: &[u8]) -> Result<Vec<DataId>, BackupEr
     Ok(content)
 }
 
-/// Stores one of the snapshot's own files.
+/// Stores one of the snapshot's metadata files, and returns the ids of its chunks.
 pub(super) fn store_catalog_file(backup: &Backup, file: &CatalogFile) -> Result<Vec<DataId>, BackupError> {
     let mut chunks = backup.chunker.begin();
     let mut content = Vec::new();
@@ -184,7 +192,8 @@ pub(super) fn store_catalog_file(backup: &Backup, file: &CatalogFile) -> Result<
     Ok(content)
 }
 
-/// Stores a file of several parts. This thread finds the boundaries of its chunks, while others read ahead and store them.
+/// Stores a file that is larger than one part, and returns the ids of its chunks and its digest. This thread finds the
+/// chunk boundaries, while other tasks read ahead and store the chunks.
 async fn store_large(
     backup: &Arc<Backup>,
     entry: &Prefetch,
@@ -244,6 +253,7 @@ struct Content<'a> {
 }
 
 impl Content<'_> {
+    /// Starts to store a chunk on a blocking thread. First waits if too many chunks are in flight.
     async fn push(&mut self, chunk: Vec<u8>) -> Result<(), BackupError> {
         self.wait_for_all_but(CHUNKS_IN_FLIGHT - 1).await?;
         let backup = self.backup.clone();
@@ -251,6 +261,7 @@ impl Content<'_> {
         Ok(())
     }
 
+    /// Waits for the oldest chunks until at most `count` are in flight, and appends their ids in order.
     async fn wait_for_all_but(&mut self, count: usize) -> Result<(), BackupError> {
         while self.in_flight.len() > count
             && let Some(task) = self.in_flight.pop_front()

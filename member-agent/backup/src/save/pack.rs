@@ -25,10 +25,10 @@ pub(super) struct PackedBlob {
     uncompressed_length: Option<u32>,
 }
 
-/// A blob as a pack holds it. It is shorter than 4 GiB.
+/// A blob that is encrypted and possibly compressed, ready for a pack. It is shorter than 4 GiB.
 pub(super) struct Encoded {
     pub(super) bytes: Vec<u8>,
-    /// `None` if the blob is not compressed.
+    /// The blob's length before compression; `None` if it is not compressed.
     pub(super) uncompressed_length: Option<u32>,
 }
 

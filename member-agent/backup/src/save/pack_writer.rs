@@ -15,9 +15,9 @@ use crate::files::{Files, Folder, RepositoryPath};
 use crate::repository::Repository;
 use crate::stop::Stop;
 
-/// Concurrent writes of packs.
+/// The maximum number of packs that are written concurrently.
 pub(super) const WRITES: usize = 3;
-/// An index file is written once this many blobs wait for one, or after this time.
+/// An index file is written once this many stored blobs are unindexed, or `INDEX_INTERVAL` after the previous one.
 const INDEX_BLOBS: usize = 50_000;
 const INDEX_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -37,11 +37,11 @@ struct State {
     /// The durable packs that no index file names yet.
     unindexed: Vec<IndexedPack>,
     last_index: Instant,
-    /// The blobs that durable index files name.
+    /// The number of blobs in the index files that have been written.
     indexed_blobs: usize,
 }
 
-/// One of the concurrent writes. It ends when it is dropped, also if the runtime drops it unstarted.
+/// A guard for one write in flight. Dropping it frees the slot, even if the runtime drops the task without running it.
 struct Write(Arc<PackWriter>);
 
 impl Drop for Write {
@@ -80,7 +80,8 @@ impl PackWriter {
         state.ignore_poison()
     }
 
-    /// Waits until a write may begin, and begins it. A failure stops the backup.
+    /// Waits for a free slot, and starts to write the pack in the background. Discards the pack if the writer is closed
+    /// or the backup has stopped. A failed write stops the backup.
     pub(super) fn begin(self: &Arc<Self>, pack: Pack) {
         let mut state = self.wait_for_fewer_writes_than(WRITES);
         if state.is_closed || self.stop.stopped() {
@@ -97,6 +98,7 @@ impl PackWriter {
         });
     }
 
+    /// Writes a pack, and then an index file if one is due.
     fn write(&self, pack: Pack) -> Result<(), TransferError> {
         let (bytes, entry) = pack.finish(&self.cipher);
         self.files.write(RepositoryPath::In(Folder::Data, &entry.id), &[bytes.into()])?;
@@ -107,12 +109,13 @@ impl PackWriter {
         if is_due { self.write_index() } else { Ok(()) }
     }
 
+    /// Writes one index file for all packs that are durable but not yet indexed.
     fn write_index(&self) -> Result<(), TransferError> {
         let mut state = self.state();
         let index = IndexFile { packs: std::mem::take(&mut state.unindexed) };
         state.last_index = Instant::now();
         drop(state);
-        // If the backup has lost its lock, a prune may have deleted these packs.
+        // A stopped backup writes no index: it may have lost its lock, and a prune may then have deleted these packs.
         if index.packs.is_empty() || self.stop.stopped() {
             return Ok(());
         }

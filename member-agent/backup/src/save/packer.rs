@@ -18,9 +18,9 @@ use crate::packs::Packs;
 use crate::repository::Repository;
 use crate::tree::Indexed;
 
-/// With more blobs, the entry of a single pack would make a large index file.
+/// The maximum number of blobs in a pack. It keeps a single pack from making an index file large.
 const MOST_BLOBS: usize = 10_000;
-/// The format has 32 bits for a blob's length, and encryption adds to it.
+/// The maximum size of a blob in bytes. The format stores lengths in 32 bits, and encryption needs some room.
 const LARGEST_BLOB: usize = u32::MAX as usize - (64 << 20);
 
 pub(super) struct Packer {
@@ -30,7 +30,7 @@ pub(super) struct Packer {
     cipher: Cipher,
     /// The zstd level; `None` if the repository is not compressed.
     compression: Option<i32>,
-    /// Setting up a compressor takes longer than compressing a small file, so idle ones are kept.
+    /// Idle compressors. They are reused, because setting one up takes longer than compressing a small file.
     compressors: Mutex<Vec<Compressor<'static>>>,
     /// Whether the repository asks that each blob is decoded again before it is stored.
     verifies: bool,
@@ -82,10 +82,12 @@ impl Packer {
         Ok(self.packs.find(&self.indexed, blob)?.is_some())
     }
 
+    /// Whether the repository had all these chunks when the backup began.
     pub(super) fn had_all(&self, chunks: &[DataId]) -> Result<bool, BackupError> {
         chunks.iter().try_fold(true, |had_earlier, chunk| Ok(had_earlier && self.had(chunk)?))
     }
 
+    /// Stores a chunk of a file unless the repository already has it, and returns its id.
     pub(super) fn add_chunk(&self, chunk: &[u8]) -> Result<DataId, BackupError> {
         let id = Id::new(Sha256::digest(chunk).into());
         if !self.had(&DataId::from(id))? {
@@ -94,6 +96,7 @@ impl Packer {
         Ok(id.into())
     }
 
+    /// Stores the JSON of a directory unless the repository already has it, and returns its id.
     pub(super) fn add_tree(&self, json: &[u8]) -> Result<TreeId, BackupError> {
         let id = Id::new(Sha256::digest(json).into());
         if !self.had(&TreeId::from(id))? {
@@ -136,6 +139,7 @@ impl Packer {
         Ok(encoded)
     }
 
+    /// Compresses a blob with a pooled compressor. Returns `None` if the repository does not use compression.
     fn compress(&self, plain: &[u8]) -> std::io::Result<Option<Vec<u8>>> {
         let Some(level) = self.compression else { return Ok(None) };
         let idle = self.compressors.locked().pop();
@@ -145,6 +149,7 @@ impl Packer {
         Ok(Some(compressed))
     }
 
+    /// Reverses `encode`. Returns `None` if decryption or decompression fails.
     fn decode(&self, encoded: &Encoded) -> Option<Vec<u8>> {
         let decrypted = self.cipher.decrypt(&encoded.bytes)?;
         match encoded.uncompressed_length {
@@ -157,7 +162,8 @@ impl Packer {
         BackupError::Repository { op: "back up", backend: self.backend.clone(), message }
     }
 
-    /// Writes what has been added, and adds its sizes to `summary`. Succeeds only if every blob is durable and indexed.
+    /// Writes the partly filled packs, and records the counts and sizes of all new blobs in `summary`. Succeeds only if
+    /// every blob is durable and indexed.
     pub(super) fn close(&self, summary: &mut SnapshotSummary) -> Result<(), BackupError> {
         let [data, trees] = [&self.data, &self.trees].map(|blobs| std::mem::take(&mut *blobs.locked()));
         summary.data_blobs = data.ids.len() as u64;

@@ -18,7 +18,7 @@ use crate::tree::{Indexed, Step, Walk};
 pub(super) struct ParentFile {
     size: u64,
     mtime_ns: i64,
-    /// The [`revision`] that was read; 0 if the snapshot does not record it.
+    /// The hash of the file's version token when it was saved (see [`revision`]); 0 if the snapshot does not record it.
     revision: u64,
     pub(super) digest: Option<Digest>,
     pub(super) content: Box<[DataId]>,
@@ -34,6 +34,7 @@ impl ParentFile {
         }
     }
 
+    /// Whether the listed file `row` has the same size, modification time and contents as this file.
     pub(super) fn is_unchanged(&self, row: &Listed) -> bool {
         matches!(row.entry, Entry::File(file) if file.size == self.size && file.mtime_ns == self.mtime_ns)
             && self.has_contents_of(row)
@@ -54,7 +55,8 @@ pub(super) struct Parent {
 }
 
 impl Parent {
-    /// `None` if the snapshot has no digests that can be read.
+    /// Starts to read the dataset's files in a snapshot. Returns `None` if its directory or its digests cannot be
+    /// opened, so that it cannot serve as a parent.
     pub(super) fn open(
         indexed: &Arc<Indexed>,
         snapshot: &SnapshotFile,
@@ -70,7 +72,8 @@ impl Parent {
         Ok(Some(parent))
     }
 
-    /// The file at `path`, if there is one. Paths must be asked for in order.
+    /// Skips forward to `path`, and returns the file there, if there is one. Paths must be requested in ascending
+    /// order.
     pub(super) fn seek(&mut self, path: &RelativePath) -> Result<Option<ParentFile>, BackupError> {
         loop {
             match self.next.as_ref().map(|(next, _)| next.cmp(path)) {
@@ -81,7 +84,7 @@ impl Parent {
         }
     }
 
-    /// Moves to the next file, and returns the one before it.
+    /// Returns the file in `self.next`, and replaces it with the following file of the snapshot.
     fn advance(&mut self) -> Result<Option<ParentFile>, BackupError> {
         let passed = self.next.take().map(|(_, file)| file);
         while let Some(step) = self.walk.next().transpose()? {

@@ -28,8 +28,9 @@ pub(super) struct Prefetch {
 }
 
 impl Prefetch {
-    /// Updates the row to describe the state that will be saved. Returns the file's first part, or `None` if nothing
-    /// needs to be read.
+    /// Updates the row to the file's current metadata where needed, and reads the file's first part.
+    ///
+    /// Retries while the file keeps changing, unless it is pinned. Returns `None` if nothing needs to be read.
     pub(super) async fn run(&mut self) -> Result<Option<Bytes>, TransferError> {
         let mut outcome = self.attempt().await;
         for attempt in 1..ATTEMPTS {
@@ -44,6 +45,8 @@ impl Prefetch {
         outcome
     }
 
+    /// Makes one attempt to look the entry up and read its first part. Returns `None` if it is empty, or unchanged
+    /// since the parent snapshot.
     async fn attempt(&mut self) -> Result<Option<Bytes>, TransferError> {
         if self.needs_lookup {
             self.look_up().await?;
@@ -82,7 +85,8 @@ impl Prefetch {
     }
 }
 
-/// Reads a whole part of the state that `row` describes, or fails with [`TransferError::Changed`].
+/// Reads the part of a file that begins at `offset`. Fails with [`TransferError::Changed`] if the file is gone or no
+/// longer matches `row`.
 pub(super) async fn read_part(mount: &OpenMount, row: &Listed, offset: u64) -> Result<Bytes, TransferError> {
     let length = row.entry.totals().bytes.saturating_sub(offset).min(PART);
     match mount.backend.read(&mount.below(&row.path), Some(&row.tag), offset, length).await {
@@ -99,6 +103,7 @@ pub(super) async fn read_part(mount: &OpenMount, row: &Listed, offset: u64) -> R
 pub(super) fn file_problem(error: TransferError, is_pinned: bool) -> Result<(FileReason, String), TransferError> {
     match (&error, error.unreadable_file()) {
         (_, Some(reason)) => Ok((reason, chain(&error))),
+        // A file of a fixed version must not change or vanish, so that fails the whole backup.
         _ if is_pinned => Err(error),
         (TransferError::Changed { .. }, _) => {
             Ok((FileReason::Changing, "it changed during every attempt to read it".into()))

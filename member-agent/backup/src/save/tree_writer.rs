@@ -25,7 +25,8 @@ impl<'a> TreeWriter<'a> {
         Self { packer, root: BEGINNING.to_vec(), open: Vec::new(), directories: 0 }
     }
 
-    /// Adds a node that has `depth` directories between it and the root. The nodes of a directory follow it.
+    /// Adds a node with `depth` directories between it and the root. A directory must be pushed directly before its
+    /// contents.
     pub(super) fn push(&mut self, depth: usize, node: Node) -> Result<(), BackupError> {
         self.close_to(depth)?;
         if self.open.len() < depth {
@@ -45,7 +46,8 @@ impl<'a> TreeWriter<'a> {
         self.store(root)
     }
 
-    /// Stores open directories until `depth` are left. A directory's node needs the hash of all that is below it.
+    /// Stores the innermost open directories until `depth` remain. Each is added to its parent only now, because its
+    /// node needs the hash of its contents.
     fn close_to(&mut self, depth: usize) -> Result<(), BackupError> {
         while self.open.len() > depth
             && let Some((node, json)) = self.open.pop()
@@ -56,6 +58,7 @@ impl<'a> TreeWriter<'a> {
         Ok(())
     }
 
+    /// Appends a node to the JSON of the innermost open directory, or of the root if none is open.
     fn append(&mut self, node: &Node) -> Result<(), BackupError> {
         let json = self.open.last_mut().map_or(&mut self.root, |(_, json)| json);
         if json.len() > BEGINNING.len() {
@@ -64,6 +67,7 @@ impl<'a> TreeWriter<'a> {
         serde_json::to_writer(json, node).map_err(|error| TransferError::Build { why: error.to_string() }.into())
     }
 
+    /// Completes the JSON of a directory, stores it as a tree blob, and returns the blob's id.
     fn store(&mut self, mut json: Vec<u8>) -> Result<TreeId, BackupError> {
         json.extend_from_slice(END);
         self.directories += 1;
@@ -75,7 +79,7 @@ fn metadata(mode: u32, time: Option<jiff::Timestamp>) -> Metadata {
     Metadata { mode: Some(mode_to_restic(mode)), mtime: time, atime: time, ctime: time, ..Metadata::default() }
 }
 
-/// Manifests record no times for directories, so every directory gets the same constant time.
+/// Creates the node of a directory. Manifests record no times for directories, so all get the Unix epoch.
 pub(super) fn directory(name: &str, mode: u32) -> Node {
     Node::new_node(name.as_ref(), NodeType::Dir, metadata(mode, Some(jiff::Timestamp::UNIX_EPOCH)))
 }
