@@ -36,20 +36,15 @@ pub(crate) struct Schema {
 /// What is known about a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum State {
-    /// `shape` is the same for all files that can form one table.
-    Read {
-        schema: i64,
-        shape: i64,
-        rows: Rows,
-    },
+    /// The file's header was read. `schema` is the id of its columns. `shape` is a hash that is equal for all files
+    /// that can form one table.
+    Read { schema: i64, shape: i64, rows: Rows },
     /// The file is sound, but holds no table.
     Other,
     /// The file was left out of the sample.
     Unsampled,
-    Skipped {
-        reason: String,
-        may_pass: bool,
-    },
+    /// The file could not be read. `may_pass` is true if the cause may be temporary, so that it is tried again.
+    Skipped { reason: String, may_pass: bool },
 }
 
 /// What a read has found, before its schema is stored.
@@ -70,6 +65,7 @@ fn path_of(row: &Row<'_>) -> Result<RelativePath> {
     RelativePath::parse(&text).map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))
 }
 
+/// Restores a file's size and modification time from the second and third columns of a row.
 fn file_of(row: &Row<'_>) -> Result<File> {
     Ok(File { size: row.get::<_, i64>(1)?.cast_unsigned(), mtime_ns: row.get(2)?, mode: 0, digest: None })
 }
@@ -86,7 +82,8 @@ fn shape(path: &RelativePath, format: Format, columns: &[Column]) -> i64 {
 }
 
 impl Cache {
-    /// Opens the cache, and empties it if it was filled under another `basis`.
+    /// Opens the cache, and replaces it if it is damaged. `basis` is the cache's validity key: a cache that was filled
+    /// with another one is emptied.
     pub fn open(file: &Path, basis: &str) -> Result<Self> {
         let open = || {
             let cache = Self(open_exclusive(file, Durability::Later)?);
@@ -111,13 +108,16 @@ impl Cache {
         is_damaged && std::fs::remove_file(file).is_ok()
     }
 
-    /// The result that was stored under a name with this stamp.
+    /// Loads the result that is stored under `name`. Returns `None` if there is none, if it cannot be parsed, or if it
+    /// was stored with another `stamp`, which identifies its inputs.
     pub fn result<T: DeserializeOwned>(&self, name: &str, stamp: &str) -> Result<Option<T>> {
         let mut select = self.0.prepare_cached("SELECT json FROM results WHERE name = ?1 AND stamp = ?2")?;
         let json: Option<String> = select.query_row([name, stamp], |row| row.get(0)).optional()?;
         Ok(json.and_then(|json| serde_json::from_str(&json).ok()))
     }
 
+    /// Stores a result under `name`, replacing any earlier one. `stamp` identifies the inputs that it was computed
+    /// from.
     pub fn put_result(&self, name: &str, stamp: &str, result: &impl Serialize) -> Result<()> {
         let json = serde_json::to_string(result).unwrap_or_default();
         self.0.prepare_cached("REPLACE INTO results VALUES (?1, ?2, ?3)")?.execute([name, stamp, &json]).map(drop)
@@ -127,8 +127,13 @@ impl Cache {
     /// the last of `files` or, if `is_last`, at the end of the list. New and changed files are queued for reading.
     pub fn replace(&self, after: &RelativePath, files: &[(RelativePath, File, Format)], is_last: bool) -> Result<()> {
         let transaction = self.0.unchecked_transaction()?;
-        // No key has the byte FF, because paths are UTF-8.
-        let last_key = files.last().filter(|_| !is_last).map_or_else(|| vec![0xff], |(path, ..)| path.sort_key());
+        // The key FF stands for the end of the list: it sorts after all keys, because UTF-8 paths never have that byte.
+        let last_key = match files.last() {
+            Some((path, ..)) if !is_last => path.sort_key(),
+            _ => vec![0xff],
+        };
+
+        // Compare the cached rows of the range with `files`.
         let mut select = self.0.prepare_cached("SELECT key, size, mtime FROM files WHERE key > ?1 AND key <= ?2")?;
         let mut is_unchanged = vec![false; files.len()];
         let mut removed_keys = Vec::new();
@@ -143,6 +148,8 @@ impl Cache {
             }
         }
         drop(rows);
+
+        // Delete the files that are gone, and queue those that are new or changed.
         for key in removed_keys {
             self.0.prepare_cached("DELETE FROM files WHERE key = ?1")?.execute([key])?;
         }
@@ -156,7 +163,8 @@ impl Cache {
         transaction.commit()
     }
 
-    /// Queues the files for another read that could not be read because the source refused them or they had changed.
+    /// Queues the unavailable files again: those whose last read failed because the source refused it or the file had
+    /// changed.
     pub fn retry_unavailable(&self) -> Result<()> {
         self.0.execute("UPDATE files SET state = 'waiting' WHERE state = 'unavailable'", []).map(drop)
     }
@@ -211,8 +219,9 @@ impl Cache {
         Ok(id)
     }
 
-    /// Ends the sampling: files that are still queued will not be read. The exception is a tree in which no file was
-    /// read, whose files stay queued for the next version.
+    /// Ends the sampling: marks the files that are still queued as unsampled, and deletes unused schemas.
+    ///
+    /// If no file of a directory and format (a `tree`) was read, its files are queued for the next version instead.
     pub fn end_sample(&self) -> Result<()> {
         self.0.execute_batch(
             "UPDATE files SET state = 'unsampled' WHERE state = 'waiting'
@@ -223,7 +232,7 @@ impl Cache {
         )
     }
 
-    /// Visits the files in the order of the manifest, each with its size.
+    /// Calls `visit` with the path, size and state of each file, in the order of the manifest.
     pub fn visit(&self, mut visit: impl FnMut(&RelativePath, u64, State)) -> Result<()> {
         let mut select = self
             .0
@@ -248,6 +257,7 @@ impl Cache {
         Ok(())
     }
 
+    /// Loads a stored schema by its id. A schema that cannot be parsed is returned as empty.
     pub fn schema(&self, id: i64) -> Result<Schema> {
         let mut select = self.0.prepare_cached("SELECT json FROM schemas WHERE id = ?1")?;
         Ok(serde_json::from_str(&select.query_row([id], |row| row.get::<_, String>(0))?).unwrap_or_default())

@@ -17,20 +17,21 @@ use crate::layout::is_ignored;
 use crate::logs::Logs;
 use crate::source::Sources;
 
-/// How many files go into the cache in one transaction, before and after they are read.
+/// How many listed files are added to the cache in one transaction.
 const LISTED_AT_ONCE: usize = 4096;
+/// How many files are read before their findings are stored in one transaction.
 const READ_AT_ONCE: usize = 64;
 const MAX_README_BYTES: u64 = 64 << 10;
 /// The names of a README in lower case, the preferred one first.
 const READMES: [&str; 5] = ["readme.md", "readme.markdown", "readme.rst", "readme.txt", "readme"];
 /// The maximum number of tables in a description.
 const MAX_TABLES: usize = 1000;
-/// The maximum size of those tables' text.
+/// The maximum size of all tables in a description, in bytes of JSON.
 const MAX_TABLE_BYTES: usize = 2 << 20;
 
 /// A version whose files are to be read.
 pub struct Request<'a> {
-    /// The root of its manifest, whose blocks must be in `blocks`.
+    /// The root hash of the version's manifest, whose blocks must be in `blocks`.
     pub root: Root,
     pub blocks: &'a BlockStore,
     /// The file in which the results for the dataset are kept.
@@ -60,7 +61,9 @@ impl Request<'_> {
     }
 }
 
-/// Describes a version. The files that the sources have refused are tried again whenever `attempt` has a new value.
+/// Describes the contents of a version: its tables, its README and the files that were skipped.
+///
+/// `attempt` identifies this run. When it differs from the previous run's, files that were unavailable are read again.
 pub fn describe(request: &Request<'_>, attempt: &str, sources: &Sources) -> Result<Contents, Error> {
     request.with_cache(|cache| {
         if cache.result::<()>("attempt", attempt)?.is_none() {
@@ -88,7 +91,8 @@ struct Description<'a> {
 }
 
 impl Description<'_> {
-    /// Finds the logs and the README. This takes a walk of its own, because a table's data may sort before its log.
+    /// Walks the manifest to find the Delta and Iceberg logs and the best README. This needs a walk of its own, because
+    /// a table's data files may sort before its log.
     fn survey(&self) -> Result<(Logs, Option<(RelativePath, File)>), Error> {
         let mut logs = Logs::default();
         let mut readmes = Vec::new();
@@ -104,8 +108,10 @@ impl Description<'_> {
         Ok((logs, readmes.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, readme)| readme)))
     }
 
-    /// Returns the cached result for `path` if it has the same `stamp`, and otherwise calls `read`. If that gives no
-    /// result, records the reason and returns `None`.
+    /// Returns the cached result for `path` if it has the same `stamp`, and otherwise calls `read`. If the path cannot
+    /// be read, lists it as skipped and returns `None`.
+    ///
+    /// Values and permanent failures are cached. Temporary failures are not, so they are tried again.
     fn cached<T: Serialize + DeserializeOwned>(
         &mut self,
         path: &str,
@@ -126,6 +132,7 @@ impl Description<'_> {
         Ok(result.map_err(|reason| self.grouping.skip(path, 1, &reason)).ok())
     }
 
+    /// Stores `result` in the cache, and returns it.
     fn remember<T: Serialize>(&self, name: &str, stamp: &str, result: T) -> Result<T, Error> {
         self.cache.put_result(name, stamp, &result)?;
         Ok(result)
@@ -152,7 +159,8 @@ impl Description<'_> {
         Ok(tables)
     }
 
-    /// Brings the cache's list of files in line with the version.
+    /// Updates the cache's list of files to the version's files in a table format. Leaves out hidden files, and data
+    /// files that a Delta or Iceberg log describes.
     fn list_files(&self, logs: &Logs) -> Result<(), Error> {
         let mut after = RelativePath::root();
         let mut batch = Vec::new();
@@ -175,7 +183,8 @@ impl Description<'_> {
         Ok(self.cache.replace(&after, &batch, true)?)
     }
 
-    /// Reads the files that are new or have changed, until the budget ends.
+    /// Reads the headers of new and changed files in parallel batches, and caches the findings, until the budget is
+    /// used up.
     fn read_headers(&self) -> Result<(), Error> {
         let sources = self.sources;
         for batch in self.cache.waiting(sources.left().requests)?.chunks(READ_AT_ONCE) {
@@ -198,6 +207,7 @@ impl Description<'_> {
                     Err(Unread::Failed(error)) => failure = Some(error),
                 }
             }
+            // Keep what was read, even if another file of the batch has failed.
             self.cache.record(findings)?;
             if let Some(error) = failure {
                 return Err(error);
@@ -208,7 +218,8 @@ impl Description<'_> {
         Ok(self.cache.end_sample()?)
     }
 
-    /// Returns the tables that fit into a description, and the number of the others.
+    /// Groups the cached files into tables, and combines them with `logged`, the tables that were read from logs.
+    /// Returns the tables that fit into a description, and the number that were left out.
     fn tables(&mut self, logged: Vec<Table>, logs: &Logs) -> Result<(Vec<Table>, u64), Error> {
         self.cache.visit(|path, size, state| {
             if let Some(format) = path.name().and_then(Format::of) {
@@ -218,30 +229,34 @@ impl Description<'_> {
         let load = |id| self.cache.schema(id);
         let groups = self.grouping.groups(&load)?;
         let total = logged.len() + groups.len();
-        let mut room = Room { bytes: MAX_TABLE_BYTES, ..Room::default() };
-        logged.into_iter().take(MAX_TABLES).for_each(|table| room.add(table, None));
-        for group in groups.iter().take(MAX_TABLES - room.tables.len()) {
+        let mut kept = LimitedTables { bytes: MAX_TABLE_BYTES, ..LimitedTables::default() };
+        logged.into_iter().take(MAX_TABLES).for_each(|table| kept.add(table, None));
+        for group in groups.iter().take(MAX_TABLES - kept.tables.len()) {
             let mut table = group.table(&load)?;
-            if logs.may_be_dead(&table.load_path) {
+            if logs.is_under_unread_log(&table.load_path) {
                 let note = "its log is not read, so it is unknown which files are live".to_owned();
                 table = Table { files: None, bytes: None, rows: None, rows_estimated: false, note, ..table };
             } else if let Some(directory) = self.loadable_directory(group, &table)? {
                 table.load_path = directory;
             }
-            room.add(table, Some(group));
+            kept.add(table, Some(group));
         }
-        room.tables.sort_by(|one, other| one.path.cmp(&other.path));
-        let omitted = (total - room.tables.len()) as u64;
-        Ok((room.tables, omitted))
+        kept.tables.sort_by(|one, other| one.path.cmp(&other.path));
+        let omitted = (total - kept.tables.len()) as u64;
+        Ok((kept.tables, omitted))
     }
 
-    /// The directory of a Parquet table, if a reader that is given it finds only the table's files.
+    /// Returns a Parquet table's directory if the table can be loaded by that path: its files share one schema, and a
+    /// Parquet reader would find no other files there.
     fn loadable_directory(&self, group: &Group, table: &Table) -> Result<Option<String>, Error> {
         // Require a single schema: when pandas loads a directory, it keeps only the columns of the first file.
         let is_uniform = table.format == Format::Parquet.name() && group.has_one_schema();
-        let Some(directory) = group.own_directory().filter(|_| is_uniform) else {
+        if !is_uniform {
             return Ok(None);
-        };
+        }
+        let Some(directory) = group.own_directory() else { return Ok(None) };
+
+        // Count the files that a reader would see in the directory.
         let get = self.request.blocks.getter();
         let path = RelativePath::parse(directory).unwrap_or_else(|_| RelativePath::root());
         let Some(Item::Directory { block, .. }) = lookup(self.request.root, &path, &get)? else { return Ok(None) };
@@ -258,15 +273,16 @@ impl Description<'_> {
 
 /// Collects the tables of a description, up to its limits.
 #[derive(Default)]
-struct Room {
+struct LimitedTables {
     tables: Vec<Table>,
     paths: BTreeSet<String>,
-    /// How much text still fits.
+    /// How many more bytes of JSON fit.
     bytes: usize,
 }
 
-impl Room {
-    /// Adds a table if it fits, under a path that no other table has.
+impl LimitedTables {
+    /// Adds a table if its JSON fits into the remaining bytes. If its path is taken, it gets the pattern of its files
+    /// as its path, or that pattern with a number.
     fn add(&mut self, mut table: Table, group: Option<&Group>) {
         let size = serde_json::to_string(&table).map_or(usize::MAX, |json| json.len());
         let Some(left) = self.bytes.checked_sub(size) else { return };

@@ -7,7 +7,7 @@ use crate::describe::Request;
 use crate::error::{Error, Unread};
 use crate::source::Sources;
 
-/// The size of one read. All readers together hold 16 MiB.
+/// The size of one read in bytes. The 16 parallel readers thus hold 16 MiB together.
 const STEP: u64 = 1 << 20;
 /// Digests are saved after this many files, or after [`BATCH_BYTES`] if that comes first.
 const BATCH_FILES: usize = 256;
@@ -19,11 +19,12 @@ pub struct Digested {
     pub root: Root,
     /// The number of files that still have no digest.
     pub missing: u64,
-    /// One of those files, with the reason.
+    /// An example of a file without a digest: its path, and why it could not be read.
     pub example: Option<String>,
 }
 
-/// Computes the missing digests. Those that an interrupted call has computed are not computed again.
+/// Computes the digests that a version's files lack, and builds a new manifest with them. Digests are cached, so an
+/// interrupted call is resumed by the next.
 pub fn add_digests(request: &Request<'_>, sources: &Sources) -> Result<Digested, Error> {
     request.with_cache(|cache| {
         let mut example = None;
@@ -74,7 +75,8 @@ fn read(sources: &Sources, path: &RelativePath, file: File) -> Result<Digest, Un
     Ok(Digest::from_bytes(*hasher.finalize().as_bytes()))
 }
 
-/// Returns the root of the new manifest, and the number of its files without a digest.
+/// Rebuilds the version's manifest with the cached digests. Returns its root, and the number of files that still have
+/// no digest.
 fn build(request: &Request<'_>, cache: &Cache) -> Result<(Root, u64), Error> {
     request.blocks.in_batches(|put| {
         let mut builder = TreeBuilder::new(|_, block| put(block));

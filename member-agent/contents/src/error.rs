@@ -21,12 +21,13 @@ pub enum Error {
 /// Why one file is not read.
 #[derive(Debug)]
 pub(crate) enum Unread {
-    /// The file is damaged or too large, and stays so until it changes. The reason never quotes the file.
+    /// The file is damaged or too large, so another read is pointless until it changes. The reason never quotes the
+    /// file's contents.
     Invalid(String),
-    /// The source refuses the file or has changed it, which may be different at the next try.
+    /// The source denied the read, or the file has changed there. A later attempt may succeed.
     Unavailable(String),
     OverBudget,
-    /// No other file can be read either.
+    /// The failure affects all files, so the whole work ends.
     Failed(Error),
 }
 

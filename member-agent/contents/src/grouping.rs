@@ -14,11 +14,14 @@ use crate::cache::{Schema, State};
 use crate::formats::{Format, NULL, Rows, text_type, wider};
 use crate::layout::{Place, ancestors};
 
-/// This limit and the next one bound the memory. Files beyond them are only counted.
+/// The maximum number of `Part`s in memory. Files that would need another one are counted as skipped.
 const MAX_PARTS: usize = 50_000;
+/// The maximum number of skipped files that are listed with a reason. Further ones are only counted.
 pub(crate) const MAX_SKIPPED: usize = 1000;
-/// The most schemas that decide a table's columns, and the most shapes of a partitioned directory that are compared.
+/// The maximum number of distinct schemas that are merged into a table's columns.
 const MAX_SCHEMAS: usize = 1000;
+/// The maximum number of shapes (sets of column names) that are compared in a partitioned directory. It also limits a
+/// table's partition columns.
 const MAX_SHAPES: usize = 32;
 
 /// Files that belong to one table.
@@ -26,7 +29,8 @@ const MAX_SHAPES: usize = 32;
 struct Part {
     files: u64,
     bytes: u64,
-    /// The rows that are known, and the size of the files that have them.
+    /// The number of rows in the files whose row count is known. The next two fields are the size and number of those
+    /// files.
     rows: u64,
     counted_bytes: u64,
     counted_files: u64,
@@ -113,11 +117,11 @@ impl Part {
 #[derive(Debug, Default)]
 struct Directory {
     by_shape: BTreeMap<i64, Part>,
-    /// The files whose shape is unknown. They count towards the directory's largest table.
+    /// The files whose columns were not read. They count towards the directory's largest table.
     unread: Part,
-    /// Some of the files hold no table, so the unread ones probably do not either.
+    /// Whether some files turned out to hold no table. The unread files then probably hold none either.
     has_others: bool,
-    /// All files, for the partitions. The shapes share them.
+    /// The number of partitions in the directory, across all its shapes.
     partitions: u64,
     last_partition: String,
 }
@@ -127,7 +131,7 @@ pub(crate) struct Group {
     format: Format,
     /// The lowest directory that holds all files.
     directory: String,
-    /// The directory holds other tables of this format too.
+    /// Whether the directory holds other tables of this format too.
     is_shared: bool,
     part: Part,
 }
@@ -149,23 +153,24 @@ impl Grouping {
         }
     }
 
-    /// Adds a file. The files must come in the order of their paths.
+    /// Counts a file towards the table of its directory, format and shape (its set of column names). The files must
+    /// come in the order of their paths.
     pub fn add(&mut self, path: &str, size: u64, format: Format, state: State) {
         let place = Place::of(path);
         let key = (format, place.directory.to_owned());
         let existing = self.directories.get(&key);
-        let is_new = match state {
+        let needs_new_part = match state {
             State::Read { shape, .. } => existing.is_none_or(|directory| !directory.by_shape.contains_key(&shape)),
             _ => existing.is_none(),
         };
-        if is_new && self.parts >= MAX_PARTS {
+        if needs_new_part && self.parts >= MAX_PARTS {
             // Report only files that are likely to hold a table.
             if state != State::Other && format != Format::Json {
                 self.skip(path, 1, "the dataset has too many directories with tables");
             }
             return;
         }
-        self.parts += usize::from(is_new);
+        self.parts += usize::from(needs_new_part);
         if let State::Skipped { reason, .. } = &state {
             self.skip(path, 1, reason);
         }
@@ -192,13 +197,15 @@ impl Grouping {
         }
     }
 
-    /// Forms the tables, ordered by directory.
+    /// Merges the files of all directories into tables, ordered by directory. Files belong together if they have the
+    /// same format and shape (set of column names). `load` returns a schema by its id.
     pub fn groups<E>(&mut self, load: &impl Fn(i64) -> Result<Schema, E>) -> Result<Vec<Group>, E> {
         let mut directories = std::mem::take(&mut self.directories);
         for directory in directories.values_mut() {
             directory.join_evolved_shapes(load)?;
         }
-        // The only shape below each directory, or `None` if there are several.
+
+        // Find for each directory the only shape below it, or `None` if there are several.
         let mut shapes: BTreeMap<(Format, String), Option<i64>> = BTreeMap::new();
         for ((format, path), directory) in &directories {
             for (shape, above) in
@@ -208,6 +215,8 @@ impl Grouping {
                 common_shape.take_if(|earlier| earlier != shape);
             }
         }
+
+        // Merge each directory's files into the table of the highest directory with only their shape.
         let mut groups: BTreeMap<(String, Format, i64), Group> = BTreeMap::new();
         let mut only_skipped = Vec::new();
         for ((format, path), directory) in directories {
@@ -217,6 +226,7 @@ impl Grouping {
             // The highest directory below which all files of this format have the same shape.
             let top = ancestors(&path).take(height).filter_map(|above| Some((above, only_shape(above)?))).last();
             for (shape, part) in directory.into_parts() {
+                // Unread files take the shape of the surrounding table. Without one, they are reported as skipped.
                 let Some(shape) = shape.or(top.map(|(_, shape)| shape)) else {
                     if part.files > 0 && format != Format::Json {
                         self.skip(&part.first_path, part.files, "the budget did not reach the files of its directory");
@@ -230,6 +240,7 @@ impl Grouping {
                 }
                 let new = || Group { format, directory: path.clone(), is_shared: top.is_none(), part: Part::default() };
                 let group = groups.entry(key).or_insert_with(new);
+                // Widen the table's directory to the deepest one that also contains these files.
                 let common = ancestors(&path).find(|above| ancestors(&group.directory).any(|other| other == *above));
                 group.directory = common.unwrap_or_default().to_owned();
                 group.part.merge(part);
@@ -248,8 +259,8 @@ impl Grouping {
 }
 
 impl Directory {
-    /// Joins the shapes of a partitioned directory that share at least half of their columns. Such a table has gained or
-    /// lost columns over time.
+    /// Merges the sets of files in a partitioned directory that share at least half of their column names. They are one
+    /// table that has gained or lost columns over time.
     fn join_evolved_shapes<E>(&mut self, load: &impl Fn(i64) -> Result<Schema, E>) -> Result<(), E> {
         if !(2..=MAX_SHAPES).contains(&self.by_shape.len()) || self.by_shape.values().any(|part| part.partitions == 0) {
             return Ok(());
@@ -270,8 +281,10 @@ impl Directory {
         Ok(())
     }
 
-    /// Returns the directory's parts, each with its shape if that is known. The unread files join the largest part.
+    /// Returns the directory's sets of files, each with its shape (a hash of its column names). Unread files join the
+    /// largest set, or form one without a shape if no file was read.
     fn into_parts(mut self) -> Vec<(Option<i64>, Part)> {
+        // No file that was read holds a table, so assume the same of the unread ones.
         if self.has_others && self.by_shape.is_empty() {
             return Vec::new();
         }
@@ -286,7 +299,8 @@ impl Directory {
 }
 
 impl Group {
-    /// The table's directory, if the table is more than one plain file and no other table of its format is there.
+    /// The table's directory, if that can stand for the table: no other table of this format is there, and the table
+    /// has several files or is partitioned.
     pub fn own_directory(&self) -> Option<&str> {
         (!self.is_shared && (self.part.files > 1 || self.part.partitions > 0)).then_some(&self.directory)
     }
@@ -295,7 +309,8 @@ impl Group {
         self.part.schemas.len() == 1
     }
 
-    /// A pattern for the table's files: what their paths begin with, and the extension of the first.
+    /// A glob pattern for the table's files, such as `logs/part-*.csv`: their common prefix, `*`, and the first file's
+    /// extension.
     pub fn pattern(&self) -> String {
         let Part { first_path, last_path, .. } = &self.part;
         let shared = first_path.chars().zip(last_path.chars()).take_while(|(one, other)| one == other);
@@ -324,6 +339,7 @@ impl Group {
         let rows = match part.counted_files {
             0 => Rows::Unknown,
             counted if counted == part.files => Rows::Exact(part.rows),
+            // The total is kept above the counted bytes, so that the result is never marked as exact.
             _ => Rows::extrapolate(part.rows, part.counted_bytes, part.bytes.max(part.counted_bytes + 1)),
         };
         Ok(Table {
@@ -371,7 +387,7 @@ struct Columns {
 }
 
 impl Columns {
-    /// Beyond this many columns, a table is too large for the description anyway.
+    /// The maximum number of columns that are kept. A table with more is too large for the description anyway.
     const LIMIT: usize = 200_000;
 
     /// Adds a column, or merges its type into the column of the same name. Inferred types are widened. Declared types
@@ -393,7 +409,8 @@ impl Columns {
         }
     }
 
-    /// Adds the partition columns. In CSV and TSV, a column that has no values gets the type `string`.
+    /// Returns the columns, with the partition columns merged in. If `is_delimited` (CSV or TSV), a column without
+    /// values gets the type `string`.
     fn finish(mut self, partition_columns: &[Column], is_delimited: bool) -> Vec<Column> {
         for column in self.all.iter_mut().filter(|column| is_delimited && column.data_type == NULL) {
             "string".clone_into(&mut column.data_type);

@@ -14,11 +14,12 @@ pub(crate) fn is_ignored(path: &str) -> bool {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Place<'a> {
     pub directory: &'a str,
-    /// The directories below it that are named like `day=1` or `2026`.
+    /// The partition directories below `directory`, which are named like `day=1` or `2026`.
     pub partition: &'a str,
 }
 
 impl<'a> Place<'a> {
+    /// Splits the directory of the file `path` before the partition directories at its end.
     pub fn of(path: &'a str) -> Self {
         let whole = parent(path).unwrap_or_default();
         let mut directory = whole;
@@ -36,6 +37,7 @@ impl<'a> Place<'a> {
     }
 }
 
+/// Whether a directory's name denotes a partition: `key=value`, or a date or number such as `2026-01`.
 fn is_partition(name: &str) -> bool {
     let is_date =
         name.starts_with(|c: char| c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_digit() || c == '-');

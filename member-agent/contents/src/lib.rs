@@ -5,7 +5,7 @@
 //! read. [`source`] reads within the budget, [`formats`] parses, and [`grouping`] makes tables of files. [`logs`] reads
 //! the tables that have a log.
 //!
-//! Invariants: neither a result nor a reason for skipping a file has a value of any row; a header is used only if its
+//! Invariants: results and reasons for skipping a file never contain values from rows; a header is used only if its
 //! file still has the size and time that the version records.
 //!
 //! Everything here blocks the thread.

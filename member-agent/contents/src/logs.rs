@@ -30,7 +30,8 @@ pub(crate) enum Log {
 #[derive(Default)]
 pub(crate) struct Logs {
     pub readable: BTreeMap<String, Log>,
-    /// The directories of the tables whose log is not read. They hold files that are no longer live.
+    /// The directories of tables whose log is not read: Hudi tables, and those beyond `MAX_LOGS`. They may hold files
+    /// that are no longer part of the table.
     unread: Vec<String>,
 }
 
@@ -56,6 +57,7 @@ impl Logs {
         }
     }
 
+    /// Records the directory of a table whose log is not read, unless it was just recorded.
     fn add_unread(&mut self, table: &str) {
         if self.unread.last().is_none_or(|last| last != table) {
             self.unread.push(table.to_owned());
@@ -68,12 +70,13 @@ impl Logs {
     }
 
     /// Whether a file belongs to a table whose log is not read.
-    pub fn may_be_dead(&self, path: &str) -> bool {
+    pub fn is_under_unread_log(&self, path: &str) -> bool {
         ancestors(path).any(|above| self.unread.iter().any(|table| table == above))
     }
 }
 
 impl Log {
+    /// Describes the table in `directory` from its log. A panic of a parser is reported as damage.
     pub fn read(&self, directory: &str, sources: &Sources) -> Result<Table, Unread> {
         let table = without_panic(|| match self {
             Self::Delta(log) => log.read(sources),

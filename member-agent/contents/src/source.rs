@@ -19,7 +19,7 @@ use crate::error::{Error, Unread};
 const READERS: usize = 16;
 const CHANGED: &str = "it has changed or gone since the scan";
 
-/// Requests to the sources, and the bytes that they return.
+/// A limit on reading from the sources: a number of requests, and the bytes that they may return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget {
     pub requests: u64,
@@ -41,7 +41,8 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Call this inside the runtime on which the requests are to run.
+    /// Wraps a dataset's open sources with a budget. Call this inside the Tokio runtime on which the requests are to
+    /// run.
     pub fn new(mounts: Vec<OpenMount>, budget: Budget, cancel: CancellationToken) -> Self {
         Self { mounts, runtime: Handle::current(), cancel, left: Mutex::new(budget) }
     }
@@ -161,7 +162,8 @@ impl SourceFile<'_> {
         self.read(self.size().saturating_sub(length), length)
     }
 
-    /// The tag that makes all ranged reads see the same contents. The first call fetches it from the source.
+    /// The file's version token, such as an `ETag`, which makes all ranged reads see the same contents. The first call
+    /// fetches it from the source.
     fn tag(&self) -> Result<&Tag, Unread> {
         if let Some(tag) = self.tag.get() {
             return Ok(tag);

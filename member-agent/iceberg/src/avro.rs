@@ -21,6 +21,7 @@ pub(crate) struct AvroFile {
     pub(crate) records: Vec<Value>,
 }
 
+/// Decodes one value of `schema` from the front of `data`, and advances `data` past it.
 fn read(schema: &Schema, data: &mut &[u8]) -> Parsed<Value> {
     Ok(GenericDatumReader::builder(schema).build()?.read_value(data)?)
 }
@@ -28,6 +29,7 @@ fn read(schema: &Schema, data: &mut &[u8]) -> Parsed<Value> {
 impl AvroFile {
     /// Decodes all records of an Avro container file, and keeps its header for `encode`.
     pub(crate) fn parse(data: &[u8]) -> Parsed<Self> {
+        // The header has the magic bytes, a map of properties with the codec and the schema, and the sync marker.
         let mut rest = data.strip_prefix(MAGIC).ok_or("it is not Avro, or it is encrypted")?;
         let Value::Map(properties) = read(&Schema::parse_str(r#"{"type": "map", "values": "bytes"}"#)?, &mut rest)?
         else {
@@ -40,10 +42,12 @@ impl AvroFile {
         let codec = property("avro.codec").unwrap_or("null");
         let codec: Codec = codec.parse().map_err(|_| format!("the codec {codec} is not supported"))?;
         let mut schema = serde_json::from_str(property("avro.schema").ok_or("it has no schema")?)?;
-        keep_layout(&mut schema);
+        strip_to_layout(&mut schema);
         let schema = Schema::parse_str(&schema.to_string())?;
         let marker = rest.split_off(..MARKER_BYTES).ok_or("it is truncated")?;
         let header = data[..data.len() - rest.len()].to_vec();
+
+        // Each block has a count of records, their compressed bytes, and the sync marker.
         let mut records = Vec::new();
         let reader = GenericDatumReader::builder(&schema).build()?;
         while !rest.is_empty() {
@@ -87,10 +91,10 @@ impl AvroFile {
 }
 
 /// Strips a schema down to what determines the binary encoding, so that decimals and UUIDs pass through as plain bytes.
-/// This also copes with partition columns whose names Avro does not allow.
-fn keep_layout(schema: &mut Json) {
+/// Also renames each field whose name Avro does not allow, such as some partition columns, to `_` and its index.
+fn strip_to_layout(schema: &mut Json) {
     match schema {
-        Json::Array(items) => items.iter_mut().for_each(keep_layout),
+        Json::Array(items) => items.iter_mut().for_each(strip_to_layout),
         Json::Object(object) => {
             let layout = ["type", "name", "namespace", "fields", "items", "values", "size", "symbols"];
             object.retain(|key, _| layout.contains(&key.as_str()));
@@ -104,13 +108,13 @@ fn keep_layout(schema: &mut Json) {
                     *name = json!(format!("_{at}"));
                 }
             }
-            object.values_mut().for_each(keep_layout);
+            object.values_mut().for_each(strip_to_layout);
         }
         _ => {}
     }
 }
 
-/// A field of a record as it is stored, which is a union if the field is optional.
+/// The raw value of a record's field, which is a union if the field is optional. `None` if there is no such field.
 fn slot<'a>(record: &'a mut Value, name: &str) -> Option<&'a mut Value> {
     let Value::Record(fields) = record else { return None };
     fields.iter_mut().find(|(own, _)| own == name).map(|(_, value)| value)
@@ -125,10 +129,12 @@ pub(crate) fn field<'a>(record: &'a mut Value, name: &str) -> Option<&'a mut Val
     (*value != Value::Null).then_some(value)
 }
 
+/// The value of a record's string field. `None` if the field is missing, null or of another type.
 pub(crate) fn text(record: &mut Value, name: &str) -> Option<String> {
     if let Value::String(text) = field(record, name)? { Some(text.clone()) } else { None }
 }
 
+/// The value of a record's integer field. `None` if the field is missing, null or of another type.
 pub(crate) fn number(record: &mut Value, name: &str) -> Option<i64> {
     match *field(record, name)? {
         Value::Int(number) => Some(number.into()),
@@ -149,6 +155,7 @@ pub(crate) fn clear(record: &mut Value, name: &str) {
     if let Some(Value::Union(branch, value)) = slot(record, name)
         && **value != Value::Null
     {
+        // An optional field is a union of two branches, 0 and 1, of which one is null.
         *branch = u32::from(*branch == 0);
         **value = Value::Null;
     }

@@ -1,4 +1,5 @@
-//! Position delete files, whose rows name data files. They must stay sorted by path and position.
+//! Reads and rewrites Iceberg's position delete files. Each row names a data file and a deleted position in it, and the
+//! rows must stay sorted by both.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::avro::{self, AvroFile};
 use crate::files::Parsed;
 use crate::paths::Mapping;
 
-/// The field id of the column `file_path`.
+/// The field id that Iceberg reserves for the column `file_path` of a position delete file.
 pub(crate) const PATH_FIELD: i64 = 2_147_483_546;
 /// The Parquet schema of rewritten delete files. It omits the optional column `row`, which repeats the deleted values
 /// and which readers ignore.
@@ -26,7 +27,8 @@ const BATCH_ROWS: usize = 8192;
 /// The deleted positions of each data file.
 pub(crate) type Positions = BTreeMap<String, Vec<i64>>;
 
-/// Rewrites the paths in a position delete file. Returns the new file, and the first and last data file path in it.
+/// Rewrites the data file paths in a position delete file (Avro or Parquet) for the new location, and sorts its rows
+/// again. Returns the new file, and the first and last path in it.
 pub(crate) fn rewrite(data: Bytes, mapping: &Mapping<'_>) -> Parsed<(Vec<u8>, [String; 2])> {
     // Keep a path that cannot be mapped as it is: the row may name a data file that is no longer in the table, and that
     // was stored outside the dataset.
@@ -68,6 +70,7 @@ pub(crate) fn for_each_value<T: DataType>(
         let reader = T::get_column_reader(file.get_row_group(group)?.get_column_reader(at)?);
         let mut reader = reader.ok_or_else(|| format!("the column {column} has the wrong type"))?;
         let mut values = Vec::new();
+        // The two throwaway vectors receive the definition and repetition levels. `.0` is the number of records read.
         while reader.read_records(BATCH_ROWS, Some(&mut Vec::new()), Some(&mut Vec::new()), &mut values)?.0 > 0 {
             values.drain(..).try_for_each(&mut each)?;
         }
@@ -85,6 +88,7 @@ pub(crate) fn read_parquet(data: Bytes) -> Parsed<Positions> {
         all_positions.push(position);
         Ok(())
     })?;
+    // The columns are read one after the other, so pair each path with the position of the same row.
     let mut unpaired = all_positions.iter();
     for_each_value::<ByteArrayType>(&file, "file_path", |uri| {
         positions.entry(uri.as_utf8()?.to_owned()).or_default().push(*unpaired.next().ok_or(INCOMPLETE)?);

@@ -21,14 +21,16 @@ const BY_CATALOG: [&str; 2] = ["catalogManaged", "catalogOwned-preview"];
 /// Facts about a Delta log that do not prevent a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeltaLog {
-    /// Whether a commit's time is the modification time of its file, which a bucket resets at the upload.
+    /// Whether some commit has no timestamp of its own, so that its time is its file's modification time. An upload to
+    /// a bucket resets that time.
     pub uses_file_times: bool,
 }
 
-/// Reads a table's commits and checkpoints, which are at the paths `log`. `root` is the dataset's new URI.
+/// Checks that a Delta table can be used at `root`, the dataset's new URI, by reading its commits and checkpoints at
+/// the paths `log`.
 ///
 /// # Errors
-/// If a path in the log points outside the dataset, or a file cannot be read.
+/// If a path in the log points outside the dataset, a catalog manages the commits, or a file cannot be read.
 pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<DeltaLog, Error> {
     // Read only the first checkpoint: everything in later checkpoints is also in the first one or in a commit.
     let checkpoint_version =
@@ -41,6 +43,7 @@ pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<Delt
         .collect();
     let mut uses_file_times = false;
     while let Some(path) = unread.pop() {
+        // Scan one file for absolute paths outside the dataset, and queue the sidecar files that it names.
         let mut outside = None;
         let mut has_time = false;
         let mut is_managed = false;
@@ -67,6 +70,7 @@ pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<Delt
                 "a catalog manages its commits, so the copy may lack some and cannot be opened by its path".into(),
             ));
         }
+        // The time of a commit without its own timestamp is that of its file.
         let is_commit =
             || checkpoint_version(&path).is_none() && path.ends_with(".json") && !path.contains("/_sidecars/");
         uses_file_times |= !has_time && is_commit();

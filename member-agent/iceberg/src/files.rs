@@ -8,7 +8,7 @@ pub trait Files {
 
     fn read(&self, path: &str) -> Result<Bytes, Error>;
 
-    /// Writes a file whole and durably, with the permissions of the file `like`. A trial run does nothing here.
+    /// Writes a whole file durably, with the permissions of the file `like`. In a dry run, this does nothing.
     fn write(&self, path: &str, like: &str, data: Bytes) -> Result<(), Error>;
 
     /// Removes a file. Succeeds if the file does not exist.
@@ -20,9 +20,10 @@ pub trait Files {
 #[error("{0}")]
 pub struct Error(pub String);
 
-/// The result of parsing or encoding a file whose name the caller knows.
+/// The result of parsing or encoding a file. The error lacks the file's name, which `in_file` adds.
 pub(crate) type Parsed<T> = Result<T, Box<dyn std::error::Error>>;
 
+/// Converts a parsing or encoding error to an [`Error`] that names the file `path`.
 pub(crate) fn in_file<T>(path: &str, result: Parsed<T>) -> Result<T, Error> {
     result.map_err(|error| Error(format!("{path} cannot be parsed: {error}")))
 }

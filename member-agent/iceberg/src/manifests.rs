@@ -10,9 +10,9 @@ use crate::deletes::{self, PATH_FIELD};
 use crate::files::{Error, Files, in_file};
 use crate::paths::Mapping;
 
-/// The `status` of an entry whose file has left the table.
+/// The value of a manifest entry's `status` field if its file has been removed from the table.
 const DELETED: i64 = 2;
-/// The `content` of a position delete file.
+/// The value of a manifest entry's `content` field for a position delete file.
 const POSITION_DELETES: i64 = 1;
 
 #[derive(Clone, Copy)]
@@ -45,9 +45,12 @@ impl<'a> Rewriter<'a> {
         Self { files, mapping, done: HashMap::new() }
     }
 
-    /// Rewrites a file, after the files that it refers to. If `is_needed` is false, missing files are tolerated,
-    /// because they were missing at the source too. Results are cached, so make the calls with `is_needed` first:
-    /// otherwise a cached result could hide that a needed file is missing.
+    /// Writes a copy of a manifest list, manifest or delete file whose paths point to the new location. The files that
+    /// it refers to are rewritten first.
+    ///
+    /// If `is_needed` is false, missing files are tolerated, because they were missing at the source too. Results are
+    /// cached, so make the calls with `is_needed` first: otherwise a cached result could hide that a needed file is
+    /// missing.
     pub(crate) fn rewrite(&mut self, kind: Kind, uri: &str, is_needed: bool) -> Result<Rewritten, Error> {
         let path = self.mapping.path(uri)?;
         if let Some(done) = self.done.get(&path) {
@@ -101,12 +104,14 @@ impl<'a> Rewriter<'a> {
         let file = avro::field(entry, "data_file").ok_or_else(|| lacks("data_file"))?;
         let uri = avro::text(file, "file_path").ok_or_else(|| lacks("file_path"))?;
         let path = match self.mapping.path(&uri) {
+            // A file that has left the table may lie outside the dataset. Its entry stays as it is.
             Err(_) if !is_live => return Ok(0),
             path => path?,
         };
         if let Some(Ok(moved)) = avro::text(file, "referenced_data_file").map(|uri| self.mapping.moved(&uri)) {
             avro::set(file, "referenced_data_file", moved);
         }
+        // Other files than position deletes are not rewritten, so only their path changes.
         if avro::number(file, "content") != Some(POSITION_DELETES) {
             if is_needed && is_live {
                 self.exists(&path, true)?;
@@ -114,6 +119,7 @@ impl<'a> Rewriter<'a> {
             avro::set(file, "file_path", self.mapping.uri(&path));
             return Ok(0);
         }
+        // A position delete file is rewritten, so its path, size and statistics change.
         let deletes = self.rewrite(Kind::Deletes, &uri, is_needed && is_live)?;
         avro::set(file, "file_path", deletes.uri);
         let Some((size, old_size)) = deletes.size.zip(avro::number(file, "file_size_in_bytes")) else { return Ok(0) };
@@ -121,6 +127,7 @@ impl<'a> Rewriter<'a> {
         // These two fields describe the layout of the old file.
         avro::clear(file, "column_sizes");
         avro::clear(file, "split_offsets");
+        // Update the lowest and highest data file path, by which readers choose the delete files to apply.
         for (name, bound) in ["lower_bounds", "upper_bounds"].into_iter().zip(deletes.bounds) {
             let Some(Value::Array(pairs)) = avro::field(file, name) else { continue };
             for pair in pairs {

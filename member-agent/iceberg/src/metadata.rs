@@ -17,11 +17,11 @@ use crate::paths::{Mapping, below};
 const RELOCATED_FROM: &str = "fluvial.relocated-from";
 const PATH_PROPERTIES: [&str; 4] =
     ["write.data.path", "write.metadata.path", "write.object-storage.path", "write.folder-storage.path"];
-/// How many metadata files of one directory are relocated if any of them could be the current one.
+/// The maximum number of metadata files in a directory that are relocated when it is unclear which one is current.
 const MAX_CANDIDATES: usize = 4;
 const MAX_JSON_BYTES: u64 = 512 << 20;
 
-/// A table at its new place.
+/// The result of relocating a table: the metadata file that describes it at its new location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Relocated {
     /// The URI of the metadata file to register.
@@ -73,7 +73,8 @@ fn is_unnumbered(name: &str) -> bool {
     name.split('.').next().is_some_and(|stem| stem.split('-').map(str::len).eq([8, 4, 4, 4, 12]))
 }
 
-/// Splits `00007-UUID.metadata.json` or `v7.metadata.json` around its version.
+/// Splits a metadata file's name into prefix, version number and rest: `v7.metadata.json` gives `("v", 7,
+/// ".metadata.json")`. A name without a number has version 0.
 fn split_version(name: &str) -> (&str, u64, &str) {
     if is_unnumbered(name) {
         return ("", 0, name);
@@ -83,6 +84,7 @@ fn split_version(name: &str) -> (&str, u64, &str) {
     (prefix, digits.parse().unwrap_or(0), rest)
 }
 
+/// The version number in the name of a metadata file, or 0 if it has none.
 fn version(path: &str) -> u64 {
     split_version(split_name(path).1).1
 }
@@ -99,11 +101,10 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Whether this table has continued in the metadata directory of `other`.
+    /// Whether the same table has newer metadata in another directory, which `other` describes.
     pub fn is_superseded_by(&self, other: &Self) -> bool {
-        self.uuid == other.uuid
-            && self.updated_ms < other.updated_ms
-            && below(&self.written_to, &other.written_to).as_deref() != Some("")
+        let is_same_directory = || below(&self.written_to, &other.written_to).as_deref() == Some("");
+        self.uuid == other.uuid && self.updated_ms < other.updated_ms && !is_same_directory()
     }
 }
 
@@ -142,8 +143,10 @@ pub fn relocate(files: &dyn Files, paths: &[String], root: &str) -> Result<Vec<R
     Ok(relocated)
 }
 
-/// Finds the metadata files that may be current at the old location, and the latest descendants of files that were
-/// relocated earlier.
+/// Reads a table's metadata files, from the highest version down, to decide what must be relocated to `root`.
+///
+/// Returns the files that may be current at the old location, newest first, and the results of earlier relocations,
+/// each with its latest metadata file. Both lists are empty if the table has always been at `root`.
 fn find_candidates<'a>(
     files: &dyn Files,
     paths: &'a [String],
@@ -162,6 +165,7 @@ fn find_candidates<'a>(
     for same_version in paths.chunk_by(|one, other| rank(one) == rank(other)) {
         for &path in same_version {
             let (directory, name) = split_name(path);
+            // Once there is a candidate, read only files that share their version with another and are not superseded.
             if !candidates.is_empty() && (same_version.len() == 1 || superseded.contains(name)) {
                 continue;
             }
@@ -184,6 +188,7 @@ fn find_candidates<'a>(
                 }
                 continue;
             }
+            // This file is from the old location. It is a candidate if it has the highest version of its table.
             let log = json["metadata-log"].as_array().into_iter().flatten();
             superseded.extend(log.filter_map(|entry| Some(split_name(entry["metadata-file"].as_str()?).1.to_owned())));
             if *highest.entry(json["table-uuid"].to_string()).or_insert(rank(path)) == rank(path) {
@@ -193,6 +198,7 @@ fn find_candidates<'a>(
             }
         }
     }
+    // A file that another file's metadata log lists cannot be current.
     candidates.retain(|candidate| !superseded.contains(split_name(candidate.path).1));
     // Discard a relocation if the file that it was made from has been superseded. That happens when a cutover is undone
     // and the table at the source gets further commits.
@@ -219,6 +225,7 @@ fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &s
     if !matches!(json["format-version"].as_u64(), Some(1 | 2)) {
         return Err(Error(format!("it has format version {}, and only 1 and 2 are supported", json["format-version"])));
     }
+    // Move the URIs of the table's location, its statistics files and its path properties.
     let move_uri = |value: Option<&mut Value>| match value {
         Some(Value::String(uri)) => mapping.moved(uri).map(|moved| *uri = moved),
         _ => Ok(()),
@@ -236,6 +243,7 @@ fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &s
     json["metadata-log"] = json!([]);
     rewrite_snapshots(&mut Rewriter::new(files, &mapping), json)?;
 
+    // Name the new file in the style of the old one, with the new version number.
     let path = match split_version(name) {
         _ if is_unnumbered(name) => format!("{directory}{version:05}-{name}"),
         ("", _, rest) => format!("{directory}{version:05}{rest}"),
@@ -249,7 +257,8 @@ fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &s
 fn rewrite_snapshots(rewriter: &mut Rewriter<'_>, json: &mut Value) -> Result<(), Error> {
     let refs = json["refs"].as_object().into_iter().flatten().map(|(_, reference)| &reference["snapshot-id"]);
     let needed: Vec<Value> = refs.chain([&json["current-snapshot-id"]]).cloned().collect();
-    // The current snapshot and those of branches and tags must be complete, so the rewriter needs them first.
+    // The current snapshot and those of branches and tags must be complete. Rewrite them first, so that a result cached
+    // for an older snapshot cannot hide a missing file.
     for is_needed in [true, false] {
         for snapshot in
             items(json, "snapshots").filter(|snapshot| needed.contains(&snapshot["snapshot-id"]) == is_needed)
@@ -280,6 +289,7 @@ fn update_hint(files: &dyn Files, directory: &str, name: &str) -> Result<(), Err
         return Ok(());
     }
     let old = String::from_utf8_lossy(&files.read(&path)?).trim().to_owned();
+    // Never lower the hint. It may be a bare number, a full file name, or a name without its extension.
     let new = match split_version(name) {
         (_, number, _) if version(&old) >= number => return Ok(()),
         ("v", number, _) if old.parse::<u64>().is_ok() => number.to_string(),

@@ -1,4 +1,5 @@
-//! Searches a file of any format for a dataset's old place, in the spellings that programs use for it.
+//! Searches a file of any format for references to a dataset's old folders or bucket prefixes, in the spellings that
+//! programs use for them.
 
 use std::borrow::Cow;
 use std::io::Read as _;
@@ -31,18 +32,19 @@ pub enum Found {
     Compressed,
 }
 
-/// The spellings of a dataset's old sources.
+/// A search pattern for all spellings of the folders and bucket prefixes where a dataset used to be.
 #[derive(Debug, Clone)]
 pub struct OldPlace(Regex);
 
 /// A regular expression for the ways in which files spell a folder or a bucket prefix.
 fn pattern(place: Place<'_>) -> String {
     match place {
-        // In a binary format any byte may precede the path. A short path still needs a boundary before it, because it
-        // is often the end of another path.
+        // A path of several components matches after any byte, as binary formats need. A path of one component needs a
+        // boundary before it, because it is often the end of another path.
         Place::Folder { path } if path.matches('/').count() > 1 => format!("{}{END}", escape(path)),
         Place::Folder { path } => format!(r"(?:^|[^\w.-]){}{END}", escape(path)),
-        // `s3a://BUCKET`, `https://HOST/BUCKET`, `https://BUCKET.s3.HOST` or `abfss://CONTAINER@HOST`.
+        // Match the forms `s3a://BUCKET`, `https://HOST/BUCKET`, `https://BUCKET.s3.HOST` and `abfss://CONTAINER@HOST`,
+        // each followed by the path.
         Place::Bucket { name, path } => format!(
             r#"(?:://|https?://[^/\s"]+/){}(?:(?:@|\.s3[.-]|\.oss-|\.cos\.|\.obs\.|\.storage\.)[\w.:-]+)?{}{END}"#,
             escape(name),
@@ -52,14 +54,16 @@ fn pattern(place: Place<'_>) -> String {
 }
 
 impl OldPlace {
-    /// Builds the search pattern. Returns `None` if there are no places, or their names are too long to search for.
+    /// Builds the search pattern for these folders and bucket prefixes. Returns `None` if there are none, or their
+    /// names are too long to search for.
     pub fn new<'a>(places: impl IntoIterator<Item = Place<'a>>) -> Option<Self> {
         // Byte-wise matching lets binary data surround a name.
         let patterns: Vec<_> = places.into_iter().map(|place| bytewise(&pattern(place))).collect();
         if patterns.is_empty() { None } else { Regex::new(&format!("(?-u){}", patterns.join("|"))).ok().map(Self) }
     }
 
-    /// Searches the contents of a file for the old place. A gzip file is decompressed first.
+    /// Searches the contents of a file for a reference to the dataset's old location. A gzip file is decompressed
+    /// first.
     pub fn search(&self, data: &[u8]) -> Found {
         let mut unpacked = Vec::new();
         let is_unpacked = data.starts_with(&[0x1f, 0x8b])

@@ -1,7 +1,7 @@
-//! Translates a table's absolute paths into paths of the dataset, and those into URIs at the new place.
+//! Translates a table's absolute paths into paths of the dataset, and those into URIs at the new location.
 //!
-//! The old place is taken from the table itself. Its writers may have known the source by another name than Fluvial
-//! does: another scheme, a link, or a mount point in a container.
+//! The old location is taken from the table's own metadata, because its writers may have known the source by another
+//! name than Fluvial does: another scheme, a link, or a mount point in a container.
 
 use fluvial_base::backends::{self, DefaultServer, Store};
 use fluvial_base::own_names::RELOCATED_PREFIX;
@@ -30,7 +30,8 @@ fn names(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').filter(|name| !["", "."].contains(name))
 }
 
-/// The path of `uri` below `root`.
+/// The path of `uri` relative to `root`, however either is spelled. It is empty if they are the same location, and
+/// `None` if `uri` is outside `root`.
 pub(crate) fn below(root: &str, uri: &str) -> Option<String> {
     Some(components(uri).strip_prefix(&components(root)[..])?.join("/"))
 }
@@ -76,6 +77,7 @@ impl<'a> Mapping<'a> {
         }
     }
 
+    /// The URI at the new location of a path in the dataset.
     pub(crate) fn uri(&self, path: &str) -> String {
         if path.is_empty() { self.root.clone() } else { format!("{}/{path}", self.root) }
     }
@@ -85,11 +87,12 @@ impl<'a> Mapping<'a> {
         Ok(self.uri(&self.path(uri)?))
     }
 
-    /// The path for the rewritten form of a file. Its name has a hash of the new location, so a table can move again.
+    /// The path at which the rewritten copy of a file is stored, next to the original. Its name contains a hash of the
+    /// new location, so that a later move writes files of other names.
     pub(crate) fn rewritten(&self, path: &str) -> String {
         let (directory, name) = split_name(path);
-        let mut place = flate2::Crc::new();
-        place.update(self.root.as_bytes());
-        format!("{directory}{RELOCATED_PREFIX}{:08x}-{name}", place.sum())
+        let mut root_hash = flate2::Crc::new();
+        root_hash.update(self.root.as_bytes());
+        format!("{directory}{RELOCATED_PREFIX}{:08x}-{name}", root_hash.sum())
     }
 }

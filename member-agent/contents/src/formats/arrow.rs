@@ -15,11 +15,13 @@ use crate::source::SourceFile;
 /// Since Arrow 0.15, these bytes precede the length of each message.
 pub(super) const CONTINUATION: [u8; 4] = [0xff; 4];
 const MAGIC: &[u8] = b"ARROW1";
+/// The bytes that follow a file's footer: 4 for the footer's length, and the 6 of `MAGIC`.
+const TRAILER_BYTES: usize = 10;
 /// A file of up to this size is read whole.
 const HEAD_BYTES: u64 = 512 << 10;
-/// How much is read for a message of unknown length.
+/// How many bytes are read first of a message whose length is not yet known.
 const MESSAGE_BYTES: u64 = 16 << 10;
-/// The most requests for the record batches of one file.
+/// The maximum number of requests that are spent on counting the rows of one file.
 const MAX_REQUESTS: usize = 16;
 
 fn damaged() -> Unread {
@@ -32,10 +34,12 @@ fn limits() -> VerifierOptions {
     VerifierOptions { max_apparent_size: 2 * MAX_HEADER_BYTES as usize, ..VerifierOptions::default() }
 }
 
+/// Parses and verifies the metadata of one Arrow IPC message, within the size limit.
 pub(super) fn message(bytes: &[u8]) -> Result<Message<'_>, Unread> {
     root_as_message_with_opts(&limits(), bytes).map_err(|_| damaged())
 }
 
+/// Converts an Arrow IPC schema to columns. A missing or invalid schema means that the file is damaged.
 fn columns(schema: Option<arrow_ipc::Schema<'_>>) -> Result<Vec<Column>, Unread> {
     let schema = try_fb_to_schema(schema.ok_or_else(damaged)?).map_err(|_| damaged())?;
     Ok(arrow_types::columns(&schema))
@@ -48,7 +52,7 @@ pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
         return Err(Unread::invalid("it has version 1 of the Feather format, which is not read"));
     }
     let mut messages = Messages { file, head, requests: 0 };
-    if messages.head.starts_with(MAGIC) { messages.of_file() } else { messages.of_stream() }
+    if messages.head.starts_with(MAGIC) { messages.read_file_header() } else { messages.read_stream_header() }
 }
 
 /// The offset and the length of a record batch.
@@ -70,7 +74,7 @@ struct Messages<'a> {
 
 impl Messages<'_> {
     /// Reads the columns from the footer, and extrapolates the number of rows from the first record batches.
-    fn of_file(&mut self) -> Result<Header, Unread> {
+    fn read_file_header(&mut self) -> Result<Header, Unread> {
         let (columns, batches) = self.footer()?;
         let total = batches.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
         let mut rows = 0_u64;
@@ -89,14 +93,13 @@ impl Messages<'_> {
     fn footer(&self) -> Result<(Vec<Column>, Vec<Extent>), Unread> {
         let mut tail = self.file.tail(MESSAGE_BYTES)?;
         let length = tail.strip_suffix(MAGIC).and_then(<[u8]>::last_chunk::<4>).ok_or_else(damaged)?;
-        // The footer is followed by 10 bytes: 4 for its length, and the 6 of `MAGIC`.
-        let length = u64::from(u32::from_le_bytes(*length)) + 10;
+        let length = u64::from(u32::from_le_bytes(*length)) + TRAILER_BYTES as u64;
         check_length("footer", length, self.file.size())?;
         let _exclusive = exclusively();
         if length > tail.len() as u64 {
             tail = self.file.tail(length)?;
         }
-        let footer = &tail[tail.len() - length as usize..tail.len() - 10];
+        let footer = &tail[tail.len() - length as usize..tail.len() - TRAILER_BYTES];
         let footer = root_as_footer_with_opts(&limits(), footer).map_err(|_| damaged())?;
         let extent = |block: &arrow_ipc::Block| {
             let length = block.bodyLength().saturating_add(block.metaDataLength().into());
@@ -106,7 +109,7 @@ impl Messages<'_> {
     }
 
     /// Reads the columns from a stream's first message, and extrapolates the number of rows from the next messages.
-    fn of_stream(&mut self) -> Result<Header, Unread> {
+    fn read_stream_header(&mut self) -> Result<Header, Unread> {
         let first = self.summary(0)?.ok_or_else(damaged)?;
         let columns = first.schema.ok_or_else(damaged)?;
         let mut rows = 0_u64;
@@ -122,7 +125,7 @@ impl Messages<'_> {
         Ok(Header { columns, rows: Rows::extrapolate(rows, offset, self.file.size()), dialect: None })
     }
 
-    /// Reads the message at `offset`. Returns `None` at the mark that ends a stream.
+    /// Reads the metadata of the message at `offset`, without its body. Returns `None` at the mark that ends a stream.
     fn summary(&mut self, offset: u64) -> Result<Option<Summary>, Unread> {
         let is_in_head = self.head.len() as u64 == self.file.size() || offset == 0;
         let mut bytes = if is_in_head {
@@ -135,6 +138,7 @@ impl Messages<'_> {
         let start = if bytes.starts_with(&CONTINUATION) { 8 } else { 4 };
         let length = bytes.get(..start).and_then(<[u8]>::last_chunk::<4>).ok_or_else(damaged)?;
         let length = u64::from(u32::from_le_bytes(*length)) + start as u64;
+        // A metadata length of zero marks the end of the stream.
         if length == start as u64 {
             return Ok(None);
         } else if length > self.file.size() - offset {

@@ -1,4 +1,4 @@
-//! Writes Arrow's types as PyArrow does, because that is where people know them from.
+//! Formats Arrow's types as PyArrow prints them, because most users know them in that form.
 
 use arrow_schema::{DataType, Field, Schema, TimeUnit};
 use fluvial_base::contents::Column;

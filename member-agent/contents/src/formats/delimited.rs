@@ -1,6 +1,7 @@
 //! Finds the delimiter, the header and the columns of CSV and TSV files, by the rules that DuckDB has for them.
 //!
-//! Invariant: a first row that looks like the other rows is not taken for the header, because its values would be stored.
+//! Invariant: a first row that looks like data is never used as the header, because its values would then be stored in
+//! the catalog as column names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,18 +10,19 @@ use fluvial_base::contents::{Column, Dialect};
 
 use super::header::{Header, MAX_COLUMNS, Rows, too_many_columns};
 use super::text::Text;
-use super::values::{NULL, STRING, is_no_name, text_type, wider};
+use super::values::{NULL, STRING, is_unlikely_name, text_type, wider};
 use crate::error::Unread;
 
-/// How many rows decide the delimiter, and how many the types.
+/// How many rows are sampled to choose the delimiter.
 const SHAPE_ROWS: usize = 100;
+/// How many rows are sampled to infer the types of the columns.
 const TYPE_ROWS: u64 = 20_480;
 
 /// A text without the comments at its top.
 #[derive(Clone, Copy)]
 struct Body<'a> {
     text: &'a str,
-    /// The delimiter, if a spreadsheet's line `sep=` names it.
+    /// The delimiter, if the file names it in a line such as `sep=;`, as spreadsheets write it.
     delimiter: Option<u8>,
     /// Whether the file begins with comment lines. If so, later lines that begin with `#` are comments too. If not,
     /// such a line may begin with a value, such as the colour `#ff0000`.
@@ -46,7 +48,7 @@ struct Shape {
     /// The most frequent number of fields, and how many rows have it.
     width: usize,
     rows: usize,
-    /// The width without the trailing fields that are empty in all of those rows.
+    /// The number of fields without the trailing ones that are empty in all rows of the most frequent width.
     filled_width: usize,
 }
 
@@ -64,7 +66,8 @@ impl Shape {
         Self { delimiter, width, rows, filled_width }
     }
 
-    /// Whether a row above the table is a title: it is too short, or a spreadsheet has filled it up with empty fields.
+    /// Whether a row above the table is a title: only its first field is filled although the table has more columns, or
+    /// it is at least two fields too short.
     fn is_title(&self, record: &StringRecord) -> bool {
         let has_one_field = record.iter().skip(1).all(|field| field.trim().is_empty());
         (has_one_field && self.filled_width > 1) || record.len() + 1 < self.filled_width
@@ -78,7 +81,8 @@ impl Shape {
     }
 }
 
-/// Separates the comments at the top from the table.
+/// Strips the comment lines, blank lines and `sep=` line from the top of a text, and records what they say about the
+/// rest.
 fn without_preamble(mut text: &str) -> Body<'_> {
     let mut delimiter = None;
     let mut has_comments = false;
@@ -96,7 +100,8 @@ fn without_preamble(mut text: &str) -> Body<'_> {
     Body { text, delimiter, has_comments }
 }
 
-/// Whether a comment names the columns: the next line has as many fields, and cannot be a header itself.
+/// Whether `line`, which looks like a comment, is really the header. It is if the first line of `rest` has as many
+/// fields and contains a typed value, such as a number.
 fn is_header_of(line: &str, rest: &str) -> bool {
     let next = rest.lines().next().unwrap_or_default();
     let has_same_count =
@@ -114,6 +119,8 @@ pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread
         // Drop the last line, which may be cut off.
         body.text = body.text.rfind(['\n', '\r']).map_or("", |end| &body.text[..end]);
     }
+
+    // Choose the delimiter, and find the first row below any titles.
     let shape = body.delimiter.map_or_else(|| Shape::best(body, usual), |delimiter| Shape::of(body, delimiter));
     let title_rows = body.records(shape.delimiter).take(SHAPE_ROWS).position(|record| !shape.is_title(&record));
     let mut rows = body.records(shape.delimiter).skip(title_rows.unwrap_or(0));
@@ -128,6 +135,8 @@ pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread
     if first.len() > MAX_COLUMNS {
         return Err(too_many_columns());
     }
+
+    // Count the other rows, and infer the columns' types from them.
     let mut types = vec![NULL; first.len()];
     let mut count = 0;
     let mut last_field_has_line_break = false;
@@ -138,9 +147,12 @@ pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread
         }
         count += 1;
     }
+    // An unclosed quote makes the parser take the rest of the file as one field.
     if file.is_whole && last_field_has_line_break && !body.text.trim_end().ends_with('"') {
         return Err(Unread::invalid("one of its quotation marks is never closed"));
     }
+
+    // Decide whether the first row is the header or data, and record how the file must be read.
     let has_header = is_header(&first, &types);
     if !has_header {
         widen(&mut types, &first);
@@ -155,7 +167,7 @@ pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread
         has_trailing_delimiter: shape.width > first.len(),
         has_comments: body.has_comments && body.text.contains("\n#") && !first[0].starts_with('#'),
     };
-    let names = names(first.iter().map(|name| if has_header { name.trim() } else { "" }).collect());
+    let names = unique_names(first.iter().map(|name| if has_header { name.trim() } else { "" }).collect());
     let columns = names.into_iter().zip(types).map(|(name, data_type)| Column::new(name, data_type)).collect();
     Ok(Some(Header { columns, rows: Rows::Exact(count), dialect: Some(dialect) }))
 }
@@ -170,7 +182,7 @@ fn widen(types: &mut [&'static str], record: &StringRecord) {
 /// Whether the first row names the columns. It does if one of its fields is text where the other rows have numbers or
 /// times. If the other rows have only text, it does unless one of its fields looks like a value, such as a URL.
 fn is_header(first: &StringRecord, types: &[&str]) -> bool {
-    if names_years(first) {
+    if is_row_of_years(first) {
         return true;
     }
     let typed = first.iter().zip(types).filter(|(_, column_type)| !matches!(**column_type, STRING | NULL));
@@ -182,24 +194,24 @@ fn is_header(first: &StringRecord, types: &[&str]) -> bool {
     }
     // Dates, amounts and telephone numbers are often inferred as text, so recognise them by their digits.
     let is_digits = |field: &str| field.matches(char::is_numeric).count() > 2 && !field.contains(char::is_alphabetic);
-    let has_value = first.iter().any(|field| is_no_name(field) || is_digits(field));
+    let has_value = first.iter().any(|field| is_unlikely_name(field) || is_digits(field));
     let is_only_row = types.iter().all(|column_type| *column_type == NULL);
     let has_number = first.iter().any(|field| !matches!(text_type(field), STRING | NULL));
     !(has_value || (is_only_row && has_number))
 }
 
 /// Whether the only numbers of a row are two or more successive years, as in the header of a table of statistics.
-fn names_years(row: &StringRecord) -> bool {
+fn is_row_of_years(row: &StringRecord) -> bool {
     let numbers = row.iter().filter(|field| !matches!(text_type(field), STRING | NULL));
     let year = |field: &str| field.trim().parse::<u16>().ok().filter(|year| (1800..2200).contains(year));
     let years: Vec<u16> = numbers.map(year).collect::<Option<_>>().unwrap_or_default();
     let is_successive = years.windows(2).all(|pair| pair[0].abs_diff(pair[1]) == 1);
-    years.len() > 1 && is_successive && !row.iter().any(is_no_name)
+    years.len() > 1 && is_successive && !row.iter().any(is_unlikely_name)
 }
 
-/// Makes column names unique. An empty name becomes `column` and its index, and a repeated name gets a suffix like
-/// `_1`.
-fn names(given: Vec<&str>) -> Vec<String> {
+/// Makes column names unique. An empty name becomes `column` and its zero-padded index, such as `column07`. A repeated
+/// name gets a suffix such as `_1`.
+fn unique_names(given: Vec<&str>) -> Vec<String> {
     let digits = given.len().saturating_sub(1).to_string().len();
     let mut taken = BTreeSet::new();
     let mut repeats: BTreeMap<String, usize> = BTreeMap::new();

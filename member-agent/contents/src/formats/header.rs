@@ -11,7 +11,7 @@ use crate::error::Unread;
 /// The longest footer, header or log file that is read.
 pub(crate) const MAX_HEADER_BYTES: u64 = 8 << 20;
 pub(super) const MAX_COLUMNS: usize = 20_000;
-/// Longer names and types are cut.
+/// The maximum lengths of a column's name and type. Longer ones are truncated.
 const MAX_NAME_BYTES: usize = 256;
 const MAX_TYPE_BYTES: usize = 1024;
 
@@ -35,7 +35,10 @@ impl Rows {
         if read >= total {
             return Self::Exact(counted);
         }
-        let estimate = (u128::from(counted) * u128::from(total)).checked_div(read.into()).filter(|_| counted > 0);
+        if counted == 0 {
+            return Self::Unknown;
+        }
+        let estimate = (u128::from(counted) * u128::from(total)).checked_div(read.into());
         estimate.map_or(Self::Unknown, |rows| Self::Estimated(u64::try_from(rows).unwrap_or(u64::MAX)))
     }
 
@@ -61,6 +64,7 @@ impl Header {
     }
 }
 
+/// Truncates a text that is longer than `limit` bytes at a character boundary, and appends an ellipsis.
 fn cut(text: &mut String, limit: usize) {
     if text.len() > limit {
         text.truncate(text.floor_char_boundary(limit));
@@ -84,8 +88,8 @@ pub(super) fn check_length(what: &str, length: u64, file_size: u64) -> Result<()
     }
 }
 
-/// Takes the lock that a thread needs to hold a large header or to decode one. This bounds the memory, and also limits
-/// decoding to one processor.
+/// Takes the process-wide lock that a thread must have while it keeps a large header in memory or decodes one. This
+/// bounds the memory, and limits decoding to one processor.
 pub(crate) fn exclusively() -> MutexGuard<'static, ()> {
     static DECODING: Mutex<()> = Mutex::new(());
     DECODING.locked()

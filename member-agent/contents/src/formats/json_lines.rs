@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::header::{Header, Rows};
 use super::text::Text;
-use super::values::{NULL, STRING, is_no_name, text_type, wider};
+use super::values::{NULL, STRING, is_unlikely_name, text_type, wider};
 use crate::error::Unread;
 
 /// How many rows decide the columns and their types.
@@ -24,8 +24,9 @@ pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
     if file.text.trim_start().strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with('{')) {
         return Err(Unread::invalid(IS_ARRAY));
     }
+    // If only the beginning of the file was read, drop the last line, which may be cut off.
     let text = if file.is_whole { file.text } else { file.text.rfind('\n').map_or("", |end| &file.text[..end]) };
-    // The position and the type of each key.
+    // For each key: its position in the order of first appearance, and its inferred type.
     let mut keys: BTreeMap<String, (usize, &str)> = BTreeMap::new();
     let mut count = 0;
     let mut fields = 0;
@@ -50,9 +51,10 @@ pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
     if count == 0 {
         return if file.is_whole { Ok(None) } else { Err(Unread::invalid("its first line is too long")) };
     }
-    // Sparse means that the average row has less than a tenth of the keys.
+    // If the keys look like data, the objects are maps and form a single column. That is so if there are many keys and
+    // the average row has less than a tenth of them, or if a key is unlikely as a name.
     let is_sparse = keys.len() > MAX_KEYS && fields * 10 < keys.len() * count.min(TYPE_ROWS) as usize;
-    let is_map = is_sparse || keys.keys().any(|key| is_no_name(key));
+    let is_map = is_sparse || keys.keys().any(|key| is_unlikely_name(key));
     let mut keys: Vec<_> = keys.into_iter().collect();
     keys.sort_by_key(|(_, (position, _))| *position);
     let columns = keys.into_iter().map(|(name, (_, data_type))| Column::new(name, data_type));

@@ -31,13 +31,14 @@ pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
     decode(&tail[tail.len() - length as usize..tail.len() - 8])
 }
 
+/// Decodes the columns and the exact number of rows from the bytes of a Parquet footer.
 fn decode(footer: &[u8]) -> Result<Header, Unread> {
     check_schema(footer)?;
     // Sum the rows of the row groups, because some writers leave the footer's total at zero.
     let (footer, rows) = without_row_groups(footer).ok_or_else(|| Unread::invalid(DAMAGED))?;
     let metadata = ParquetMetaDataReader::decode_metadata(&footer).map_err(|_| Unread::invalid(DAMAGED))?;
     let file = metadata.file_metadata();
-    // The schema that an Arrow program has stored adds time zones and more exact types.
+    // Arrow writers embed their own schema, which adds time zones and more exact types. Use it if it is safe and valid.
     let hints = file.key_value_metadata().filter(|pairs| pairs.iter().all(is_safe_to_decode));
     let schema = parquet_to_arrow_schema(file.schema_descr(), hints)
         .or_else(|_| parquet_to_arrow_schema(file.schema_descr(), None))
@@ -57,6 +58,7 @@ fn is_safe_to_decode(pair: &KeyValue) -> bool {
         return true;
     }
     let Some(Ok(bytes)) = pair.value.as_ref().map(|text| BASE64_STANDARD.decode(text)) else { return false };
+    // Skip the continuation marker and the length, of 4 bytes each, if they are there.
     let message = if bytes.starts_with(&arrow::CONTINUATION) { bytes.get(8..).unwrap_or_default() } else { &bytes };
     arrow::message(message).is_ok()
 }

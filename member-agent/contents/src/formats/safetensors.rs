@@ -31,6 +31,7 @@ pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
         head = file.read(0, end)?;
     }
     let tensors: BTreeMap<String, Tensor> = serde_json::from_slice(&head[8..end as usize]).map_err(|_| damaged())?;
+    // An entry without a type or shape, such as `__metadata__`, is not a tensor and is skipped.
     let column =
         |(name, tensor): (String, Tensor)| Some(Column::new(name, format!("{}{:?}", tensor.dtype?, tensor.shape?)));
     Ok(Header { columns: tensors.into_iter().filter_map(column).collect(), rows: Rows::Unknown, dialect: None })

@@ -9,7 +9,8 @@ use super::header::{Header, Rows, exclusively};
 use crate::error::Unread;
 use crate::source::SourceFile;
 
-/// How much of a file is read. A block of bzip2, which decodes only as a whole, is rarely longer.
+/// How many bytes are read from the start of a file. This usually covers a whole bzip2 block, which cannot be decoded
+/// in part.
 const HEAD_BYTES: u64 = 512 << 10;
 /// How much of the text in a compressed file is parsed.
 const MAX_TEXT_BYTES: u64 = 4 << 20;
@@ -20,7 +21,7 @@ const MAX_WINDOW_LOG: u32 = 27;
 /// The beginning of a text.
 pub(super) struct Text<'a> {
     pub text: &'a str,
-    /// If this is false, the last line may be cut off.
+    /// Whether `text` is the whole file. If not, its last line may be cut off.
     pub is_whole: bool,
     /// Python's name for the encoding, unless that is UTF-8.
     pub encoding: Option<&'static str>,
@@ -56,8 +57,10 @@ fn is_web_page(text: &str) -> bool {
     ["<!doctype", "<html", "<?xml"].into_iter().any(begins_with)
 }
 
-/// Decompresses the beginning of a file if it is compressed, whatever its name says. Also returns how many bytes of the
-/// file the result stands for.
+/// Decompresses `head`, the beginning of a file, if its magic bytes show a compression format.
+///
+/// Returns the text, and the number of the file's bytes that it came from. `is_whole` says that `head` is the whole
+/// file.
 fn decompress(head: &[u8], is_whole: bool) -> Result<(Cow<'_, [u8]>, u64), Unread> {
     let damaged = |_| Unread::invalid("it cannot be decompressed: it is damaged or incomplete");
     let mut rest = head;
@@ -107,10 +110,12 @@ fn read_in_steps(mut decoder: impl Read, text: &mut Vec<u8>) -> io::Result<()> {
 /// Decodes text, which may end within a character. Text without a byte order mark that is not UTF-8 is taken for
 /// Windows-1252, in which spreadsheets save it. Also returns Python's name for any encoding but UTF-8.
 pub(crate) fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
+    // An error without a length means only that the last character is cut off.
     let is_utf_8 = str::from_utf8(bytes).err().is_none_or(|error| error.error_len().is_none());
     let (encoding, name) = match (Encoding::for_bom(bytes), bytes) {
         (Some((encoding, _)), _) if encoding == UTF_8 => (UTF_8, None),
         (Some((encoding, _)), _) => (encoding, Some("utf-16")),
+        // Without a byte order mark, ASCII characters that alternate with zero bytes indicate UTF-16.
         (None, [1..=0x7f, 0, 1..=0x7f, 0, ..]) => (UTF_16LE, Some("utf-16-le")),
         (None, [0, 1..=0x7f, 0, 1..=0x7f, ..]) => (UTF_16BE, Some("utf-16-be")),
         _ if is_utf_8 => (UTF_8, None),

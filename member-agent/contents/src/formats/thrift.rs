@@ -7,7 +7,7 @@ use super::header::{MAX_COLUMNS, too_many_columns};
 use crate::error::Unread;
 
 const MAX_DEPTH: usize = 100;
-/// The limit on the paths of all columns together, with the overhead of each name.
+/// The limit on the total bytes of the paths of all schema elements. Each name in a path counts with `NAME_OVERHEAD`.
 const MAX_PATH_BYTES: u64 = 32 << 20;
 const NAME_OVERHEAD: u64 = 32;
 
@@ -60,6 +60,7 @@ pub(super) fn without_row_groups(footer: &[u8]) -> Option<(Vec<u8>, u64)> {
             let before = &footer[..footer.len() - input.0.len()];
             let (_, count) = input.list()?;
             let rows = (0..count).try_fold(0, |rows: u64, _| Some(rows.saturating_add(input.row_group()?)))?;
+            // The byte `STRUCT` alone is the header of a list of zero structs.
             return Some(([before, &[STRUCT], input.0].concat(), rows));
         }
         input.skip(kind, 0)?;
@@ -104,6 +105,7 @@ impl Input<'_> {
         self.0.split_off_first().copied()
     }
 
+    /// Skips `length` bytes, and returns that length. Returns `None` if fewer are left.
     fn advance(&mut self, length: u64) -> Option<u64> {
         self.0 = self.0.get(usize::try_from(length).ok()?..)?;
         Some(length)
@@ -122,6 +124,7 @@ impl Input<'_> {
         None
     }
 
+    /// Reads a variable-length integer in zigzag encoding, whose lowest bit is the sign.
     fn signed(&mut self) -> Option<i64> {
         let zigzag = self.unsigned()?;
         Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
@@ -140,14 +143,16 @@ impl Input<'_> {
         if byte & 0xf == 0 {
             return Some(None);
         }
+        // The high four bits are the distance from the previous id, or zero if the id follows in full.
         *id = if byte >> 4 == 0 { self.signed()? } else { *id + i64::from(byte >> 4) };
-        // The library keeps 16 bits of an id, so it could take a larger one for another field than we do.
+        // Reject ids beyond 16 bits. The Parquet library truncates them, so it would see another field than we do.
         i16::try_from(*id).ok().map(|_| Some(byte & 0xf))
     }
 
     /// Reads the header of a list, and returns the type and the number of its elements.
     fn list(&mut self) -> Option<(u8, u64)> {
         let byte = self.byte()?;
+        // The high four bits are the count, or 15 if the count follows separately.
         let count = if byte >> 4 == 0xf { self.unsigned()? } else { u64::from(byte >> 4) };
         Some((byte & 0xf, count))
     }

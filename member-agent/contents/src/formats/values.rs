@@ -6,7 +6,7 @@ use jiff::civil::{Date, DateTime, Time};
 pub(crate) const NULL: &str = "null";
 pub(super) const STRING: &str = "string";
 
-/// The narrowest type that holds a value.
+/// Infers the narrowest column type for a value that is written as text, such as `int64` for `42`.
 pub(crate) fn text_type(value: &str) -> &'static str {
     let value = value.trim();
     let digits = value.strip_prefix(['-', '+']).unwrap_or(value).as_bytes();
@@ -16,7 +16,7 @@ pub(crate) fn text_type(value: &str) -> &'static str {
         [_, _, _, _, b'-', _, _, b'-', _, _] if value.parse::<Date>().is_ok() => "date",
         [_, _, _, _, b'-', _, _, b'-', _, _, b' ' | b'T', ..] if is_timestamp(value) => "timestamp",
         [_, _, b':', _, _, b':', ..] if value.parse::<Time>().is_ok() => "time",
-        // A leading zero marks a code, such as a postal one.
+        // A leading zero marks a code, such as a postal code, which must stay a string.
         [b'0', b'0'..=b'9', ..] => STRING,
         [b'0'..=b'9', ..] if value.parse::<i64>().is_ok() => "int64",
         [b'0'..=b'9' | b'.', ..] if value.parse::<f64>().is_ok() => "double",
@@ -41,8 +41,8 @@ pub(crate) fn wider<'a>(one: &'a str, other: &'a str) -> &'a str {
     }
 }
 
-/// Whether a text is too unlikely as a column's name: an email address, a URL, or something very long.
-pub(super) fn is_no_name(text: &str) -> bool {
+/// Whether a text is more likely a value than a column's name: an email address, a URL, or something very long.
+pub(super) fn is_unlikely_name(text: &str) -> bool {
     let is_address = text.split_once('@').is_some_and(|(user, host)| !user.is_empty() && host.contains('.'));
     is_address || text.contains("://") || text.len() > 200
 }

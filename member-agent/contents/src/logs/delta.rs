@@ -1,7 +1,7 @@
 //! Describes a Delta Lake table by its last checkpoint and the commits after it.
 //!
-//! They are read from the newest to the oldest, so the first action on a file decides whether it is live. If they are
-//! too many or too large, the table has columns but no count.
+//! The log's files are read from the newest to the oldest, so the first action on a data file decides whether it is
+//! live. If the log is too long or too large, the table is described with its columns but without counts.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
@@ -22,16 +22,16 @@ use crate::source::Sources;
 
 /// The most commits that are read. Writers make a checkpoint after every ten or hundred.
 const MAX_COMMITS: usize = 200;
-/// The most files whose actions are remembered.
+/// The maximum number of data files that are tracked while the log is replayed.
 const MAX_FILES: usize = 500_000;
 
 type LogFile = (RelativePath, File);
 
 #[derive(Debug, Default)]
 pub(crate) struct Log {
-    /// The version of the last checkpoint that is a single Parquet file.
+    /// The last checkpoint that is a single Parquet file, with its version.
     checkpoint: Option<(u64, LogFile)>,
-    /// The last commits after it, with their versions.
+    /// The newest commits after the checkpoint, with their versions.
     commits: VecDeque<(u64, LogFile)>,
 }
 
@@ -100,6 +100,7 @@ impl Log {
             }
             let _exclusive = exclusively();
             match whole_file::read(sources, file).and_then(|bytes| replay.read(bytes)) {
+                // Once the schema is known, a damaged or oversized log file only costs the counts.
                 Err(Unread::Invalid(_)) if replay.metadata.is_some() => replay.is_complete = false,
                 read => read?,
             }
@@ -117,7 +118,7 @@ struct Replay {
     partitions: BTreeSet<Digest>,
     files: u64,
     bytes: u64,
-    /// `None` if a live file has no statistics.
+    /// The number of live rows; `None` if a live file has no statistics.
     rows: Option<u64>,
     is_complete: bool,
 }
@@ -136,6 +137,7 @@ impl Replay {
 
     /// Applies the actions in a Parquet checkpoint. Its schema and sizes are checked first, to bound the memory.
     fn read_checkpoint(&mut self, bytes: Bytes) -> Result<(), Unread> {
+        // A Parquet file ends with its footer, the footer's length in 4 bytes, and a magic number of 4 bytes.
         let (rest, end) = bytes.split_last_chunk::<8>().ok_or_else(|| damaged(()))?;
         let length = u32::from_le_bytes([end[0], end[1], end[2], end[3]]) as usize;
         check_parquet_schema(&rest[rest.len().saturating_sub(length)..])?;
@@ -144,6 +146,7 @@ impl Replay {
         if groups.iter().any(|group| group.total_byte_size() > 4 * MAX_HEADER_BYTES.cast_signed()) {
             return Err(whole_file::too_large());
         }
+        // Decode only the columns of the actions that are needed.
         let schema = reader.metadata().file_metadata().schema();
         let is_needed = |field: &&Arc<Type>| matches!(field.name(), "add" | "metaData" | "sidecar");
         let fields = schema.get_fields().iter().filter(is_needed).cloned().collect();
@@ -160,6 +163,7 @@ impl Replay {
     /// Applies one action. Actions arrive newest first, so an added file counts only if no earlier call has named it.
     fn apply(&mut self, action: Action) {
         self.metadata = self.metadata.take().or(action.meta_data);
+        // Give up counting if further actions are in sidecar files, which are not read, or if there are too many files.
         self.is_complete &= action.sidecar.is_none() && self.decided.len() < MAX_FILES;
         if !self.is_complete {
             return;
@@ -175,9 +179,11 @@ impl Replay {
         let Some(file) = action.add.filter(is_first) else { return };
         self.files += 1;
         self.bytes = self.bytes.saturating_add(file.size.unwrap_or(0));
+        // Identify the file's partition by a hash of its sorted values.
         let mut values: Vec<_> = file.partition_values.as_object().into_iter().flatten().collect();
         values.sort_by_key(|(name, _)| *name);
         self.partitions.insert(Digest::of(format!("{values:?}").as_bytes()));
+        // Count the file's rows without its deleted ones. One file without statistics makes the total unknown.
         let statistics = file.stats.and_then(|text| serde_json::from_str::<Statistics>(&text).ok());
         let deleted = file.deletion_vector["cardinality"].as_u64().unwrap_or(0);
         self.rows = self

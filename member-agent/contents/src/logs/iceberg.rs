@@ -26,7 +26,7 @@ pub(crate) struct Log {
 struct Metadata {
     table_uuid: Option<String>,
     last_updated_ms: i64,
-    /// Format version 1 may have only this schema.
+    /// The table's single schema in format version 1, which may lack `schemas`.
     schema: Value,
     schemas: Vec<Value>,
     current_schema_id: Option<i64>,
