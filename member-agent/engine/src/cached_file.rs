@@ -31,7 +31,7 @@ pub fn is_untouched(file: &File) -> bool {
 pub struct CachedFile {
     /// The tier's absolute path.
     pub tier: PathBuf,
-    /// The file's name in the tier. It is not always the digest of the file's contents.
+    /// The object id, which is the file's name in the tier. It is not always the digest of the file's contents.
     pub object: Digest,
 }
 

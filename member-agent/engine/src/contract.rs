@@ -20,6 +20,7 @@ use crate::engine::{CacheRequest, Contents, Engine, EngineError, Loaded, OpenFil
 /// Opens the engine under test on a directory, with a quota. Reopening a directory must keep its state.
 pub type Open = fn(directory: &Path, blocks: &BlockStore, quota_bytes: u64) -> Arc<dyn Engine>;
 
+/// The panic message for a failed file operation of the fixture.
 const WORKS: &str = "failed to write a fixture file";
 /// A quota that is larger than any test needs.
 const AMPLE: u64 = 1 << 30;
@@ -65,7 +66,7 @@ impl Bed {
         fs::remove_file(self.directory.path().join("source").join(path)).expect(WORKS);
     }
 
-    /// Builds a version from the current contents of these source files.
+    /// Builds a manifest of these source files as they are now, with digests if `digested`, and returns its root.
     pub fn version(&self, paths: &[&str], digested: bool) -> Root {
         let mut builder = TreeBuilder::new(|_, bytes: Vec<u8>| self.blocks.put(&bytes).map(drop));
         let mut paths: Vec<RelativePath> = paths.iter().map(|path| relative(path)).collect();
@@ -112,8 +113,8 @@ async fn fill(engine: &Arc<dyn Engine>, request: &CacheRequest) -> Result<Loaded
     engine.load(request).await
 }
 
-/// The cache status: phase, cached and total bytes and files, and bytes across all media.
-async fn held(engine: &Arc<dyn Engine>, name: &str) -> Option<(CachePhase, [u64; 5])> {
+/// A dataset's phase and `[cached bytes, total bytes, cached files, total files, bytes on all media]`, if prepared.
+async fn status(engine: &Arc<dyn Engine>, name: &str) -> Option<(CachePhase, [u64; 5])> {
     let report: CacheReport =
         engine.status(&format!("uid-{name}")).await.expect("the engine should report its state")?;
     let media = report.nodes.iter().flat_map(|node| &node.media).map(|medium| medium.cached_bytes).sum();
@@ -128,11 +129,11 @@ async fn used(engine: &Arc<dyn Engine>) -> u64 {
 }
 
 /// Asserts that a load cached all requested files. `when` names the step in the failure message.
-fn complete(loaded: Result<Loaded, EngineError>, when: &str) {
+fn assert_complete(loaded: Result<Loaded, EngineError>, when: &str) {
     assert!(matches!(loaded, Ok(Loaded::Complete)), "{when}: {loaded:?}");
 }
 
-/// The status that `held` returns for a dataset that is fully cached and has these totals.
+/// What `status` returns for a dataset that is fully cached and has these totals.
 fn ready(bytes: u64, files: u64) -> Option<(CachePhase, [u64; 5])> {
     Some((CachePhase::Ready, [bytes, bytes, files, files, bytes]))
 }
@@ -173,15 +174,15 @@ async fn a_dataset_is_cached_and_reported_exactly(open: Open) {
         bed.write("empty", b"", 3);
         let engine = bed.engine(AMPLE);
         let request = bed.request("set", bed.version(&["a", "dir/b", "empty"], digested));
-        assert_eq!(held(&engine, "set").await, None);
+        assert_eq!(status(&engine, "set").await, None);
         engine.prepare(&request).await.expect("the manifest blocks should be available");
         let total = 5 + (9 << 20);
-        assert_eq!(held(&engine, "set").await, Some((CachePhase::Filling, [0, total, 0, 3, 0])));
-        complete(engine.load(&request).await, "first load");
-        assert_eq!(held(&engine, "set").await, ready(total, 3));
+        assert_eq!(status(&engine, "set").await, Some((CachePhase::Filling, [0, total, 0, 3, 0])));
+        assert_complete(engine.load(&request).await, "first load");
+        assert_eq!(status(&engine, "set").await, ready(total, 3));
         assert_eq!(used(&engine).await, total);
         engine.evict("uid-set").await.expect("eviction should succeed");
-        assert_eq!((held(&engine, "set").await, used(&engine).await), (None, 0));
+        assert_eq!((status(&engine, "set").await, used(&engine).await), (None, 0));
         engine.evict("uid-set").await.expect("a repeated eviction should succeed");
     }
 }
@@ -191,14 +192,14 @@ async fn a_restart_keeps_everything(open: Open) {
     bed.write("a", b"12345", 1);
     let request = bed.request("set", bed.version(&["a"], false));
     let engine = bed.engine(AMPLE);
-    complete(fill(&engine, &request).await, "first load");
+    assert_complete(fill(&engine, &request).await, "first load");
     engine.stop().await;
     drop(engine);
     // Remove the source, so that the data can only come from the cache.
     bed.remove("a");
     let engine = bed.engine(AMPLE);
-    assert_eq!((held(&engine, "set").await, used(&engine).await), (ready(5, 1), 5));
-    complete(fill(&engine, &request).await, "load after a restart");
+    assert_eq!((status(&engine, "set").await, used(&engine).await), (ready(5, 1), 5));
+    assert_complete(fill(&engine, &request).await, "load after a restart");
 }
 
 async fn a_new_version_keeps_what_did_not_change(open: Open) {
@@ -209,14 +210,14 @@ async fn a_new_version_keeps_what_did_not_change(open: Open) {
         bed.write("kept", b"12345", 1);
         let engine = bed.engine(AMPLE);
         let first = bed.request("set", bed.version(&["changed", "dropped", "kept"], digested));
-        complete(fill(&engine, &first).await, "first version");
+        assert_complete(fill(&engine, &first).await, "first version");
         bed.write("changed", b"newer", 2);
         bed.write("new", b"1234567", 2);
         let second = bed.request("set", bed.version(&["changed", "kept", "new"], digested));
         // Remove the unchanged file from the source, so that it must be reused from the cache.
         bed.remove("kept");
-        complete(fill(&engine, &second).await, "second version");
-        assert_eq!((held(&engine, "set").await, used(&engine).await), (ready(5 + 5 + 7, 3), 17));
+        assert_complete(fill(&engine, &second).await, "second version");
+        assert_eq!((status(&engine, "set").await, used(&engine).await), (ready(5 + 5 + 7, 3), 17));
     }
 }
 
@@ -228,8 +229,8 @@ async fn only_the_requested_paths_are_cached(open: Open) {
     let engine = bed.engine(AMPLE);
     let root = bed.version(&["dir/a", "directory", "other/b"], false);
     let request = CacheRequest { paths: vec![relative("dir")], ..bed.request("set", root) };
-    complete(fill(&engine, &request).await, "one directory");
-    assert_eq!((held(&engine, "set").await, used(&engine).await), (ready(5, 1), 5));
+    assert_complete(fill(&engine, &request).await, "one directory");
+    assert_eq!((status(&engine, "set").await, used(&engine).await), (ready(5, 1), 5));
 }
 
 async fn a_dataset_that_does_not_fit_is_partial(open: Open) {
@@ -241,15 +242,15 @@ async fn a_dataset_that_does_not_fit_is_partial(open: Open) {
     let request = bed.request("set", bed.version(&["a", "b", "c"], false));
     let loaded = fill(&engine, &request).await;
     assert!(matches!(loaded, Ok(Loaded::Partial(_))), "{loaded:?}");
-    let (phase, [cached, total, files, all, media]) = held(&engine, "set").await.expect("the cache was prepared");
+    let (phase, [cached, total, files, all, media]) = status(&engine, "set").await.expect("the cache was prepared");
     assert_eq!((phase, total, all), (CachePhase::Partial, 160, 3));
     assert!(cached <= 100 && cached == media && files < all, "{cached} bytes, {media} on media, {files} files");
     assert_eq!(used(&engine).await, cached);
     // Once there is space, the rest is fetched.
     bed.write("small", b"1", 1);
     let smaller = bed.request("set", bed.version(&["c", "small"], false));
-    complete(fill(&engine, &smaller).await, "a version that fits");
-    assert_eq!(held(&engine, "set").await, ready(41, 2));
+    assert_complete(fill(&engine, &smaller).await, "a version that fits");
+    assert_eq!(status(&engine, "set").await, ready(41, 2));
 }
 
 async fn shared_contents_are_stored_once_until_unreferenced(open: Open) {
@@ -262,12 +263,12 @@ async fn shared_contents_are_stored_once_until_unreferenced(open: Open) {
     engine.prepare(&one).await.expect("the manifest blocks should be available");
     engine.prepare(&two).await.expect("the manifest blocks should be available");
     let (first, second) = tokio::join!(engine.load(&one), engine.load(&two));
-    complete(first, "one");
-    complete(second, "two");
-    assert_eq!((held(&engine, "one").await, held(&engine, "two").await), (ready(6, 1), ready(9, 2)));
+    assert_complete(first, "one");
+    assert_complete(second, "two");
+    assert_eq!((status(&engine, "one").await, status(&engine, "two").await), (ready(6, 1), ready(9, 2)));
     assert_eq!(used(&engine).await, 9);
     engine.evict("uid-one").await.expect("eviction should succeed");
-    assert_eq!((held(&engine, "two").await, used(&engine).await), (ready(9, 2), 9));
+    assert_eq!((status(&engine, "two").await, used(&engine).await), (ready(9, 2), 9));
     engine.evict("uid-two").await.expect("eviction should succeed");
     assert_eq!(used(&engine).await, 0);
 }
@@ -281,9 +282,9 @@ async fn a_digest_mismatch_is_refused(open: Open) {
     let engine = bed.engine(AMPLE);
     let loaded = fill(&engine, &request).await;
     assert!(matches!(&loaded, Err(EngineError::DigestMismatch { path, .. }) if path == "bad"), "{loaded:?}");
-    assert_eq!(held(&engine, "set").await, Some((CachePhase::Filling, [3, 8, 1, 2, 3])), "the good file is cached");
+    assert_eq!(status(&engine, "set").await, Some((CachePhase::Filling, [3, 8, 1, 2, 3])), "the good file is cached");
     bed.write("bad", b"12345", 1);
-    complete(engine.load(&request).await, "the right contents");
+    assert_complete(engine.load(&request).await, "the right contents");
 }
 
 async fn a_source_that_changed_since_its_listing_is_refused(open: Open) {
@@ -368,7 +369,7 @@ async fn read(file: &OpenFile, offset: u64, length: usize) -> Result<Vec<u8>, En
     }
 }
 
-/// Test data that depends on its offset.
+/// Test data in which each byte depends on its offset, so that a read from a wrong offset is noticed.
 fn pattern(length: usize) -> Vec<u8> {
     (0..length).map(|at| u8::try_from((at / 4096 * 31 + at) % 251).expect("less than 251")).collect()
 }
@@ -386,9 +387,9 @@ async fn an_opened_file_is_fetched_on_demand(open: Open) {
         bed.write("other", b"123", 1);
         let engine = bed.engine(AMPLE);
         let request = on_demand(bed.request("set", bed.version(&["dir/large", "empty", "other"], digested)));
-        complete(fill(&engine, &request).await, "an on-demand cache loads nothing up front");
+        assert_complete(fill(&engine, &request).await, "an on-demand cache loads nothing up front");
         let total = contents.len() as u64 + 3;
-        assert_eq!(held(&engine, "set").await, Some((CachePhase::OnDemand, [0, total, 0, 3, 0])));
+        assert_eq!(status(&engine, "set").await, Some((CachePhase::OnDemand, [0, total, 0, 3, 0])));
 
         let file = engine.open("uid-set", request.root, &relative("dir/large")).await.expect("the file should exist");
         assert_eq!(file.size, contents.len() as u64);
@@ -401,7 +402,7 @@ async fn an_opened_file_is_fetched_on_demand(open: Open) {
         let empty = engine.open("uid-set", request.root, &relative("empty")).await.expect("the file should exist");
         assert_eq!((empty.size, read(&empty, 0, 9).await.expect("an empty read should succeed")), (0, Vec::new()));
         drop((file, again, empty));
-        let (phase, [cached, _, files, ..]) = held(&engine, "set").await.expect("the cache should exist");
+        let (phase, [cached, _, files, ..]) = status(&engine, "set").await.expect("the cache should exist");
         assert_eq!((phase, cached, files), (CachePhase::OnDemand, contents.len() as u64, 2));
 
         // The file is still complete after a restart without the source.
@@ -452,7 +453,7 @@ async fn on_demand_files_are_evicted_unless_open(open: Open) {
     bed.write("kept", &[9; 30], 1);
     let engine = bed.engine(100);
     let wanted = bed.request("wanted", bed.version(&["kept"], true));
-    complete(fill(&engine, &wanted).await, "the assigned dataset");
+    assert_complete(fill(&engine, &wanted).await, "the assigned dataset");
     let request = on_demand(bed.request("set", bed.version(&names, true)));
     engine.prepare(&request).await.expect("the manifest blocks should be available");
     let open_one = |name: &'static str| {
@@ -469,7 +470,7 @@ async fn on_demand_files_are_evicted_unless_open(open: Open) {
     // 90 of 100 bytes are used. One file must be evicted, but neither the open one nor the placed one.
     drop(open_one("c").await);
     assert!(used(&engine).await <= 100);
-    assert_eq!(held(&engine, "wanted").await, ready(30, 1));
+    assert_eq!(status(&engine, "wanted").await, ready(30, 1));
     bed.remove("a");
     assert!(matches!(engine.open("uid-set", request.root, &relative("a")).await, Ok(OpenFile { .. })));
     assert_eq!(read(&first, 0, 30).await.expect("the file is open"), [b'a'; 30]);
@@ -478,7 +479,7 @@ async fn on_demand_files_are_evicted_unless_open(open: Open) {
         drop(open_one(name).await);
         assert!(used(&engine).await <= 100);
     }
-    assert_eq!(held(&engine, "wanted").await, ready(30, 1));
+    assert_eq!(status(&engine, "wanted").await, ready(30, 1));
 }
 
 async fn trim_keeps_open_and_shared_files(open: Open) {
@@ -503,17 +504,17 @@ async fn trim_keeps_open_and_shared_files(open: Open) {
     }
     engine.trim("uid-set", 60).await.expect("trimming should succeed");
     assert_eq!(
-        held(&engine, "set").await.map(|(_, held)| (held[0], held[2])),
+        status(&engine, "set").await.map(|(_, counts)| (counts[0], counts[2])),
         Some((60, 2)),
         "the most recently opened files are kept"
     );
     let file = open_one("open").await;
     engine.trim("uid-set", 0).await.expect("trimming should succeed");
-    assert_eq!(held(&engine, "set").await.map(|(_, held)| (held[0], held[2])), Some((60, 2)));
+    assert_eq!(status(&engine, "set").await.map(|(_, counts)| (counts[0], counts[2])), Some((60, 2)));
     assert_eq!(read(&file, 0, 30).await.expect("the file is open"), [3; 30]);
     drop(file);
     engine.trim("uid-set", 0).await.expect("trimming should succeed");
-    assert_eq!(held(&engine, "set").await.map(|(_, held)| held[0]), Some(30));
+    assert_eq!(status(&engine, "set").await.map(|(_, counts)| counts[0]), Some(30));
     assert_eq!(read(&open_one("a").await, 0, 30).await.expect("an evicted file should be fetched again"), [1; 30]);
 }
 
@@ -590,14 +591,14 @@ async fn a_partial_download_survives_a_restart(open: Open) {
         let file = engine.open("uid-set", request.root, &relative("large")).await.expect("the file should exist");
         read(&file, 2 * MIB as u64, 3 * MIB).await.expect("the source is readable");
         let half = Some((CachePhase::OnDemand, [3 << 20, contents.len() as u64, 0, 1, 3 << 20]));
-        assert_eq!((held(&engine, "set").await, used(&engine).await), (half, 3 << 20), "while it is open");
+        assert_eq!((status(&engine, "set").await, used(&engine).await), (half, 3 << 20), "while it is open");
         drop(file);
-        assert_eq!(held(&engine, "set").await, half, "closed");
+        assert_eq!(status(&engine, "set").await, half, "closed");
         engine.stop().await;
         drop(engine);
 
         let engine = bed.engine(AMPLE);
-        assert_eq!((held(&engine, "set").await, used(&engine).await), (half, 3 << 20), "after a restart");
+        assert_eq!((status(&engine, "set").await, used(&engine).await), (half, 3 << 20), "after a restart");
         if digested {
             // Change the source, so that fetching these bytes again would be detected.
             let mut other = contents.clone();
@@ -608,7 +609,7 @@ async fn a_partial_download_survives_a_restart(open: Open) {
         let file = engine.open("uid-set", request.root, &relative("large")).await.expect("the file should exist");
         assert!(read(&file, 2 * MIB as u64, 3 * MIB).await.expect("it exists") == contents[2 * MIB..5 * MIB]);
         assert!(read(&file, 0, contents.len()).await.expect("the source has the rest") == contents);
-        assert_eq!(held(&engine, "set").await.expect("the cache should exist").1[2], 1, "the file is complete");
+        assert_eq!(status(&engine, "set").await.expect("the cache should exist").1[2], 1, "the file is complete");
     }
 }
 
@@ -640,7 +641,7 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
     let names = ["dir/a", "dir/b", "dir0", "one"];
     let engine = bed.engine(AMPLE);
     let request = on_demand(bed.request("set", bed.version(&names, false)));
-    let warm = |root, paths: &[&str]| PrefetchRequest {
+    let prefetch_of = |root, paths: &[&str]| PrefetchRequest {
         uid: "uid-set".to_owned(),
         root,
         paths: paths.iter().map(|path| relative(path)).collect(),
@@ -648,24 +649,25 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
         most_bytes: None,
     };
     let progress = watch::Sender::default();
-    let early = engine.prefetch(&warm(request.root, &[]), &progress).await;
+    let early = engine.prefetch(&prefetch_of(request.root, &[]), &progress).await;
     assert!(matches!(early, Err(EngineError::NotPrepared { .. })), "{early:?}");
     engine.prepare(&request).await.expect("the manifest blocks should be available");
-    let some = engine.prefetch(&warm(request.root, &["dir", "one"]), &progress).await.expect("the source is readable");
+    let some =
+        engine.prefetch(&prefetch_of(request.root, &["dir", "one"]), &progress).await.expect("the source is readable");
     let bytes = (2 << 20) + 40;
     assert_eq!((some.files_done, some.files_total, some.bytes_done, some.bytes_total), (3, 3, bytes, bytes));
     assert_eq!((some.without_space, progress.borrow().bytes_done), (None, bytes));
-    assert_eq!(held(&engine, "set").await.map(|(_, held)| held[2]), Some(3), "no other files should be cached");
+    assert_eq!(status(&engine, "set").await.map(|(_, counts)| counts[2]), Some(3), "no other files should be cached");
     // The file is fully cached, so the source is no longer needed.
     bed.remove("dir/b");
-    engine.prefetch(&warm(request.root, &["dir"]), &progress).await.expect("it exists");
-    let whole = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the source has the rest");
+    engine.prefetch(&prefetch_of(request.root, &["dir"]), &progress).await.expect("it exists");
+    let whole = engine.prefetch(&prefetch_of(request.root, &[]), &progress).await.expect("the source has the rest");
     assert_eq!(whole.files_done, 4);
     bed.write("one", b"new", 2);
     bed.write("dir/b", &pattern(2 << 20), 1);
     let newer = on_demand(bed.request("set", bed.version(&names, false)));
     engine.prepare(&newer).await.expect("the manifest blocks should be available");
-    let late = engine.prefetch(&warm(request.root, &[]), &progress).await;
+    let late = engine.prefetch(&prefetch_of(request.root, &[]), &progress).await;
     assert!(matches!(late, Err(EngineError::Superseded { .. })), "{late:?}");
 
     // A load's files can be evicted afterwards, but not by the load itself.
@@ -676,14 +678,14 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
     let engine = bed.engine(100);
     let request = on_demand(bed.request("set", bed.version(&["a", "b", "c", "d"], false)));
     engine.prepare(&request).await.expect("the manifest blocks should be available");
-    let result = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the source is readable");
+    let result = engine.prefetch(&prefetch_of(request.root, &[]), &progress).await.expect("the source is readable");
     assert!(result.files_done == 3 && result.without_space.is_some(), "{result:?}");
-    engine.prefetch(&warm(request.root, &["d"]), &progress).await.expect("eviction frees space");
-    assert_eq!(held(&engine, "set").await.map(|(_, held)| held[2]), Some(3));
+    engine.prefetch(&prefetch_of(request.root, &["d"]), &progress).await.expect("eviction frees space");
+    assert_eq!(status(&engine, "set").await.map(|(_, counts)| counts[2]), Some(3));
 
     engine.evict("uid-set").await.expect("trimming should succeed");
     engine.prepare(&request).await.expect("the manifest blocks should be available");
-    let limited = PrefetchRequest { most_bytes: Some(70), ..warm(request.root, &[]) };
+    let limited = PrefetchRequest { most_bytes: Some(70), ..prefetch_of(request.root, &[]) };
     let result = engine.prefetch(&limited, &progress).await.expect("the source is readable");
     assert!(result.files_done == 2 && result.without_space.is_some(), "{result:?}");
 }

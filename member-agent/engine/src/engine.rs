@@ -48,9 +48,9 @@ pub struct CacheRequest {
 /// Another place from which a version can be read if its sources fail.
 #[derive(Debug, Clone)]
 pub struct Fallback {
-    /// As [`CacheRequest::sources`].
+    /// The sources from which the files are read.
     pub sources: Vec<OpenMount>,
-    /// As [`CacheRequest::sources_may_change`].
+    /// Whether files at these sources may change; see [`CacheRequest::sources_may_change`].
     pub may_change: bool,
 }
 
@@ -65,22 +65,22 @@ pub struct PrefetchRequest {
     pub paths: Vec<RelativePath>,
     /// Whether to load the files into the kernel's page cache too.
     pub page_cache: bool,
-    /// An optional limit on the total size; files beyond it count as not fitting.
+    /// An optional limit on the total bytes to prefetch. Files beyond it are reported as having no space.
     pub most_bytes: Option<u64>,
 }
 
 /// The progress or result of a prefetch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PrefetchProgress {
-    /// Files that are cached.
+    /// The number of requested files that are cached.
     pub files_done: u64,
-    /// Files that were asked for.
+    /// The number of requested files.
     pub files_total: u64,
     /// Bytes that are cached, including partial files.
     pub bytes_done: u64,
-    /// Bytes that were asked for.
+    /// The total size of the requested files.
     pub bytes_total: u64,
-    /// Bytes that are in the page cache, too.
+    /// The cached bytes that were also loaded into the kernel's page cache.
     pub page_cache_bytes: u64,
     /// Bytes that did not fit in the page cache.
     pub page_cache_left_out: u64,
@@ -164,9 +164,9 @@ pub enum EngineError {
     /// The version's tree cannot be read; a block may have to be fetched first.
     #[error("prepare {dataset}: read manifest of version {root}")]
     Manifest {
-        /// The dataset.
+        /// The dataset that the call was for.
         dataset: String,
-        /// The version.
+        /// The root hash of the version.
         root: Root,
         /// The cause.
         #[source]
@@ -175,7 +175,7 @@ pub enum EngineError {
     /// A source cannot be read.
     #[error("load {dataset}: read source")]
     Source {
-        /// The dataset.
+        /// The dataset that the call was for.
         dataset: String,
         /// The cause.
         #[source]
@@ -184,25 +184,25 @@ pub enum EngineError {
     /// None of the dataset's sources covers a path of the version.
     #[error("load {dataset}: {path:?} is not under any source path that this cluster reaches")]
     NoSource {
-        /// The dataset.
+        /// The dataset that the call was for.
         dataset: String,
-        /// The path.
+        /// The file's path in the dataset.
         path: String,
     },
     /// A file's contents are not those of the version.
     #[error("load {dataset}: the contents of {path:?} do not match the digest recorded in the version")]
     DigestMismatch {
-        /// The dataset.
+        /// The dataset that the call was for.
         dataset: String,
-        /// The path.
+        /// The file's path in the dataset.
         path: String,
     },
     /// The file at the source no longer matches the version.
     #[error("load {dataset}: file {path:?} no longer matches the version: {why}")]
     SourceDiffers {
-        /// The dataset.
+        /// The dataset that the call was for.
         dataset: String,
-        /// The path.
+        /// The file's path in the dataset.
         path: String,
         /// How the file differs from the version.
         why: &'static str,
@@ -212,21 +212,21 @@ pub enum EngineError {
     Superseded {
         /// The version asked for.
         root: Root,
-        /// The path.
+        /// The file's path in the dataset.
         path: String,
     },
     /// There is no such file in the version.
     #[error("open {path:?}: there is no such file in version {root}")]
     NotFound {
-        /// The version.
+        /// The root hash of the version.
         root: Root,
-        /// The path.
+        /// The file's path in the dataset.
         path: String,
     },
     /// The dataset was not prepared.
     #[error("use {dataset}: it was not prepared")]
     NotPrepared {
-        /// The dataset.
+        /// The dataset that the call was for.
         dataset: String,
     },
     /// A file of the cache cannot be written, read or removed.
@@ -234,7 +234,7 @@ pub enum EngineError {
     Io {
         /// The operation that failed.
         op: &'static str,
-        /// The file.
+        /// The path of the file in the cache.
         file: String,
         /// The cause.
         #[source]
@@ -339,8 +339,9 @@ pub trait Engine: Send + Sync + 'static {
     /// The first error; [`EngineError::is_transient`] says whether to retry.
     async fn load(&self, request: &CacheRequest) -> Result<Loaded, EngineError>;
 
-    /// Prefetches files of a prepared version, placed or not, and reports progress. They are protected from eviction
-    /// while this runs, and then treated like opened files. Calling it again resumes.
+    /// Fetches files of a prepared version in advance, even for an on-demand cache, and reports progress.
+    ///
+    /// They are protected from eviction while this runs, and then treated like opened files. Calling it again resumes.
     ///
     /// # Errors
     /// [`EngineError::Superseded`] if another version is prepared, [`EngineError::NotPrepared`], and as
@@ -392,12 +393,12 @@ pub trait Engine: Send + Sync + 'static {
     /// If the engine cannot use its state.
     async fn verify(&self, uid: &str, request: &str) -> Result<(), EngineError>;
 
-    /// Notifies the caller whenever a damaged file has been removed, so that it can call [`Engine::load`] to refetch
-    /// it.
+    /// Returns a receiver that changes whenever a damaged file has been removed, so that the caller can refetch it with
+    /// [`Engine::load`].
     fn damage(&self) -> watch::Receiver<DamageCounts>;
 
-    /// Opens a file of a dataset's main version, if it provably has the contents of a bucket's object with this size and
-    /// tag. A file that is not cached yet is fetched on demand.
+    /// Opens a file of a dataset's main version if it provably has the same contents as the bucket object with this
+    /// `size` and `tag`. Otherwise returns `None`. An uncached file is fetched on demand.
     async fn open_object(
         &self,
         uid: &str,

@@ -93,11 +93,12 @@ pub struct FetchedBytes {
 /// Limits on data buffered in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InFlight {
-    /// Parts being fetched from sources, across all datasets and readers; at least one range's worth.
+    /// How many parts of 1 MiB may be fetched from sources at a time, across all datasets and readers. A value below
+    /// the size of one range is raised to that.
     pub parts: u32,
-    /// The number of ranges being fetched from peers.
+    /// How many ranges may be fetched from peers at a time.
     pub asked: usize,
-    /// Readahead buffers for uncached files.
+    /// How many readahead buffers for uncached files may exist at a time.
     pub pieces: usize,
 }
 
@@ -214,7 +215,7 @@ impl NodeCache {
         }
     }
 
-    /// Runs a call that blocks.
+    /// Runs `call` with the cache's shared state on a blocking thread. `op` names it in errors.
     async fn blocking<T: Send + 'static>(
         &self,
         op: &'static str,
@@ -282,6 +283,7 @@ impl Engine for NodeCache {
     ) -> Result<Vec<Option<CachedFile>>, EngineError> {
         let root = self.shared.fetch.resolve(uid, root);
         if opened {
+            // Count each open as a cache hit, and prefetch the files that usually follow it.
             paths.iter().for_each(|path| pattern_prefetch::opened(&self.shared, uid, root, path.as_str(), false));
         }
         let uid = uid.to_owned();
@@ -331,13 +333,15 @@ impl Engine for NodeCache {
         self.blocking("evict", move |shared| versions::evict(shared, &uid)).await
     }
 
+    /// Cancels running calls, ends the maintenance task, and saves checkpoints, access orders and unsynced files.
     async fn stop(&self) {
         self.shared.stopped.send_replace(true);
         maintenance::end(&self.shared).await;
         let save_state = |shared: &Shared| {
             maintenance::checkpoint(shared)?;
             pattern_prefetch::write(shared)?;
-            shared.store.sync(true)
+            let even_if_not_due = true;
+            shared.store.sync(even_if_not_due)
         };
         if let Err(error) = self.blocking("stop", save_state).await {
             tracing::warn!(error = &error as &dyn std::error::Error, "cached files were not synced");

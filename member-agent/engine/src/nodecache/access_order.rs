@@ -26,7 +26,7 @@ pub(super) struct Access {
 pub(super) struct AccessOrder {
     accesses: Vec<Access>,
     by_path: HashMap<String, usize>,
-    /// Files before this position need no further prefetch.
+    /// The position in `accesses` up to which files have been handed out for prefetching or passed by the reader.
     reached: usize,
     changed: bool,
 }
@@ -52,7 +52,7 @@ impl AccessOrder {
         serde_json::to_string(&self.accesses.iter().map(to_entry).collect::<Vec<_>>()).ok()
     }
 
-    /// Switches to a new version, dropping files that are not in it.
+    /// Adapts the order to a new version: drops the files for whose path `stayed` returns false.
     pub(super) fn keep(&mut self, stayed: impl Fn(&str) -> bool) {
         let before = self.accesses.len();
         self.accesses.retain(|access| stayed(&access.path));
@@ -63,7 +63,7 @@ impl AccessOrder {
         }
     }
 
-    /// Records a cache miss on a range of a file of `size` bytes.
+    /// Adds a missed byte range to the order, rounded to whole parts. `size` is the size of the file.
     pub(super) fn record_miss(&mut self, path: &str, offset: u64, length: u64, size: u64) {
         let part = |at: u64| u32::try_from(at).unwrap_or(u32::MAX);
         let from = part(offset / PART_BYTES);
@@ -72,6 +72,7 @@ impl AccessOrder {
         if from >= to {
             return;
         }
+        // The first miss of a file appends it to the order. No ranges stand for the whole file.
         let Some(at) = self.by_path.get(path).copied() else {
             if self.accesses.len() < MAX_FILES {
                 let ranges = if (from, to) == (0, whole) { Vec::new() } else { vec![(from, to)] };
@@ -82,6 +83,7 @@ impl AccessOrder {
             return;
         };
         let ranges = &mut self.accesses[at].ranges;
+        // Nothing changes if the whole file, or a range around this one, is already recorded.
         if ranges.is_empty() || ranges.iter().any(|(start, end)| *start <= from && to <= *end) {
             return;
         }
@@ -91,13 +93,17 @@ impl AccessOrder {
             Some(range) => range.1 = to,
             None => ranges.push((from, to)),
         }
+        // Record the whole file instead if there are too many ranges, or if one covers it.
         if ranges.len() > MAX_RANGES || ranges.contains(&(0, whole)) {
             ranges.clear();
         }
     }
 
-    /// Returns the files to prefetch after an open: the next `window` files that have not been requested yet. If the
-    /// opened file is `missing` although it was already requested, the cache must have been emptied since.
+    /// Returns the files to prefetch after `path` was opened: those among the next `window` that were not returned
+    /// before.
+    ///
+    /// `missing` says that the open was a cache miss. If the reader had already come past that file, the cache must
+    /// have been emptied since, so prefetching starts again from there.
     pub(super) fn opened(&mut self, path: &str, missing: bool, window: usize) -> Vec<Access> {
         let Some(at) = self.by_path.get(path).copied() else { return Vec::new() };
         if missing && at < self.reached {
@@ -106,7 +112,7 @@ impl AccessOrder {
         self.up_to(at + 1, (at + 1).saturating_add(window))
     }
 
-    /// The whole order, for a full load.
+    /// Returns all files that have not been returned for prefetching yet, for a load of the whole dataset.
     pub(super) fn everything(&mut self) -> Vec<Access> {
         self.up_to(0, usize::MAX)
     }

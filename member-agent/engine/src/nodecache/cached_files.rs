@@ -15,7 +15,8 @@ use crate::engine::EngineError;
 /// The number of files listed at a time. The index is unlocked between pages, so that readers are not blocked.
 const PAGE: u32 = 1024;
 
-/// Writes the table of a version's cached files to an unnamed file, for [`crate::Engine::locations`].
+/// Writes the path, size and location of each of a version's cached files to an unnamed file, for
+/// [`crate::Engine::locations`]. Also marks them as just opened, which delays their eviction.
 pub(super) fn write(store: &Store, uid: &str, root: Root) -> Result<File, EngineError> {
     let directory = store.index_directory();
     let failed = |source: io::Error| EngineError::Io {
@@ -36,6 +37,7 @@ pub(super) fn write(store: &Store, uid: &str, root: Root) -> Result<File, Engine
             page
         };
         for (file, tier) in page {
+            // A file without a tier is not cached.
             let Some(tier) = tier else { continue };
             let location = std::path::absolute(store::object_path(Path::new(&tier), &file.object)).map_err(failed)?;
             write!(table, "\0\0{}\0{}\0", file.path, file.bytes).map_err(failed)?;

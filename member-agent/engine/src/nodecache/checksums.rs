@@ -6,7 +6,8 @@ use std::os::unix::fs::FileExt as _;
 
 use fluvial_base::manifest::Digest;
 
-/// A checked read is rounded up to blocks of this size. Their checksums take 64 KiB for each GiB.
+/// The size of the blocks that each have a checksum. A checked read is rounded to whole blocks. The checksums take 64
+/// KiB for each GiB of data.
 pub(super) const BLOCK_BYTES: u64 = 64 << 10;
 const BUFFER_BYTES: u64 = 1 << 20;
 

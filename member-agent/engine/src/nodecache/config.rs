@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-/// Files of one dataset that are fetched at a time.
+/// How many files of one dataset are fetched concurrently.
 pub const PARALLEL_FILES: usize = 8;
-/// Ranges of one file that are fetched at a time.
+/// How many ranges of one file are fetched concurrently.
 pub const PARALLEL_RANGES: usize = 8;
 /// The maximum size of one fetch.
 pub const RANGE_BYTES: u64 = 8 << 20;
-/// The smallest unit that is fetched and tracked.
+/// The size of a part, the smallest unit of a file that is fetched and tracked.
 pub const PART_BYTES: u64 = 1 << 20;
 
 /// A directory for cached files.

@@ -21,10 +21,10 @@ pub(super) struct Sources {
     aliases: Vec<Root>,
     /// The sources, with the deepest mount path first. A file belongs to the deepest source whose path contains it.
     pub mounts: Vec<OpenMount>,
-    /// See [`CacheRequest::sources_may_change`].
+    /// Whether files at these sources may change; see [`CacheRequest::sources_may_change`].
     pub may_change: bool,
     pub health: Arc<Health>,
-    /// See [`CacheRequest::fallbacks`].
+    /// The sources to read from if these fail, in order of preference.
     pub fallbacks: Vec<Arc<Self>>,
 }
 
@@ -53,7 +53,7 @@ impl Sources {
 /// the cache is dropped.
 pub(super) struct FetchContext {
     pub(super) store: Arc<Store>,
-    /// Permits for parts in memory, and their total.
+    /// Limits the memory of source fetches, with one permit for each part. `parts` is the total number of permits.
     pub(super) ranges: Arc<Semaphore>,
     pub(super) parts: u32,
     pub(super) peers: Option<Arc<dyn Peers>>,
@@ -71,12 +71,12 @@ impl FetchContext {
         self.mounts.locked()
     }
 
-    /// Whether other nodes may request fetched data.
+    /// Whether the cluster has other nodes, which may request data from this cache.
     pub(super) fn is_shared(&self) -> bool {
         self.peers.as_ref().is_some_and(|peers| peers.any())
     }
 
-    /// The preferred sources of a version.
+    /// The preferred sources of version `root` of a dataset. Fails if the dataset or that version is not prepared.
     pub(super) fn mounts_of(&self, uid: &str, root: Root) -> Result<Arc<Sources>, EngineError> {
         let mounts = self.mounts();
         let prepared = mounts.get(uid).ok_or_else(|| EngineError::NotPrepared { dataset: uid.to_owned() })?;
@@ -87,12 +87,13 @@ impl FetchContext {
             .ok_or(EngineError::Superseded { root, path: String::new() })
     }
 
-    /// All sources of a version.
+    /// All sets of sources with which version `root` of a dataset was prepared, in order of preference.
     pub(super) fn alternatives(&self, uid: &str, root: Root) -> Vec<Arc<Sources>> {
         self.mounts().get(uid).into_iter().flatten().filter(|sources| sources.root == root).cloned().collect()
     }
 
-    /// Resolves a root hash that may be an alias to the root of the prepared version.
+    /// Resolves a root hash that may be an alias to the root of the prepared version. An unknown hash is returned
+    /// unchanged.
     pub(super) fn resolve(&self, uid: &str, root: Root) -> Root {
         let mounts = self.mounts();
         let prepared = || mounts.get(uid).into_iter().flatten();

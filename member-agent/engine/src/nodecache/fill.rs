@@ -31,12 +31,14 @@ enum Fetched {
     NoSpace,
 }
 
-/// Fetches the requested files that are not cached.
+/// Fetches the requested files that are not cached, several at a time.
 pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result<Loaded, EngineError> {
     let uid = request.dataset.uid.clone();
     let dataset = request.dataset.name.clone();
     let sources = Sources::of(request);
-    let (key, listing) = with_index(shared, "load", {
+    // Forget an earlier load's message about missing space. List the sources if a missing file has no digest, because
+    // its version there must then be known.
+    let (key, needs_listing) = with_index(shared, "load", {
         let uid = uid.clone();
         let root = request.root;
         move |inner| {
@@ -46,10 +48,11 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
         }
     })
     .await?;
-    if listing {
+    if needs_listing {
         list(shared, &key, &dataset, &sources.mounts).await?;
     }
 
+    // Page through the missing files, and keep up to `PARALLEL_FILES` fetches running.
     let mut progress = Progress::default();
     let mut fetching = JoinSet::new();
     let mut after = String::new();
@@ -77,7 +80,7 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
     progress.end(shared, key).await
 }
 
-/// The results so far.
+/// The problems of a load so far: its first permanent error, and the path and size of each file that did not fit.
 #[derive(Default)]
 struct Progress {
     first_fault: Option<EngineError>,
@@ -122,7 +125,7 @@ impl Progress {
             })
             .await?;
         }
-        // If files did not fit while a tier has failed, report that failure, so that the load is retried once it
+        // If files did not fit while a tier has failed, report that failure, so that the load is retried once the tier
         // recovers.
         let failure = if partial.is_some() { shared.store.tier_failure("load") } else { None };
         match (self.first_fault.or(failure), partial) {
@@ -213,7 +216,8 @@ pub(super) enum Download {
     NoSpace(Box<Origin>),
 }
 
-/// Starts a file's download, or joins one in progress.
+/// Starts a file's download, resumes a suspended one, or joins one in progress. The result also says if the file is
+/// already complete, or does not fit.
 pub(super) async fn begin(
     shared: &Arc<Shared>,
     dataset: &str,
@@ -235,6 +239,7 @@ pub(super) async fn begin(
                 return Ok(None);
             }
             let Some(file_origin) = origin.take() else { return Ok(None) };
+            // Resume a suspended download if there is one, and otherwise reserve space for a new file.
             let target = match shared.store.resume(&object, file_origin.tag().as_deref()) {
                 Some((reservation, file, resumed)) => Some((reservation, file, Some(resumed))),
                 None => make_file(&shared, &object, file_origin.file.bytes)?
@@ -260,7 +265,8 @@ pub(super) async fn begin(
     .await
 }
 
-/// Creates an empty file in the first working tier with enough space.
+/// Reserves `bytes` in the first working tier with enough space, and creates a sparse file there. Returns `None` if no
+/// tier has space.
 fn make_file(shared: &Shared, object: &str, bytes: u64) -> Result<Option<(Reservation, std::fs::File)>, EngineError> {
     loop {
         let Some(reservation) = shared.store.reserve(object, bytes)? else { return Ok(None) };

@@ -30,6 +30,8 @@ impl Filler {
 
 #[dyn_async]
 impl Filling for Filler {
+    /// Waits until the range is in the file, and records the read in the access order. Fails if this reader has earlier
+    /// received bytes that turned out to be wrong.
     async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError> {
         let partial = &self.partial;
         let file = &self.partial.origin.file;

@@ -33,7 +33,7 @@ mod unfinished;
 mod versions;
 
 /// The schema version. A cache with another version is discarded, since everything can be fetched again.
-const SHAPE: i64 = 4;
+const SCHEMA_VERSION: i64 = 4;
 
 const SCHEMA: &str = "
 CREATE TABLE IF NOT EXISTS objects(
@@ -143,7 +143,8 @@ pub(super) struct Unfinished {
     pub file: String,
     /// Bytes of the complete file.
     pub bytes: u64,
-    /// The source version of its parts, if the file has no digest.
+    /// The version token (such as an `ETag`) of the source file that the parts came from. Set only if the file has no
+    /// digest.
     pub tag: Option<String>,
     /// A bitmap of the parts that are present, starting at the lowest bit of each byte.
     pub parts: Vec<u8>,
@@ -158,8 +159,8 @@ impl Unfinished {
     /// The bytes fetched so far.
     pub(super) fn present_bytes(&self) -> u64 {
         let parts = self.bytes.div_ceil(PART_BYTES);
-        let there = (0..parts).filter(|part| self.has(usize::try_from(*part).unwrap_or(usize::MAX)));
-        there.map(|part| PART_BYTES.min(self.bytes - part * PART_BYTES)).sum()
+        let present = (0..parts).filter(|part| self.has(usize::try_from(*part).unwrap_or(usize::MAX)));
+        present.map(|part| PART_BYTES.min(self.bytes - part * PART_BYTES)).sum()
     }
 }
 
@@ -173,7 +174,7 @@ fn number(row: &rusqlite::Row<'_>, column: usize) -> rusqlite::Result<u64> {
     Ok(row.get::<_, i64>(column)?.max(0).cast_unsigned())
 }
 
-/// SQLite integers are i64, which is enough for sizes up to 8 EiB.
+/// Converts a size or count to SQLite's integer type, saturating at `i64::MAX` (8 EiB).
 fn stored(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
@@ -183,12 +184,12 @@ impl Index {
     pub(super) fn open(file: &Path) -> Result<Self, EngineError> {
         let open = || {
             let connection = CheckedDatabase::open_or_reset(file, Durability::Later, "files are cached again")?;
-            let shape: i64 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
-            if shape != SHAPE {
+            let version: i64 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
+            if version != SCHEMA_VERSION {
                 for table in ["objects", "datasets", "uses", "unfinished", "orders", "checksums", "verifications"] {
                     connection.execute_batch(&format!("DROP TABLE IF EXISTS {table}"))?;
                 }
-                connection.pragma_update(None, "user_version", SHAPE)?;
+                connection.pragma_update(None, "user_version", SCHEMA_VERSION)?;
             }
             connection.execute_batch(SCHEMA)?;
             additions::extend_schema(&connection)?;
@@ -210,7 +211,7 @@ impl Index {
         read().map_err(failed(op))
     }
 
-    /// Deletes the rows of objects whose files are gone or about to be removed.
+    /// Durably deletes the rows of objects whose files are gone or about to be removed.
     pub(super) fn forget(&mut self, objects: &[Object]) -> Result<(), EngineError> {
         let forget = |connection: &mut Connection| {
             let transaction = connection.transaction()?;
@@ -225,6 +226,7 @@ impl Index {
         if objects.is_empty() {
             return Ok(());
         }
+        // The remembered totals and eviction results no longer hold.
         self.memo.take();
         self.synced_transaction(forget).map_err(failed("forget objects"))
     }
@@ -240,6 +242,7 @@ impl Index {
         done
     }
 
+    /// Sets SQLite's `synchronous` pragma: `FULL` syncs every commit, and `NORMAL` does not.
     fn synchronous(&self, how: &str) -> rusqlite::Result<()> {
         self.connection.pragma_update(None, "synchronous", how)
     }
@@ -250,7 +253,8 @@ impl Index {
         found.optional().map_err(failed("look up object"))
     }
 
-    /// Records an object. Returns false, recording nothing, if it is unreferenced or already present.
+    /// Records a complete file with its checksums and source tag. Returns false, and records nothing, if no dataset
+    /// uses the object or it is already recorded.
     pub(super) fn add(
         &self,
         object: &Object,
@@ -271,7 +275,8 @@ impl Index {
         Ok(is_added)
     }
 
-    /// Looks up what is needed to open a path of a prepared version, including the dataset's name.
+    /// Looks up a path of a prepared version: its object, and its tier and last open time if it is cached. Also returns
+    /// the dataset's name.
     pub(super) fn openable(&self, uid: &str, root: Root, path: &str) -> Result<Openable, EngineError> {
         let Prepared { key, dataset } = self.prepared(uid, root, path)?;
         let read = || {
@@ -295,7 +300,7 @@ impl Index {
         read().map_err(failed("look up file"))
     }
 
-    /// Objects whose files may not be on the disk yet, with their digests.
+    /// The objects whose files have not been synced to disk yet, with their digests.
     pub(super) fn unsynced(&self) -> Result<Vec<(Object, Digest)>, EngineError> {
         let read = || {
             let mut statement =
@@ -341,7 +346,7 @@ impl Index {
     }
 
     /// A dataset's on-demand objects that no other dataset uses, least recently opened first.
-    pub(super) fn read_of(&self, uid: &str) -> Result<Vec<Object>, EngineError> {
+    pub(super) fn on_demand_objects_of(&self, uid: &str) -> Result<Vec<Object>, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare_cached(
                 "SELECT id, tier, bytes FROM objects o
@@ -355,7 +360,7 @@ impl Index {
         read().map_err(failed("list files cached on demand"))
     }
 
-    /// The wanted files that are not cached, in path order, starting after `after`.
+    /// Up to `limit` files that should be cached but are not, in path order, starting after the path `after`.
     pub(super) fn missing(&self, uid: &str, after: &str, limit: u32) -> Result<Vec<Missing>, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare_cached(
@@ -382,7 +387,7 @@ impl Index {
         found.optional().map(|found| found.is_some()).map_err(failed("look for files without digest"))
     }
 
-    /// Starts a listing of the dataset's sources.
+    /// Deletes the stored listing of the dataset's sources, before a new one begins.
     pub(super) fn clear_listed(&self, uid: &str) -> Result<(), EngineError> {
         self.connection.execute("DELETE FROM listed WHERE uid = ?1", [uid]).map(drop).map_err(failed("clear listing"))
     }
@@ -404,7 +409,8 @@ impl Index {
         add().map_err(failed("record listing"))
     }
 
-    /// The totals of a dataset, or `None` if the index does not have the dataset.
+    /// The total and cached files and bytes of a dataset, or `None` if the index does not have it. The result is
+    /// remembered until the index changes.
     pub(super) fn totals(&self, uid: &str) -> Result<Option<DatasetTotals>, EngineError> {
         if let Some(totals) = self.memo.borrow().totals.get(uid) {
             return Ok(Some(totals.clone()));
@@ -417,6 +423,7 @@ impl Index {
                 })
                 .optional()?;
             let Some((root, links, on_demand)) = dataset else { return Ok(None) };
+            // Count all files of an on-demand dataset, and otherwise those that are requested or already cached.
             let (total_files, total_bytes, cached_files, cached_bytes) = self.connection.query_row(
                 "SELECT COUNT(*), COALESCE(SUM(u.bytes), 0), COUNT(o.id),
                         COALESCE(SUM(CASE WHEN o.id IS NULL THEN 0 ELSE u.bytes END), 0)
@@ -425,6 +432,7 @@ impl Index {
                 params![uid, on_demand],
                 |row| Ok((number(row, 0)?, number(row, 1)?, number(row, 2)?, number(row, 3)?)),
             )?;
+            // Sum the bytes on disk by tier, across all versions of the dataset.
             let mut statement = self.connection.prepare_cached(
                 "SELECT tier, SUM(bytes) FROM objects
                  WHERE id IN (SELECT object FROM uses WHERE uid = ?1 OR uid BETWEEN ?1 || '@' AND ?1 || 'A') GROUP BY tier",
@@ -448,7 +456,8 @@ impl Index {
     }
 }
 
-/// Decodes a row of a query for missing files.
+/// Decodes a file from a row: path, object, size, time and digest, then the path, size, time and tag from the source's
+/// listing, which may be NULL.
 fn missing_of(row: &rusqlite::Row<'_>) -> rusqlite::Result<Missing> {
     let digest: Option<String> = row.get(4)?;
     let listed: Option<String> = row.get(5)?;

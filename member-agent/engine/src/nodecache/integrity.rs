@@ -1,8 +1,8 @@
 //! Finds damage in complete files. A damaged file is removed, so that it is fetched again.
 //!
-//! There are three ways to find it. A read through the agent is checked against the checksums of its blocks. A file that
-//! something has written to is verified when it is opened. And all files are verified now and then, or on request, since
-//! the kernel and local programs read them without the agent.
+//! Damage is found in three ways. A read through the agent is checked against the checksums of its blocks. A file whose
+//! modification time has changed is verified when it is opened. And all files are verified periodically or on request,
+//! since the kernel and local programs read them without the agent.
 
 use std::fs::File;
 use std::io;
@@ -43,12 +43,15 @@ pub(super) struct OpenObject {
 impl OpenObject {
     /// Whether the file may be handed to a reader. One that something has written to is verified first. Blocking.
     pub fn is_usable(&self) -> Result<bool, EngineError> {
-        Ok(is_untouched(&self.file) || self.conclude(Checksums::of_file(&self.file, self.object.bytes))?.is_some())
+        Ok(is_untouched(&self.file)
+            || self.record_verification(Checksums::of_file(&self.file, self.object.bytes))?.is_some())
     }
 
-    /// Compares the checksums `found` by reading the whole file with those in the index. Returns them if the file is
-    /// intact, and discards the file if it is damaged.
-    fn conclude(&self, found: io::Result<Checksums>) -> Result<Option<Arc<Checksums>>, EngineError> {
+    /// Compares the checksums `found` by reading the whole file with those in the index.
+    ///
+    /// If the file is intact, records the check and returns them. Returns `None` if it was evicted, or is damaged and
+    /// now discarded.
+    fn record_verification(&self, found: io::Result<Checksums>) -> Result<Option<Arc<Checksums>>, EngineError> {
         let Self { shared, object, file } = self;
         let Some(recorded) = shared.store.lock().index.checksums(&object.id)? else { return Ok(None) };
         let has_size = file.metadata().is_ok_and(|found| found.len() == object.bytes);
@@ -61,6 +64,7 @@ impl OpenObject {
             let _ = mark_verified(file);
         }
         let inner = shared.store.lock();
+        // The digests are equal, so only the block checksums are missing or wrong. Store the new ones.
         if found != recorded {
             inner.index.set_blocks(&object.id, &found.blocks)?;
         }
@@ -86,7 +90,7 @@ impl OpenObject {
         let checksums = match recorded {
             // An earlier release recorded no block checksums, so compute them now.
             Some(recorded) if recorded.blocks.is_empty() && object.bytes > BLOCK_BYTES => {
-                self.conclude(Checksums::of_file(file, object.bytes))?
+                self.record_verification(Checksums::of_file(file, object.bytes))?
             }
             recorded => recorded.map(Arc::new),
         };
@@ -133,7 +137,9 @@ async fn check(shared: &Arc<Shared>, object: Object, pause: fn(u64) -> Duration)
         ))
     };
     let (opened, was_cached) = blocking(OP, open).await?;
+    // An object that the index had but that cannot be opened counts as damaged.
     let Some((open, _lease)) = opened else { return Ok(was_cached.then_some(false)) };
+    // Hash the file one step at a time. The hasher moves to the blocking thread and back.
     let mut hasher = Box::<Hasher>::default();
     let found = loop {
         let file = open.file.clone();
@@ -148,7 +154,7 @@ async fn check(shared: &Arc<Shared>, object: Object, pause: fn(u64) -> Duration)
             break read.map(|()| hasher.finish());
         }
     };
-    blocking(OP, move || Ok(Some(open.conclude(found)?.is_some()))).await
+    blocking(OP, move || Ok(Some(open.record_verification(found)?.is_some()))).await
 }
 
 /// Examines the next page of objects after the id `after`. Returns the page's last id and the objects that are due, or
@@ -187,7 +193,8 @@ pub(super) async fn verify(shared: &Arc<Shared>, uid: &str, request: &str) -> Re
     with_index(shared, OP, move |inner| inner.index.set_verification(&uid, Some(&result))).await
 }
 
-/// Verifies each file that has not been verified for `interval`, slowly and for as long as the cache exists.
+/// Runs for as long as the cache exists, and verifies at a limited rate each file that has not been verified for
+/// `interval`.
 pub(super) async fn keep_checking(cache: Weak<Shared>, interval: Duration) {
     loop {
         tokio::time::sleep((interval / 10).clamp(Duration::from_secs(1), MAX_PAUSE)).await;
@@ -200,6 +207,7 @@ pub(super) async fn keep_checking(cache: Weak<Shared>, interval: Duration) {
 
 /// Verifies, at the background rate, all objects that have not been verified for `interval`.
 async fn check_due(shared: &Arc<Shared>, interval: Duration) -> Result<(), EngineError> {
+    // The pause after each step keeps both the bytes and the files per second within their limits.
     let pause = |bytes: u64| {
         let for_bytes = Duration::from_secs(bytes) / BACKGROUND_BYTES_PER_SECOND;
         for_bytes.max(Duration::from_secs(1) / BACKGROUND_FILES_PER_SECOND)

@@ -18,7 +18,8 @@ use crate::engine::EngineError;
 /// The maintenance interval. A crash loses the parts fetched since the last run.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Starts the task, if it has not been started.
+/// Starts the background task that runs maintenance rounds and verifies files, unless it is already running. The task
+/// ends when the cache is stopped or dropped.
 pub(super) fn begin(shared: &Arc<Shared>) {
     let mut task = shared.maintenance.0.locked();
     if task.is_some() {
@@ -48,7 +49,7 @@ pub(super) fn begin(shared: &Arc<Shared>) {
     }));
 }
 
-/// Waits for the cancelled task to end.
+/// Waits for the maintenance task to end. The caller must have stopped the cache.
 pub(super) async fn end(shared: &Shared) {
     let task = shared.maintenance.0.locked().take();
     if let Some(task) = task
@@ -65,7 +66,8 @@ fn round(shared: &Shared) -> Result<(), EngineError> {
     shared.store.sweep()
 }
 
-/// Checkpoints partial files.
+/// Records in the index which parts of active and suspended downloads are on disk, so that they can be resumed after a
+/// crash. Syncs their tiers first, and skips the files of tiers that fail to sync.
 pub(super) fn checkpoint(shared: &Shared) -> Result<(), EngineError> {
     let open = shared.partials.pending_checkpoints();
     let suspended = shared.store.lock().suspended_without_checkpoint();
@@ -75,12 +77,16 @@ pub(super) fn checkpoint(shared: &Shared) -> Result<(), EngineError> {
     }
     let unsynced_tiers = shared.store.sync_tiers_of(&files);
     let synced = |file: &Unfinished| !unsynced_tiers.contains(&file.tier);
-    // Do this before locking the store, because downloads take these two locks in the opposite order.
-    open.iter().filter(|object| !synced(&object.file)).for_each(|object| object.retry_checkpoint());
+    // Schedule retries for the tiers that failed. This locks each download, so it must come before locking the store:
+    // downloads take the two locks in that order.
+    open.iter().filter(|pending| !synced(&pending.file)).for_each(|pending| pending.retry_checkpoint());
     {
         let mut inner = shared.store.lock();
-        let mut durable: Vec<&Unfinished> =
-            open.iter().filter(|object| synced(&object.file) && object.is_valid()).map(|object| &object.file).collect();
+        let mut durable: Vec<&Unfinished> = open
+            .iter()
+            .filter(|pending| synced(&pending.file) && pending.is_valid())
+            .map(|pending| &pending.file)
+            .collect();
         durable.extend(suspended.iter().filter(|file| synced(file) && inner.mark_checkpointed(file)));
         inner.index.write_checkpoints(&durable)?;
     }

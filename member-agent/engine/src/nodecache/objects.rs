@@ -1,7 +1,8 @@
 //! Finds a bucket's objects in the cache, for writable mounts, which show the bucket as it is now and not a version.
 //!
-//! Equal sizes and times prove nothing here, because programs set the times of what they write. A file counts as an
-//! object only if it was read from an object with the same tag, or if the tag is the MD5 of its contents.
+//! Equal sizes and times prove nothing here, because programs can set the times of the files they write. A cached file
+//! stands in for a bucket's object only if it was read from an object with the same tag, or if the tag is the MD5 of
+//! its contents.
 
 use std::fs::File;
 use std::io;
@@ -28,7 +29,10 @@ pub(super) async fn open(
 ) -> Result<Option<OpenFile>, EngineError> {
     let main = shared.fetch.mounts().get(uid).and_then(|versions| Some(versions.first()?.root));
     let Some(root) = main else { return Ok(None) };
-    let OpenedObject { object, tag: source_tag, file } = open_as(shared, uid, root, path, true).await?;
+    let is_reader = true;
+    let OpenedObject { object, tag: source_tag, file } = open_as(shared, uid, root, path, is_reader).await?;
+    // A download of the very same source version can be used as it is. Any other file must be complete, so that its tag
+    // can be compared below.
     let complete = match &file.contents {
         _ if file.size != size => None,
         Contents::Filling(..) if source_tag.as_deref() == Some(tag) => return Ok(Some(file)),
@@ -66,7 +70,7 @@ fn could_be_md5(tag: &str) -> bool {
     tag.rsplit_once('-').is_some_and(|(etag, _)| etag.len() == 32 && etag.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// The tag that a file gets when it is uploaded in one piece.
+/// Computes the tag `MD5-SIZE` that a bucket gives a file which is uploaded in one piece.
 fn md5_tag(file: &File, size: u64) -> io::Result<String> {
     let mut hasher = Md5::new();
     let mut buffer = vec![0; size.min(PART_BYTES) as usize];

@@ -19,7 +19,8 @@ use crate::engine::{Contents, EngineError, OpenFile};
 pub(super) struct OpenedObject {
     /// The id of the file's object in the cache.
     pub object: String,
-    /// The file's version at the source, if it is known and needed.
+    /// The file's version token at the source, such as an `ETag`. Set only while a file without a digest is read from
+    /// there.
     pub tag: Option<String>,
     pub file: OpenFile,
 }
@@ -31,7 +32,8 @@ pub(super) async fn open(
     root: Root,
     path: &RelativePath,
 ) -> Result<OpenFile, EngineError> {
-    open_as(shared, uid, root, path, true).await.map(|opened| opened.file)
+    let is_reader = true;
+    open_as(shared, uid, root, path, is_reader).await.map(|opened| opened.file)
 }
 
 /// Opens a file to serve it to another node. The open is not recorded in the access order.
@@ -41,7 +43,8 @@ pub(super) async fn open_for_peer(
     root: Root,
     path: &RelativePath,
 ) -> Result<OpenedObject, EngineError> {
-    open_as(shared, uid, root, path, false).await
+    let is_reader = false;
+    open_as(shared, uid, root, path, is_reader).await
 }
 
 /// Opens a file, and starts its download if it is not cached. `is_reader` is false for a peer's request, which neither
@@ -64,11 +67,14 @@ pub(super) async fn open_as(
         }
         Lookup::Missing(dataset, file) => (dataset, file),
     };
+
+    // The file is not cached, so start or join its download.
     let size = file.bytes;
     let mounts = shared.fetch.mounts_of(uid, root)?;
     let object = file.object.clone();
     if is_reader {
-        pattern_prefetch::opened(shared, uid, root, path.as_str(), !shared.partials.has(&object));
+        let is_miss = !shared.partials.has(&object);
+        pattern_prefetch::opened(shared, uid, root, path.as_str(), is_miss);
     }
     let of = DatasetVersion { uid: uid.to_owned(), root };
     let mut tag = None;
@@ -78,7 +84,7 @@ pub(super) async fn open_as(
             let object = Object { id: object.clone(), tier, bytes: size };
             let gone = || EngineError::Stopped { op: "open" };
             // If the file was evicted just now, fail with a transient error, so that a retry fetches it again.
-            blocking("open", move || complete(&shared, &object, 0)?.ok_or_else(gone)).await?
+            blocking("open", move || open_cached(&shared, &object, 0)?.ok_or_else(gone)).await?
         }
         Download::Partial(partial) => {
             if size == 0 {
@@ -131,7 +137,9 @@ pub(super) async fn prefetch_file(
 
 /// The result of an index lookup.
 enum Lookup {
+    /// The file is cached: its object id, and the open file.
     Open(String, OpenFile),
+    /// The file must be fetched: the dataset's name, and the file's description.
     Missing(String, Box<Missing>),
 }
 
@@ -151,7 +159,7 @@ fn lookup_blocking(shared: &Arc<Shared>, uid: &str, root: Root, path: &str) -> R
         Some((file, None)) => Ok(Lookup::Missing(openable.dataset, Box::new(file))),
         Some((file, Some((tier, opened)))) => {
             let object = Object { id: file.object.clone(), tier, bytes: file.bytes };
-            Ok(match complete(shared, &object, opened)? {
+            Ok(match open_cached(shared, &object, opened)? {
                 Some(open) => Lookup::Open(object.id, open),
                 None => Lookup::Missing(openable.dataset, Box::new(file)),
             })
@@ -159,8 +167,9 @@ fn lookup_blocking(shared: &Arc<Shared>, uid: &str, root: Root, path: &str) -> R
     }
 }
 
-/// Opens a complete file. `None` if it is gone or damaged.
-fn complete(shared: &Arc<Shared>, object: &Object, opened: i64) -> Result<Option<OpenFile>, EngineError> {
+/// Opens a cached object for a reader, and protects it from eviction. `opened` is its last open time. Returns `None` if
+/// its file is gone or damaged.
+fn open_cached(shared: &Arc<Shared>, object: &Object, opened: i64) -> Result<Option<OpenFile>, EngineError> {
     let Some((file, lease)) = shared.store.open_object(object, opened)? else { return Ok(None) };
     let open = OpenObject { shared: shared.clone(), object: object.clone(), file: Arc::new(file) };
     Ok(open.is_usable()?.then(|| OpenFile {

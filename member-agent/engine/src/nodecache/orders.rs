@@ -25,12 +25,13 @@ impl AccessOrders {
             Some(order) => order,
             None => index.order(uid)?.map(|text| AccessOrder::read(&text)).unwrap_or_default(),
         };
+        // Drop the files that the new version lacks. If the lookup fails, the file is kept.
         order.keep(|path| index.has_path(uid, path).unwrap_or(true));
         self.all().insert(uid.to_owned(), order);
         Ok(())
     }
 
-    /// Records a cache miss.
+    /// Adds a missed byte range of a file of `size` bytes to the dataset's access order, if it has one.
     pub(super) fn record_miss(&self, uid: &str, path: &str, (offset, length): (u64, u64), size: u64) {
         if let Some(order) = self.all().get_mut(uid) {
             order.record_miss(path, offset, length, size);

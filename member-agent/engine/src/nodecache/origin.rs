@@ -32,7 +32,7 @@ pub(super) struct Origin {
     of: DatasetVersion,
     pub file: Missing,
     context: Weak<FetchContext>,
-    /// The places at which the file has been requested. The place that last delivered data comes first.
+    /// The locations (backend and path) at which the file can be read. The one that last delivered data comes first.
     places: Mutex<Vec<Arc<Place>>>,
     /// Set once the file was seen to change. Matching size and time then no longer prove that it is the right version.
     is_suspect: AtomicBool,
@@ -40,7 +40,7 @@ pub(super) struct Origin {
     tag: Option<Tag>,
     /// Whether the file's version at the source is still unknown. Such a file is fetched in a single request, and is
     /// checked using that response.
-    unseen: bool,
+    is_version_unknown: bool,
     deliveries: Mutex<Deliveries>,
 }
 
@@ -62,7 +62,7 @@ fn contains(backends: &[Arc<dyn Reader>], place: &Place) -> bool {
 struct Place {
     backend: Arc<dyn Reader>,
     path: RelativePath,
-    /// See [`Sources::may_change`].
+    /// Whether the file may change here even though the version has a digest for it.
     may_change: bool,
     health: Arc<Health>,
     /// The source version to read, if the file may change here before its digest is checked. It is looked up only on
@@ -71,6 +71,7 @@ struct Place {
 }
 
 impl Place {
+    /// Finds the backend among `sources` that has the dataset's file `path`. Returns `None` if no source covers it.
     fn find(sources: &Sources, path: &str) -> Option<Self> {
         let (mount, path) = sources.find(&RelativePath::parse(path).ok()?)?;
         Some(Self {
@@ -106,7 +107,7 @@ impl Origin {
             places: Mutex::new(vec![place.clone()]),
             is_suspect: AtomicBool::new(false),
             tag: None,
-            unseen: false,
+            is_version_unknown: false,
             deliveries: Mutex::default(),
         };
         if origin.file.digest.is_some() {
@@ -114,8 +115,9 @@ impl Origin {
         }
         let listed = match origin.file.listed.take() {
             Some(listed) => listed,
+            // A small file is fetched in one request, whose response also tells its version, so no lookup is needed.
             None if origin.file.bytes <= PART_BYTES => {
-                origin.unseen = true;
+                origin.is_version_unknown = true;
                 return Ok(origin);
             }
             None => origin.stat(&place).await?,
@@ -125,18 +127,20 @@ impl Origin {
         Ok(origin)
     }
 
-    /// Looks up the file's current size, time and tag at a place. A missing file counts as a changed source.
+    /// Looks up the file's current size, time and tag in one backend (`place`). A missing file counts as a changed
+    /// source.
     async fn stat(&self, place: &Place) -> Result<ListedFile, EngineError> {
         match place.backend.stat(&place.path).await {
             Ok(Found { entry: Entry::File(found), tag, .. }) => {
                 Ok(ListedFile { path: self.file.path.clone(), bytes: found.size, mtime_ns: found.mtime_ns, tag: tag.0 })
             }
             Ok(_) | Err(TransferError::NotFound { .. }) => Err(self.differs("it is gone")),
-            Err(error) => Err(self.of_source(error)),
+            Err(error) => Err(self.source_error(error)),
         }
     }
 
-    /// The source version to read at a place, or `None` if any version is acceptable.
+    /// The version token that reads from the backend `place` must match, or `None` if any version is acceptable. It is
+    /// looked up on first use if the file may change there.
     async fn tag_at<'a>(&'a self, place: &'a Place) -> Result<Option<&'a Tag>, EngineError> {
         // A file of one part needs no fixed source version, because its digest is checked before any reader sees it.
         if self.file.digest.is_none() || !place.may_change || self.file.bytes <= PART_BYTES {
@@ -145,14 +149,15 @@ impl Origin {
         place.tag.get_or_try_init(|| self.matching_tag(place)).await.map(Some)
     }
 
-    /// Returns the file's current tag at a place, if that version has the contents in the manifest. Reads the whole
-    /// file to compare digests if size and time cannot decide.
+    /// Returns the file's current version token in the backend `place`, or fails if that version differs from the
+    /// manifest. Reads the whole file to compare digests if size and time cannot decide.
     async fn matching_tag(&self, place: &Place) -> Result<Tag, EngineError> {
         let found = self.stat(place).await?;
         let tag = Tag(found.tag);
         // The modification time may differ from the manifest's: an object that a mirror took over from another tool has
         // its upload time, and a time in whole seconds may have been advanced to tell two versions apart.
         let may_have_other_time = place.backend.keeps_attributes() || place.backend.capabilities().has_whole_seconds;
+        // Return if size and time decide. Otherwise prepare the error in case the digest differs too.
         let differs = match self.check(place, found.bytes, found.mtime_ns) {
             Ok(()) if !self.is_suspect.load(Ordering::Relaxed) => return Ok(tag),
             Ok(()) => self.differs("it was replaced or written to"),
@@ -160,7 +165,7 @@ impl Origin {
             Err(differs) => return Err(differs),
         };
         let digest = read_digest(place.backend.as_ref(), &place.path, &tag, found.bytes).await;
-        if Some(digest.map_err(|error| self.of_source(error))?) == self.file.digest { Ok(tag) } else { Err(differs) }
+        if Some(digest.map_err(|error| self.source_error(error))?) == self.file.digest { Ok(tag) } else { Err(differs) }
     }
 
     /// Checks the source file's size and time against the manifest.
@@ -174,7 +179,7 @@ impl Origin {
         Ok(())
     }
 
-    /// Describes a range for a request to a peer.
+    /// Builds the request with which a peer is asked for a range of this file. Returns `None` if its path is invalid.
     pub(super) fn shared(&self, offset: u64, length: u64) -> Option<SharedRange> {
         Some(SharedRange {
             uid: self.of.uid.clone(),
@@ -187,7 +192,7 @@ impl Origin {
         })
     }
 
-    /// The file's version at the source, if it is known and needed.
+    /// The version token, such as an `ETag`, that all reads must match. Set only for a file without a digest.
     pub(super) fn tag(&self) -> Option<String> {
         self.tag.as_ref().map(|tag| tag.0.clone())
     }
@@ -199,14 +204,17 @@ impl Origin {
         self.tag().or_else(|| whole.map(|(tag, _)| tag.clone()))
     }
 
-    /// Prepares a new download after one that had the wrong digest. If `blames_places` is set, the new one avoids the
-    /// places that delivered the wrong data, and the result says whether any other place is left.
+    /// Resets the record of deliveries after a download had the wrong digest.
+    ///
+    /// If `blames_places` is set, the next download avoids the backends that delivered the data, unless that would
+    /// leave none. Returns true if backends were blamed and another one is left to try.
     pub(super) fn start_again(&self, blames_places: bool) -> bool {
         let places = self.places();
         let mut deliveries = self.deliveries();
         let Deliveries { backends, mut avoided, .. } = std::mem::take(&mut *deliveries);
         let is_blamed = blames_places && !backends.is_empty();
-        for backend in backends.into_iter().filter(|_| is_blamed) {
+        let blamed_backends = if is_blamed { backends } else { Vec::new() };
+        for backend in blamed_backends {
             let dataset = &self.dataset;
             let path = &self.file.path;
             let place = backend.name();
@@ -235,18 +243,19 @@ impl Origin {
         self.places.locked()
     }
 
-    /// The places to read from, in the order that a new open of the file would use. If the place that last delivered
-    /// data is no longer among them, it comes first. That happens after a rotation of keys, or when the version is no
-    /// longer held.
+    /// The locations (backend and path) to read the file from, each with its health, in order of preference.
+    ///
+    /// The location that last delivered data is put first if it is no longer among the prepared sources, so that an
+    /// open file stays readable. That happens after a rotation of keys, or when the version is no longer prepared.
     fn places(&self) -> Vec<(Arc<Place>, Arc<Health>)> {
         let alternatives =
             self.context.upgrade().map(|context| context.alternatives(&self.of.uid, self.of.root)).unwrap_or_default();
         // A file without a digest is identified by its tag, which is valid only at its own source, so it has no
         // fallbacks.
-        let fallbacks = if self.file.digest.is_some() { usize::MAX } else { 0 };
-        let all = alternatives
-            .iter()
-            .flat_map(|alternative| std::iter::once(alternative).chain(alternative.fallbacks.iter().take(fallbacks)));
+        let max_fallbacks = if self.file.digest.is_some() { usize::MAX } else { 0 };
+        let all = alternatives.iter().flat_map(|alternative| {
+            std::iter::once(alternative).chain(alternative.fallbacks.iter().take(max_fallbacks))
+        });
         let mut known = self.known_places();
         let mut places = Vec::<(Arc<Place>, Arc<Health>)>::new();
         for candidate in all.filter_map(|sources| Place::find(sources, &self.file.path)) {
@@ -268,7 +277,8 @@ impl Origin {
         places
     }
 
-    /// Reads exactly `length` bytes at `offset`.
+    /// Reads exactly `length` bytes at `offset`. Tries the file's locations (sources and fallbacks) until one delivers,
+    /// and remembers which one did.
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         let mut places = self.places();
         let avoided = self.deliveries().avoided.clone();
@@ -289,6 +299,8 @@ impl Origin {
             let error = errors.into_iter().min_by_key(|error| !error.is_transient());
             error.unwrap_or(EngineError::Stopped { op: "read" })
         })?;
+        // Record who delivered, so that it can be blamed for a wrong digest, and move it to the front of the known
+        // places.
         if !contains(&self.deliveries().backends, &place) {
             self.deliveries().backends.push(place.backend.clone());
         }
@@ -298,7 +310,10 @@ impl Origin {
         Ok(data)
     }
 
-    /// Reads a range at one place. Also returns the place to use for later reads, which may have been refreshed.
+    /// Reads a range from one location, and retries once if the file has changed there.
+    ///
+    /// Also returns the location to use for later reads. `has_others` says whether there are other locations to fall
+    /// back to.
     async fn attempt(
         &self,
         mut place: Arc<Place>,
@@ -330,13 +345,13 @@ impl Origin {
         Ok((place, data))
     }
 
-    /// Reads a range at one place. If the file's version at the source is still unknown, fetches the whole file and
-    /// checks its size and time against the manifest.
+    /// Reads a range from one backend (`place`). If the file's version at the source is still unknown, fetches the
+    /// whole file and checks its size and time against the manifest.
     async fn read_from(&self, place: &Place, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        if !self.unseen {
+        if !self.is_version_unknown {
             let tag = self.tag_at(place).await?;
             let read = place.backend.read(&place.path, tag, offset, length).await;
-            return read.inspect(|data| self.record_delivery(tag, data)).map_err(|error| self.of_source(error));
+            return read.inspect(|data| self.record_delivery(tag, data)).map_err(|error| self.source_error(error));
         }
         match place.backend.fetch(&place.path, self.file.bytes).await {
             Ok((Found { entry: Entry::File(found), tag, .. }, data)) => {
@@ -346,12 +361,12 @@ impl Origin {
                 Ok(data.slice(at(offset)..at(offset.saturating_add(length))))
             }
             Ok(_) | Err(TransferError::NotFound { .. }) => Err(self.differs("it is gone")),
-            Err(error) => Err(self.of_source(error)),
+            Err(error) => Err(self.source_error(error)),
         }
     }
 
     /// Converts an error of the source's backend to an engine error.
-    fn of_source(&self, error: TransferError) -> EngineError {
+    fn source_error(&self, error: TransferError) -> EngineError {
         // The requested version no longer exists, so retrying cannot help.
         if matches!(error, TransferError::Changed { .. }) {
             return self.differs("it was replaced or written to");

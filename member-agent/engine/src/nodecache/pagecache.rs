@@ -38,10 +38,11 @@ struct State {
 }
 
 impl Budget {
-    /// A budget based on the memory available now.
+    /// A budget of half the memory that is available now to the machine or to this process's cgroup, whichever is less.
     pub(super) fn of_this_machine() -> Self {
         let text = |file: &Path| fs::read_to_string(file).ok();
-        let machine = text(Path::new("/proc/meminfo")).and_then(|text| kib(&text, "MemAvailable:")).unwrap_or(0);
+        let machine =
+            text(Path::new("/proc/meminfo")).and_then(|text| meminfo_bytes(&text, "MemAvailable:")).unwrap_or(0);
         let group = text(Path::new("/proc/self/cgroup")).and_then(|groups| cgroup_headroom(&groups, &text));
         Self::new(machine.min(group.unwrap_or(u64::MAX)) / SHARE)
     }
@@ -56,7 +57,8 @@ impl Budget {
         self.0.room
     }
 
-    /// Reserves budget for a whole file, if it fits, and waits for a read permit.
+    /// Deducts `bytes` from the budget, and blocks until fewer than `READERS` files are being read. Returns `None`
+    /// immediately if the budget is too small.
     fn take(&self, bytes: u64) -> Option<Permit<'_>> {
         let mut state = self.0.state.locked();
         state.left = state.left.checked_sub(bytes)?;
@@ -108,13 +110,15 @@ fn read_some(file: &File, piece: &mut [u8], at: u64) -> io::Result<usize> {
 }
 
 /// Parses the named line of `/proc/meminfo`, and returns its value in bytes.
-fn kib(text: &str, name: &str) -> Option<u64> {
+fn meminfo_bytes(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib << 10)
 }
 
-/// The smallest headroom of this process's cgroup and its ancestors: the limit minus usage other than file cache.
-/// `None` if there is no limit.
+/// The fewest free bytes of this process's cgroup and its ancestors: the limit minus usage other than file cache.
+/// Returns `None` if none has a limit.
+///
+/// `groups` is the text of `/proc/self/cgroup`, and `text` reads a file.
 fn cgroup_headroom(groups: &str, text: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let path = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
     let top = Path::new("/sys/fs/cgroup");
@@ -155,7 +159,7 @@ mod tests {
         assert_eq!(cgroup_headroom("1:name=systemd:/x\n0::/a/b\n", &text), Some(700));
         assert_eq!(cgroup_headroom("0::/c\n", &text), None);
         assert_eq!(cgroup_headroom("4:memory:/a\n", &text), None);
-        assert_eq!(kib("MemTotal: 9 kB\nMemAvailable:    12 kB\n", "MemAvailable:"), Some(12 << 10));
+        assert_eq!(meminfo_bytes("MemTotal: 9 kB\nMemAvailable:    12 kB\n", "MemAvailable:"), Some(12 << 10));
     }
 
     #[test]

@@ -75,11 +75,11 @@ struct Parts {
     complete: bool,
     /// How often verification has failed.
     mismatches: u32,
-    /// How often verification has failed with no other place left to try.
+    /// How often verification has failed when no other source was left to try, so that readers received an error.
     refused: u32,
     /// Which sources or peers supplied the parts.
     from: Provenance,
-    /// Set if the tier failed; the file can then never complete.
+    /// The tier's directory and its error, if it has failed. The file can then never complete.
     broken: Option<(String, String)>,
 }
 
@@ -154,7 +154,7 @@ impl Partial {
         &self.origin.file.object
     }
 
-    /// The file's version at the source, if it is known and needed.
+    /// The version token, such as an `ETag`, that all reads must match. Set only for a file without a digest.
     pub(super) fn tag(&self) -> Option<String> {
         self.origin.tag()
     }
@@ -178,7 +178,8 @@ impl Partial {
         self.parts().from.hashes.get(part).copied().flatten()
     }
 
-    /// Marks corrupt parts as missing, unless the whole file has been verified meanwhile.
+    /// Marks the parts of a corrupt byte range as missing, so that they are fetched again. Does nothing once all parts
+    /// have arrived, because the whole file is then verified.
     pub(super) fn mark_missing(&self, offset: u64, length: u64) {
         let index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
         let mut parts = self.parts();
@@ -238,7 +239,8 @@ impl Partial {
         }
     }
 
-    /// The next checkpoint, if parts have arrived. Single-part files need none.
+    /// Captures a checkpoint if parts have arrived since the last one, and clears that flag. Returns `None` for files
+    /// that need none: complete ones, those of a single part, and those in a failed tier.
     fn pending_checkpoints(self: &Arc<Self>) -> Option<PendingCheckpoint> {
         let epoch = self.epoch.load(Ordering::Acquire);
         let mut parts = self.parts();
@@ -257,7 +259,7 @@ impl Partial {
         self.fill_parallel(0, self.origin.file.bytes).await
     }
 
-    /// Prefetches a range.
+    /// Fetches the missing parts of a range from peers or the source, one request at a time.
     pub(super) async fn prefetch_range(self: &Arc<Self>, offset: u64, length: u64) -> Result<(), EngineError> {
         self.fill_range(offset, length, false).await
     }
@@ -291,8 +293,10 @@ impl Partial {
         }
     }
 
-    /// Decides what a caller that needs the parts `wanted` does next, and claims parts if it is to fetch. `refused` is
-    /// the count of final verification failures when the caller started.
+    /// Decides what a caller that needs the parts `wanted` does next: finish, fail, wait, or fetch the parts that this
+    /// call claims for it.
+    ///
+    /// `refused` is the count of final verification failures when the caller started. The caller fails if it has grown.
     fn step(self: &Arc<Self>, wanted: &Range<usize>, refused: u32) -> Step {
         let mut parts = self.parts();
         if parts.complete {
@@ -304,11 +308,12 @@ impl Partial {
         if parts.refused != refused {
             return Step::Refused;
         }
-        let whole = wanted.start == 0 && wanted.end >= parts.parts.len();
+        let needs_whole_file = wanted.start == 0 && wanted.end >= parts.parts.len();
         if parts.left == 0 {
             // The task that fetched the last part verifies the file. A caller that needs the whole file waits for the
             // verification, and does it itself if that task failed.
-            return match (whole, self.reservation().is_some()) {
+            // The verifying task takes the reservation. An empty claim fetches nothing, and only verifies.
+            return match (needs_whole_file, self.reservation().is_some()) {
                 (false, _) => Step::Done,
                 (true, true) => Step::Fetch(Claim { partial: self.clone(), parts: 0..0 }),
                 (true, false) => Step::Wait,
@@ -349,7 +354,7 @@ impl Partial {
         let mut permit = None;
         // An empty file has nothing to read, but must still be finished below.
         if end > start {
-            let from_peer = if source_only { None } else { self.ask(&context, start, end - start).await };
+            let from_peer = if source_only { None } else { self.fetch_from_peer(&context, start, end - start).await };
             let (data, supplier) = match from_peer {
                 Some((FromPeer { node, data }, asked)) => {
                     permit = Some(asked);
@@ -367,7 +372,7 @@ impl Partial {
             // dropped.
             let write = move || match claim.partial.file.write_all_at(&written, start) {
                 Ok(()) => Ok((claim, permit)),
-                Err(error) => Err(claim.partial.refused(&error)),
+                Err(error) => Err(claim.partial.mark_tier_failed(&error)),
             };
             (claim, permit) = match blocking("write", write).await {
                 Ok(written) => written,
@@ -398,8 +403,14 @@ impl Partial {
         }
     }
 
-    /// Fetches a range from its owner, if that is a trusted peer.
-    async fn ask(&self, context: &FetchContext, start: u64, length: u64) -> Option<(FromPeer, OwnedSemaphorePermit)> {
+    /// Fetches a range from the peer that owns it, and returns it with the permit for its memory. Returns `None` if the
+    /// source must be used instead. A peer that sends the wrong length is distrusted.
+    async fn fetch_from_peer(
+        &self,
+        context: &FetchContext,
+        start: u64,
+        length: u64,
+    ) -> Option<(FromPeer, OwnedSemaphorePermit)> {
         let peers = context.peers.as_ref()?;
         if self.parts().from.source_only {
             return None;
@@ -415,7 +426,8 @@ impl Partial {
         None
     }
 
-    /// Records the parts' origin, and their hashes if peers may request them.
+    /// Records which peer (`supplier`), if any, sent the parts in `data`. If `shared`, also stores their hashes, by
+    /// which they are checked before they are served to peers.
     fn record_provenance(&self, start: u64, data: &[u8], supplier: Option<String>, shared: bool) {
         let hashes: Vec<_> = if shared { hashes_of(data).map(Some).collect() } else { Vec::new() };
         let mut parts = self.parts();
@@ -429,7 +441,10 @@ impl Partial {
         }
     }
 
-    /// Verifies the file and turns it into an object. `whole` has its contents if they are in memory.
+    /// Verifies the fully fetched file and turns it into a cache object. `whole` has its contents if they are in
+    /// memory.
+    ///
+    /// If the digest is wrong, all parts are marked as missing again. That is an error only if no other source is left.
     fn finish(&self, context: &FetchContext, whole: Option<Bytes>) -> Result<(), EngineError> {
         let taken = {
             let parts = self.parts();
@@ -439,6 +454,8 @@ impl Partial {
         // Without the reservation, another task is already verifying the file.
         let Some(mut reservation) = taken else { return Ok(()) };
         self.epoch.fetch_add(1, Ordering::AcqRel);
+
+        // `finished` is `Ok(Some(()))` if the file was kept, and `Ok(None)` if its digest is wrong.
         let verified = self.verify(whole).map_err(|error| reservation.mark_tier_failed("read cached file", &error));
         let finished = verified.and_then(|checksums| match checksums {
             None => Ok(None),
@@ -451,17 +468,18 @@ impl Partial {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot discard corrupt contents");
         }
         let mut parts = self.parts();
-        let mut retried = false;
+        let mut will_retry = false;
         match &finished {
             Ok(Some(())) => {
                 parts.complete = true;
                 self.partials.remove_download(self);
             }
             Ok(None) => {
-                // Retry from the source, and then from its fallbacks, before reporting an error.
+                // If peers or an earlier run supplied parts, blame those and retry from the source. Otherwise blame the
+                // source, and retry from a fallback if there is one.
                 let suppliers = std::mem::take(&mut parts.from.suppliers);
-                retried = !suppliers.is_empty() || std::mem::take(&mut parts.from.earlier);
-                retried |= self.origin.start_again(!retried);
+                will_retry = !suppliers.is_empty() || std::mem::take(&mut parts.from.earlier);
+                will_retry |= self.origin.start_again(!will_retry);
                 parts.mismatches += 1;
                 for node in suppliers {
                     tracing::warn!(
@@ -471,8 +489,9 @@ impl Partial {
                     );
                     context.peers.iter().for_each(|peers| peers.distrust(&node));
                 }
-                parts.from.source_only |= retried;
-                parts.refused += u32::from(!retried);
+                parts.from.source_only |= will_retry;
+                parts.refused += u32::from(!will_retry);
+                // Start the download again, with the same reservation.
                 parts.left = parts.parts.len();
                 parts.uncheckpointed = false;
                 parts.parts.fill(Part::Missing);
@@ -483,11 +502,11 @@ impl Partial {
         drop(parts);
         let finished = finished.map_err(|error| self.give_up(error));
         self.changed.notify_waiters();
-        if finished?.is_some() || retried { Ok(()) } else { Err(self.origin.mismatch()) }
+        if finished?.is_some() || will_retry { Ok(()) } else { Err(self.origin.mismatch()) }
     }
 
     /// Marks the file's tier as failed after a write error, and returns the error to report.
-    fn refused(&self, error: &std::io::Error) -> EngineError {
+    fn mark_tier_failed(&self, error: &std::io::Error) -> EngineError {
         match self.reservation().as_ref() {
             Some(reservation) => reservation.mark_tier_failed("write cached file", error),
             // Another task has taken the reservation to finish the file.
@@ -495,7 +514,8 @@ impl Partial {
         }
     }
 
-    /// After a tier failure, makes the next open start again in another tier.
+    /// Returns `error`. If it is a tier failure, first abandons this download, so that waiting readers fail and the
+    /// next open starts again in another tier.
     fn give_up(&self, error: EngineError) -> EngineError {
         if let EngineError::TierFailed { tier, why, .. } = &error {
             self.parts().broken = Some((tier.clone(), why.clone()));
@@ -514,7 +534,7 @@ impl Partial {
         if self.origin.file.digest.is_some_and(|expected| expected != checksums.digest) {
             return Ok(None);
         }
-        // Without the mark, the file is verified again when it is opened.
+        // If marking fails, the file is only verified again when it is opened.
         let _ = mark_verified(&self.file);
         Ok(Some(checksums))
     }
@@ -566,7 +586,7 @@ impl Drop for Partial {
     }
 }
 
-/// A pending checkpoint.
+/// The captured state of a download, which is written to the index once its tier has been synced.
 pub(super) struct PendingCheckpoint {
     pub(super) file: Unfinished,
     epoch: u32,
@@ -574,7 +594,8 @@ pub(super) struct PendingCheckpoint {
 }
 
 impl PendingCheckpoint {
-    /// Whether the checkpoint is still valid. Call with the index locked; a later invalidation deletes the row.
+    /// Whether the checkpoint is still valid. Also flags the download as checkpointed, so that a later invalidation
+    /// deletes the row. Call this with the index locked.
     pub(super) fn is_valid(&self) -> bool {
         self.partial.checkpointed.store(true, Ordering::Relaxed);
         self.partial.epoch.load(Ordering::Acquire) == self.epoch
@@ -602,13 +623,13 @@ impl Partials {
         self.by_object.locked()
     }
 
-    /// Returns an object's active download, or starts one with `create`.
+    /// Returns an object's active download, or starts one with `create`. Returns `None` if `create` does.
     pub(super) fn get_or<E>(
         &self,
         object: &str,
         create: impl FnOnce() -> Result<Option<Partial>, E>,
     ) -> Result<Option<Arc<Partial>>, E> {
-        // A download without holders keeps its reservation until it has been suspended.
+        // If the last reader has just closed the download, wait until it is suspended, so that `create` can resume it.
         let is_suspending =
             |all: &mut HashMap<_, Weak<Partial>>| all.get(object).is_some_and(|one| one.strong_count() == 0);
         let waited = self.suspend_finished.wait_timeout_while(self.by_object(), SUSPEND_TIMEOUT, is_suspending);
@@ -640,7 +661,7 @@ impl Partials {
         self.by_object().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// The pending checkpoints.
+    /// Captures a checkpoint of each active download that has new parts.
     pub(super) fn pending_checkpoints(&self) -> Vec<PendingCheckpoint> {
         self.all().iter().filter_map(Partial::pending_checkpoints).collect()
     }

@@ -18,14 +18,14 @@ use super::origin::DatasetVersion;
 use super::state::{Shared, with_index};
 use crate::engine::EngineError;
 
-/// Files that are fetched ahead of the one that is opened.
+/// How many files are prefetched ahead of the one that is opened.
 const WINDOW: usize = 32;
-/// Files that are fetched at a time.
+/// How many files are prefetched concurrently.
 const CONCURRENT_FILES: usize = 8;
 /// The maximum number of parts that all access-pattern prefetches together may have in flight.
 pub(super) const PARTS: u32 = 16;
 
-/// Writes the orders that have changed.
+/// Saves to the index each dataset's access order that has changed since it was last saved.
 pub(super) fn write(shared: &Shared) -> Result<(), EngineError> {
     let serialize_if_changed = |(uid, order): (&String, &mut AccessOrder)| Some((uid.clone(), order.write()?));
     let changed: Vec<(String, String)> = shared.orders.all().iter_mut().filter_map(serialize_if_changed).collect();
@@ -40,7 +40,8 @@ pub(super) fn forget(shared: &Shared, uid: &str) {
     shared.orders.all().remove(uid);
 }
 
-/// Starts prefetching after an open; `missing` is true for a cache miss.
+/// Counts an open as a cache hit or, if `missing`, as a miss. Then prefetches the files that followed this one in the
+/// dataset's recorded access order.
 pub(super) fn opened(shared: &Arc<Shared>, uid: &str, root: Root, path: &str, missing: bool) {
     let counter = if missing { &shared.misses } else { &shared.hits };
     counter.fetch_add(1, Ordering::Relaxed);
@@ -48,7 +49,7 @@ pub(super) fn opened(shared: &Arc<Shared>, uid: &str, root: Root, path: &str, mi
     fetch(shared, uid, root, next);
 }
 
-/// Prefetches a dataset's whole order.
+/// Prefetches, in the background, the remaining files of a dataset's recorded access order.
 pub(super) fn everything(shared: &Arc<Shared>, uid: &str, root: Root) {
     let all = shared.orders.all().get_mut(uid).map(AccessOrder::everything).unwrap_or_default();
     fetch(shared, uid, root, all);
@@ -105,7 +106,7 @@ async fn prefetch_access(shared: &Arc<Shared>, uid: &str, root: Root, access: &A
     };
     let whole = [(0, u32::try_from(size.div_ceil(PART_BYTES)).unwrap_or(u32::MAX))];
     for (from, to) in if access.ranges.is_empty() { &whole } else { access.ranges.as_slice() } {
-        // One range at a time, to hold few permits.
+        // Fetch in steps of at most half of the prefetch permits, so that other files can proceed too.
         let mut at = u64::from(*from) * PART_BYTES;
         let end = (u64::from(*to) * PART_BYTES).min(size);
         while at < end {

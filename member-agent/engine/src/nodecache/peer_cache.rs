@@ -38,7 +38,7 @@ pub struct SharedRange {
 pub struct FromPeer {
     /// The name of the node that sent the data.
     pub node: String,
-    /// The bytes.
+    /// The contents of the requested range.
     pub data: Bytes,
 }
 

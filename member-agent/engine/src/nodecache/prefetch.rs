@@ -36,6 +36,7 @@ struct EvictionGuard {
 }
 
 impl EvictionGuard {
+    /// Registers a running load, so that the dataset's files below `paths` are not evicted until the guard is dropped.
     fn new(shared: &Arc<Shared>, uid: &str, paths: &PathRanges) -> Self {
         let mut inner = shared.store.lock();
         inner.load_number += 1;
@@ -102,6 +103,7 @@ pub(super) async fn prefetch(
     let mut running = FuturesUnordered::new();
     let mut tick = tokio::time::interval(REPORT_INTERVAL);
     loop {
+        // Refill the queue from the index, and start as many files as the limits allow.
         if queue.is_empty()
             && let Some(from) = after.take()
         {
@@ -122,9 +124,10 @@ pub(super) async fn prefetch(
             if after.is_none() {
                 break;
             }
-            // No file of this batch was within the quota.
+            // No file of this batch fitted, so go on with the next batch.
             continue;
         }
+        // Wait for a file to end, and report the progress at each tick meanwhile.
         let (bytes, ended) = tokio::select! {
             biased;
             Some(ended) = running.next() => ended,
@@ -176,7 +179,7 @@ async fn initial_progress(
     .await
 }
 
-/// How much more a load may take.
+/// The limits on the bytes that a load may still add.
 struct Allowance {
     /// The request's limit on the total size, which also counts files that are already cached.
     most_bytes: Option<u64>,
@@ -206,7 +209,7 @@ struct SkippedFile {
     bytes: u64,
 }
 
-/// Tells the user which files did not fit, if there are any.
+/// The message for the user about the files that did not fit, or `None` if there are none.
 fn no_space_message(skipped: &[SkippedFile]) -> Option<String> {
     let path = &skipped.first()?.path;
     let bytes: u64 = skipped.iter().map(|file| file.bytes).sum();
@@ -278,6 +281,7 @@ impl Run {
         all.push(Arc::downgrade(partial));
     }
 
+    /// The bytes fetched so far of this load's unfinished downloads.
     fn bytes_in_flight(&self) -> u64 {
         let all = self.in_flight.locked();
         let partials: Vec<_> = all.iter().filter_map(Weak::upgrade).collect();

@@ -9,9 +9,9 @@ pub(super) struct Provenance {
     pub(super) hashes: Vec<Option<blake3::Hash>>,
     /// The peers that supplied parts.
     pub(super) suppliers: BTreeSet<String>,
-    /// A peer sent wrong bytes, so only the source is used from now on.
+    /// Whether peers are no longer asked, because a download had the wrong digest.
     pub(super) source_only: bool,
-    /// Some parts predate a restart, so their origin is unknown.
+    /// Whether some parts predate a restart, so that their origin is unknown.
     pub(super) earlier: bool,
 }
 

@@ -11,7 +11,7 @@ use fluvial_base::manifest::RelativePath;
 pub(super) struct PathRanges(Arc<[Range<String>]>);
 
 impl PathRanges {
-    /// The paths and everything below them; the whole tree if there are none.
+    /// Builds the ranges that cover `paths` and everything below them, or the whole tree if `paths` is empty.
     pub(super) fn new(paths: &[RelativePath]) -> Self {
         if paths.is_empty() || paths.iter().any(RelativePath::is_root) {
             // One range covers the whole tree: its upper bound sorts after every possible name.
@@ -22,11 +22,13 @@ impl PathRanges {
             |path: &RelativePath| [path.to_string()..successor(path.as_str()), format!("{path}/")..format!("{path}0")];
         let mut ranges: Vec<_> = paths.iter().flat_map(ranges_of).collect();
         ranges.sort_by(|a, b| a.start.cmp(&b.start));
+        // Drop each range that lies within an earlier one.
         ranges.dedup_by(|inner, outer| inner.end <= outer.end);
         Self(ranges.into())
     }
 
-    /// The parts of the ranges that sort after `path`.
+    /// The start and end of each range that has paths after `path`. A range that contains `path` is cut to start after
+    /// it.
     pub(super) fn after(&self, path: &str) -> impl Iterator<Item = (String, &str)> {
         let first = successor(path);
         let rest = &self.0[self.0.partition_point(|range| range.end <= first)..];

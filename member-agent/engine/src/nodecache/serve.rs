@@ -21,7 +21,8 @@ fn damaged(path: &RelativePath) -> EngineError {
     EngineError::Io { op: "share", file: path.to_string(), source }
 }
 
-/// Reads a range for another node.
+/// Reads a range for another node, and checks cached data against its hashes. Missing parts are fetched from the source
+/// only. Fails if the nodes have different source versions of the file.
 pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<Bytes, EngineError> {
     let SharedRange { uid, root, path, tag, offset, length, .. } = asked;
     // A request must start on a part boundary, and is limited to one range to bound memory.
@@ -43,7 +44,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
     if offset + length < size && !length.is_multiple_of(PART_BYTES) {
         return Err(damaged(&path));
     }
-    let parts = first_part(offset)..first_part(offset + length + PART_BYTES - 1);
+    let parts = part_at(offset)..part_at(offset + length + PART_BYTES - 1);
     match contents {
         Contents::Uncached(reader) => reader.read(offset, length).await,
         Contents::Complete(_) => {
@@ -70,7 +71,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
 }
 
 /// The number of the part that contains the byte at `offset`.
-fn first_part(offset: u64) -> usize {
+fn part_at(offset: u64) -> usize {
     usize::try_from(offset / PART_BYTES).unwrap_or(usize::MAX)
 }
 

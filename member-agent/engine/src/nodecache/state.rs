@@ -30,7 +30,7 @@ pub(super) struct Shared {
     pub(super) stopped: watch::Sender<bool>,
     pub(super) maintenance: MaintenanceTask,
     pub(super) orders: Arc<AccessOrders>,
-    /// Permits for access-pattern prefetch, and their total.
+    /// Limits access-pattern prefetch, with one permit for each part. `prefetched` is the total number of permits.
     pub(super) pattern_prefetches: Semaphore,
     pub(super) prefetched: u32,
     /// Cache misses: opens of files whose fetch had not started.
@@ -56,7 +56,7 @@ impl Weighter<String, Arc<Checksums>> for ByBlocks {
 #[derive(Default)]
 pub(super) struct MaintenanceTask(pub(super) Mutex<Option<JoinHandle<()>>>);
 
-/// Runs a call on the index.
+/// Runs `call` on a blocking thread with the store's lock held, which gives it access to the index.
 pub(super) async fn with_index<T: Send + 'static>(
     shared: &Arc<Shared>,
     op: &'static str,

@@ -72,10 +72,10 @@ pub(super) struct Inner {
     /// Objects whose files may not be on the disk yet.
     unsynced: Vec<Object>,
     synced_at: Instant,
-    /// Running loads, by number. Their files are not evicted.
+    /// The number, dataset uid and paths of each running load. Their files are not evicted.
     pub loads: Vec<(u64, String, PathRanges)>,
     pub load_number: u64,
-    /// Datasets that did not fit, each with a message.
+    /// The versions whose last load did not fit, by key, each with a message for its status.
     pub partial: HashMap<String, String>,
 }
 
@@ -116,7 +116,7 @@ impl Store {
     /// make space for the index.
     pub(super) fn open(index: &Path, tiers: Vec<Tier>) -> Result<Arc<Self>, EngineError> {
         loop {
-            match Self::open_now(index, tiers.clone()) {
+            match Self::open_and_recover(index, tiers.clone()) {
                 Err(error) if error.is_full() && free_space_for_index(&tiers) => {
                     tracing::warn!(error = &error as &dyn std::error::Error, "disk is full; evicting cached files");
                 }
@@ -126,7 +126,7 @@ impl Store {
     }
 
     /// Opens the index and makes it agree with the files in the tiers, since the last run may have crashed.
-    fn open_now(index: &Path, tiers: Vec<Tier>) -> Result<Arc<Self>, EngineError> {
+    fn open_and_recover(index: &Path, tiers: Vec<Tier>) -> Result<Arc<Self>, EngineError> {
         for dir in index.parent().into_iter().chain(tiers.iter().map(|tier| tier.dir.as_path())) {
             fs::create_dir_all(dir).map_err(failed("make directory", dir))?;
         }
@@ -156,7 +156,7 @@ impl Store {
         index.forget(&gone)?;
         // Earlier releases did not mark the files that they had verified.
         for object in index.take_unmarked()? {
-            // A file that stays without the mark is verified when it is opened.
+            // If marking fails, the file is only verified again when it is opened.
             let _ =
                 fs::File::open(object_path(Path::new(&object.tier), &object.id)).and_then(|file| mark_verified(&file));
         }
@@ -230,6 +230,8 @@ impl Store {
 
     /// Opens an object, which is protected from eviction while the lease lives. If its file is missing or unreadable,
     /// removes it from the index and returns `None`.
+    ///
+    /// `opened` is the recorded last open time, which is updated only if it is older than `OPEN_TIME_GRANULARITY`.
     pub(super) fn open_object(
         self: &Arc<Self>,
         object: &Object,
@@ -246,6 +248,8 @@ impl Store {
             }
             // The object was evicted after the caller looked it up.
             _ if inner.index.tier_of(id)?.as_ref() != Some(&object.tier) => return Ok(None),
+            // The index has the object, but its file cannot be opened. Forget it, and skip the tier for a while if the
+            // cause is anything but a missing file.
             lost => {
                 inner.index.forget(std::slice::from_ref(object))?;
                 self.report_damage(&inner, object, "it cannot be opened")?;
@@ -319,13 +323,14 @@ impl Store {
         Ok(())
     }
 
-    /// Syncs new files once there are enough of them or enough time has passed. Files that fail to sync are discarded;
-    /// losses from a power failure are detected at startup.
-    pub(super) fn sync(&self, now: bool) -> Result<(), EngineError> {
+    /// Syncs new files once there are enough of them or enough time has passed, or in any case if `force` is set.
+    ///
+    /// Files that fail to sync are discarded; losses from a power failure are detected at startup.
+    pub(super) fn sync(&self, force: bool) -> Result<(), EngineError> {
         let objects = {
             let mut inner = self.lock();
             let due = inner.unsynced.len() >= SYNC_BATCH || inner.synced_at.elapsed() >= SYNC_INTERVAL;
-            if inner.unsynced.is_empty() || !(due || now) {
+            if inner.unsynced.is_empty() || !(due || force) {
                 return Ok(());
             }
             inner.synced_at = Instant::now();
@@ -342,7 +347,8 @@ impl Store {
         inner.index.synced(&synced)
     }
 
-    /// Syncs tiers without holding the lock, and returns those that failed.
+    /// Syncs the tiers whose key `chosen` accepts, and returns the keys of those that failed. The store must not be
+    /// locked.
     fn sync_tiers(&self, chosen: impl Fn(&str) -> bool) -> Vec<String> {
         let mut lost = Vec::new();
         for (number, tier) in self.tiers.iter().enumerate().filter(|(_, tier)| chosen(&key(tier))) {
@@ -400,13 +406,13 @@ impl Drop for Lease {
     }
 }
 
-/// Whether a tier is currently skipped.
+/// Whether a tier's last error, if any, is so recent that the tier is still skipped.
 fn is_backing_off(error: &Option<(Instant, String)>) -> bool {
     error.as_ref().is_some_and(|(since, _)| since.elapsed() < TIER_BACKOFF)
 }
 
-/// Frees space by deleting partial files, or else [`EMERGENCY_EVICTION_BYTES`] bytes of arbitrary objects. Returns
-/// false if nothing is left.
+/// Deletes about [`EMERGENCY_EVICTION_BYTES`] of cache files, in each tier partial ones first, to make space on a full
+/// disk. Returns false if nothing could be deleted.
 fn free_space_for_index(tiers: &[Tier]) -> bool {
     let mut removed = 0;
     for tier in tiers {
@@ -455,7 +461,10 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
     index.synced(&intact)
 }
 
-/// Recovers the previous run's partial files that fit, and discards the rest.
+/// Turns the previous run's checkpoints into suspended downloads.
+///
+/// One is kept only if its file exists, is still needed, and fits into its tier beside the `used` bytes. The other
+/// checkpoints are deleted.
 fn recover_suspended(index: &Index, tiers: &[Tier], used: &[u64]) -> Result<VecDeque<Suspended>, EngineError> {
     let mut recovered = VecDeque::new();
     let mut taken = used.to_vec();
@@ -534,7 +543,7 @@ pub(super) struct PartialBytes {
     pub bytes: u64,
 }
 
-/// All partial files: those in `open` and the suspended ones.
+/// The fetched bytes of all partial files: the active downloads in `open`, and the suspended ones.
 pub(super) fn partial_files(inner: &Inner, open: Vec<PartialBytes>) -> Result<Vec<PartialBytes>, EngineError> {
     let mut partial_files = Vec::new();
     for file in open {

@@ -25,15 +25,15 @@ const READAHEAD_DEPTH: u64 = 3;
 const PIECES: usize = 8;
 /// The largest jump that counts as sequential: the kernel has up to 64 reads of 1 MiB in flight, in any order.
 const MAX_SEQUENTIAL_GAP: u64 = 64 << 20;
-/// Sequential reads needed to start readahead.
-const ROW: u64 = 2;
+/// The number of consecutive sequential reads after which readahead starts.
+const READS_BEFORE_READAHEAD: u64 = 2;
 
 /// A file that is read without caching.
 pub(super) struct Direct {
     inner: Arc<Inner>,
     window: Mutex<Window>,
     expected: AtomicU64,
-    row: AtomicU64,
+    sequential_reads: AtomicU64,
 }
 
 struct Inner {
@@ -81,28 +81,29 @@ impl Inner {
 impl Direct {
     pub(super) fn new(shared: Arc<Shared>, origin: Box<Origin>) -> Self {
         let inner = Arc::new(Inner { shared, origin });
-        Self { inner, window: Mutex::default(), expected: AtomicU64::new(0), row: AtomicU64::new(0) }
+        Self { inner, window: Mutex::default(), expected: AtomicU64::new(0), sequential_reads: AtomicU64::new(0) }
     }
 
     fn window(&self) -> MutexGuard<'_, Window> {
         self.window.locked()
     }
 
-    /// Records a read up to `end`, and returns whether the access is sequential.
+    /// Records a read of `offset..end`, and returns whether enough reads in a row were sequential to use readahead. A
+    /// seek discards the buffers.
     fn record_read(&self, offset: u64, end: u64) -> bool {
         let expected = self.expected.swap(end, Ordering::Relaxed);
         let is_near = offset <= expected.saturating_add(MAX_SEQUENTIAL_GAP)
             && offset.saturating_add(MAX_SEQUENTIAL_GAP) >= expected;
         if !is_near {
-            self.row.store(0, Ordering::Relaxed);
+            self.sequential_reads.store(0, Ordering::Relaxed);
             *self.window() = Window::default();
             return false;
         }
-        self.row.fetch_add(1, Ordering::Relaxed) + 1 >= ROW
+        self.sequential_reads.fetch_add(1, Ordering::Relaxed) + 1 >= READS_BEFORE_READAHEAD
     }
 
-    /// Returns the piece containing `offset` and starts readahead; `None` if no buffer is free or the piece was
-    /// dropped.
+    /// Returns the readahead buffer that contains `offset`, and starts to fetch the following ones in the background.
+    /// Returns `None` if no buffer is free, or if this one was already dropped.
     fn piece_at(&self, offset: u64) -> Option<Arc<Piece>> {
         let number = offset / PIECE;
         let last = (self.inner.origin.file.bytes - 1) / PIECE;
@@ -124,7 +125,8 @@ impl Direct {
 }
 
 impl Window {
-    /// Allocates and returns the unstarted pieces that a reader of piece `number` needs, up to the file's `last` one.
+    /// Allocates the buffers for piece `number` and those to read ahead, up to the file's `last` piece. Returns the new
+    /// ones. Stops early if `room` has no permit left.
     fn begin(&mut self, number: u64, last: u64, room: &Arc<Semaphore>) -> Vec<Arc<Piece>> {
         let mut begun = Vec::new();
         for wanted in self.next.max(number)..=last.min(number + READAHEAD_DEPTH) {
@@ -145,7 +147,7 @@ impl Window {
         begun
     }
 
-    /// Records that `bytes` more of a piece of size `whole` were served.
+    /// Records that `bytes` more of a piece of size `whole` were served, and drops the piece once all of it has been.
     fn served(&mut self, piece: &Piece, bytes: u64, whole: u64) {
         if piece.served.fetch_add(bytes, Ordering::Relaxed) + bytes >= whole {
             self.kept.retain(|kept| kept.number != piece.number);
@@ -167,6 +169,7 @@ impl UncachedFile for Direct {
             let second = self.read(offset + left_in_piece, length - left_in_piece).await?;
             return Ok([first, second].concat().into());
         }
+        // Serve a sequential read from its buffer if there is one. All other reads go directly to the source.
         if self.record_read(offset, offset + length)
             && length <= left_in_piece
             && let Some(piece) = self.piece_at(offset)

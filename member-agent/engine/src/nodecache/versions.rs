@@ -22,9 +22,9 @@ pub(super) fn prepare(
     let mut inner = shared.store.lock();
     // A mounted version that is prepared but no longer requested is kept as an on-demand cache, with its earlier
     // sources.
-    for shown in mounted {
-        let root = shared.fetch.resolve(uid, *shown);
-        if requests.iter().any(|request| request.root == *shown || request.aliases.contains(shown))
+    for mounted_root in mounted {
+        let root = shared.fetch.resolve(uid, *mounted_root);
+        if requests.iter().any(|request| request.root == *mounted_root || request.aliases.contains(mounted_root))
             || inner.index.prepared(uid, root, "").is_err()
         {
             continue;
@@ -34,7 +34,7 @@ pub(super) fn prepare(
         let fallbacks = last.into_iter().flat_map(|last| &last.fallbacks);
         let request = CacheRequest {
             root,
-            aliases: vec![*shown],
+            aliases: vec![*mounted_root],
             sources: last.map_or_else(|| main.sources.clone(), |last| last.mounts.clone()),
             sources_may_change: last.is_none_or(|last| last.may_change),
             fallbacks: fallbacks
@@ -47,6 +47,8 @@ pub(super) fn prepare(
         sources.push(Sources::of(&request));
         requests.push(request);
     }
+
+    // Record the versions, and delete the files and suspended downloads that are no longer used.
     let dropped = inner.index.set_versions(uid, &requests, &shared.blocks)?;
     shared.fetch.mounts().insert(uid.clone(), sources);
     shared.store.remove(&mut inner, &dropped)?;

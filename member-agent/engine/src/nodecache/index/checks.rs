@@ -12,9 +12,9 @@ use crate::engine::EngineError;
 /// Which objects to check.
 #[derive(Clone)]
 pub(in crate::nodecache) enum Due {
-    /// Those that were last checked before this time, or in the future.
+    /// The objects that were last checked before `time`, or whose check time is implausibly later than `now`.
     CheckedBefore { time: i64, now: i64 },
-    /// Those of the dataset with this uid.
+    /// The objects of the dataset with this uid.
     OfDataset(String),
 }
 
@@ -48,6 +48,7 @@ impl Index {
         self.connection.execute(sql, params![id, bytes]).map(drop).map_err(failed("record checksums"))
     }
 
+    /// Records that an object was verified at `now`, in seconds since the epoch.
     pub(in crate::nodecache) fn set_checked(&self, id: &str, now: i64) -> Result<(), EngineError> {
         let sql = "UPDATE objects SET checked = ?2 WHERE id = ?1";
         self.connection.execute(sql, params![id, now]).map(drop).map_err(failed("record a check"))
@@ -59,8 +60,8 @@ impl Index {
         self.rows("list objects", "UPDATE objects SET checked = 1 WHERE checked = 0 RETURNING id, tier, bytes")
     }
 
-    /// Examines the next `limit` objects after the id `after`. Returns the id of the last one examined, and the objects
-    /// among them that are due for verification.
+    /// Examines the next `limit` objects after the id `after`. Returns the id of the last one examined, and those that
+    /// are due for verification. Returns `None` if no objects are left.
     pub(in crate::nodecache) fn due_for_check(
         &self,
         due: &Due,

@@ -25,7 +25,7 @@ impl Index {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// The most that eviction can free in a tier, if that is known.
+    /// The most bytes that eviction can free in a tier, if an earlier search has found that out.
     pub(in crate::nodecache) fn max_evictable(&self, tier: &str) -> Option<u64> {
         self.memo.borrow().max_evictable.get(tier).copied()
     }

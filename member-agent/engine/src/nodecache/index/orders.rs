@@ -5,7 +5,7 @@ use rusqlite::{OptionalExtension as _, params};
 use super::{Index, failed};
 use crate::engine::EngineError;
 
-/// The maximum number of stored orders; a large one is about 500 KiB.
+/// The maximum number of stored access orders. A large one is about 500 KiB.
 const ORDERS: i64 = 256;
 
 impl Index {
@@ -25,11 +25,12 @@ impl Index {
         find().map_err(failed("look up file"))
     }
 
-    /// Stores an order, and drops the least recently updated ones beyond the limit.
+    /// Stores a dataset's access order, and drops the least recently updated orders beyond the limit.
     pub(in crate::nodecache) fn store_order(&self, uid: &str, body: &str) -> Result<(), EngineError> {
         let keep = || {
             self.connection.execute("INSERT OR REPLACE INTO orders(uid, body) VALUES(?1, ?2)", params![uid, body])?;
-            // Each update takes a new number, so the numbers have gaps, and the rows must be counted.
+            // Every update gives its row a new, higher number. That leaves gaps, so the cut-off is found by counting
+            // rows.
             self.connection.execute(
                 "DELETE FROM orders WHERE number <= (SELECT number FROM orders ORDER BY number DESC LIMIT 1 OFFSET ?1)",
                 [ORDERS],

@@ -73,11 +73,14 @@ impl Index {
         requests: &[CacheRequest],
         blocks: &BlockStore,
     ) -> Result<Vec<Object>, EngineError> {
+        // The main version's key is the dataset's uid. The keys of the others are `UID@ROOT`.
         let mut wanted: BTreeMap<String, &CacheRequest> =
             requests.iter().take(1).map(|main| (uid.to_owned(), main)).collect();
         for other in requests.iter().filter(|other| other.root != requests[0].root) {
             wanted.entry(format!("{uid}@{}", other.root)).or_insert(other);
         }
+        // A stored version with the requested settings stays as it is. All others are replaced. Both kinds can donate
+        // their objects to the new versions.
         let mut donors = Vec::new();
         for (key, stored) in versions_of(&self.connection, uid).map_err(failed(OP))? {
             let is_replaced = wanted.get(&key).is_none_or(|request| Selected::of(request) != stored);
@@ -89,6 +92,7 @@ impl Index {
         if wanted.is_empty() && donors.iter().all(|donor| !donor.is_replaced) {
             return Ok(Vec::new());
         }
+        // Sync this transaction, because rows must be durably deleted before their files.
         self.memo.take();
         self.synchronous("FULL").map_err(failed(OP))?;
         let dropped = self.replace(wanted, donors, blocks);
@@ -96,8 +100,8 @@ impl Index {
         dropped
     }
 
-    /// In one transaction, removes the replaced `donors` and adds the `new` versions. Returns the objects that no
-    /// version uses any more.
+    /// In one transaction, adds the `new` versions and removes the existing ones (`donors`) that are marked as
+    /// replaced. Returns the objects that no version uses any more.
     fn replace(
         &mut self,
         new: BTreeMap<String, &CacheRequest>,
@@ -147,8 +151,10 @@ fn move_to_previous(connection: &Connection, key: &str) -> rusqlite::Result<()> 
     Ok(())
 }
 
-/// Inserts a version and a row for each file in its manifest. A file reuses a donor's object for the same contents, if
-/// there is one.
+/// Inserts a version and a row for each file in its manifest.
+///
+/// A file reuses the object that an existing version (a donor) has for the same contents. Otherwise its object id is
+/// its digest, or a hash of its path.
 fn add_version(
     connection: &Connection,
     key: &str,
@@ -167,7 +173,7 @@ fn add_version(
             root: request.root,
             source: Box::new(error),
         })?;
-        let chosen = selection.contains(&path);
+        let is_selected = selection.contains(&path);
         match entry {
             Entry::File(file) => {
                 let digest = file.digest.map(|digest| digest.to_string());
@@ -175,11 +181,18 @@ fn add_version(
                 let id_from_path =
                     || Digest::of(format!("{}\0{root}\0{path}", request.dataset.uid).as_bytes()).to_string();
                 let object = shared.or_else(|| digest.clone()).unwrap_or_else(id_from_path);
-                let row =
-                    params![key, path.as_str(), object, stored(file.size), file.mtime_ns, digest, chosen && !on_demand];
+                let row = params![
+                    key,
+                    path.as_str(),
+                    object,
+                    stored(file.size),
+                    file.mtime_ns,
+                    digest,
+                    is_selected && !on_demand
+                ];
                 insert.execute(row).map_err(failed(OP))?;
             }
-            Entry::Symlink { .. } if chosen => links += 1,
+            Entry::Symlink { .. } if is_selected => links += 1,
             Entry::Symlink { .. } | Entry::Directory { .. } => {}
         }
     }
@@ -189,9 +202,10 @@ fn add_version(
     connection.execute(sql, row).map(drop).map_err(failed(OP))
 }
 
-/// Finds an object that another version has for the same file at this path. Files are matched by digest, which is known
-/// for every fetched object, or by size and time if the version has no digests. An object that is not fetched yet is
-/// shared only with a version that is kept and would verify it in the same way.
+/// Finds an object that one of the existing versions (`donors`) has for the same file at this path.
+///
+/// A file with a digest is matched by that, and one without by size and time. A fetched object is preferred. One that
+/// is not fetched yet is used only if its version is kept or has the same `root`.
 fn shared_object(
     connection: &Connection,
     donors: &[Donor],

@@ -14,7 +14,7 @@ use crate::nodecache::index::{DatasetTotals, Object, Unfinished};
 use crate::nodecache::provenance::Provenance;
 use crate::nodecache::store;
 
-/// Objects that a background sweep evicts before it releases the lock.
+/// How many objects background eviction removes before it releases the store's lock.
 const SWEEP_BATCH: usize = 128;
 
 /// A space reservation for one file. Dropping it releases the space and deletes the file, unless the file was completed
@@ -27,13 +27,14 @@ pub(in crate::nodecache) struct Reservation {
     name: String,
     /// Whether the index may have a checkpoint of the file.
     checkpointed: Arc<AtomicBool>,
-    /// The download is suspended and keeps its reservation.
+    /// Whether the download was suspended, in which case dropping this keeps its space and file.
     is_suspended: bool,
 }
 
 impl Store {
     /// Reserves space in the first tier that has it, or else in the first where evicting on-demand files frees enough.
-    /// Suspended downloads may be discarded too.
+    ///
+    /// If that fails, discards suspended downloads, oldest first. Returns `None` if the file cannot fit.
     pub(in crate::nodecache) fn reserve(
         self: &Arc<Self>,
         object: &str,
@@ -71,14 +72,17 @@ impl Store {
         }))
     }
 
-    /// Resumes a suspended download, if the source version is unchanged.
+    /// Takes over an object's suspended download, and returns its reservation, open file and saved state.
+    ///
+    /// Returns `None` if there is none. A download is discarded instead if its source version is not `tag`, or if its
+    /// file cannot be opened.
     pub(in crate::nodecache) fn resume(
         self: &Arc<Self>,
         object: &str,
         tag: Option<&str>,
     ) -> Option<(Reservation, fs::File, (Unfinished, Provenance))> {
         let mut inner = self.lock();
-        let Suspended { file, from, tier, .. } = inner.wake(object)?;
+        let Suspended { file, from, tier, .. } = inner.take_suspended(object)?;
         drop(inner);
         // From here on, dropping the reservation deletes the file.
         let reservation = Reservation::of(self, tier, &file);
@@ -99,6 +103,7 @@ impl Store {
         self.used_bytes(inner, tier).saturating_add(bytes).saturating_sub(self.tiers[tier].quota_bytes)
     }
 
+    /// The bytes of a tier that complete files use or that are reserved for partial files.
     fn used_bytes(&self, inner: &Inner, tier: usize) -> u64 {
         inner.used[tier].saturating_add(inner.promised[tier])
     }
@@ -137,7 +142,7 @@ impl Store {
             }
             if inner.open.contains_key(&object.id) {
                 open.push(object.id);
-            } else if !is_loaded(inner, &object.id)? {
+            } else if !is_needed_by_load(inner, &object.id)? {
                 sum += object.bytes;
                 chosen.push(object);
             }
@@ -161,11 +166,11 @@ impl Store {
         }
         let mut remaining = bytes(inner.index.totals(uid)?);
         let mut chosen = Vec::new();
-        for object in inner.index.read_of(uid)? {
+        for object in inner.index.on_demand_objects_of(uid)? {
             if remaining <= most_bytes {
                 break;
             }
-            if !inner.open.contains_key(&object.id) && !is_loaded(&inner, &object.id)? {
+            if !inner.open.contains_key(&object.id) && !is_needed_by_load(&inner, &object.id)? {
                 remaining = remaining.saturating_sub(object.bytes);
                 chosen.push(object);
             }
@@ -221,7 +226,7 @@ impl Store {
 }
 
 /// Whether a running load needs an object.
-fn is_loaded(inner: &Inner, object: &str) -> Result<bool, EngineError> {
+fn is_needed_by_load(inner: &Inner, object: &str) -> Result<bool, EngineError> {
     for (_, uid, paths) in &inner.loads {
         if inner.index.is_below(uid, paths, object)? {
             return Ok(true);
@@ -253,7 +258,7 @@ impl Reservation {
         (key(&self.store.tiers[self.tier]), self.name.clone())
     }
 
-    /// The flag to set before the file's first checkpoint is written.
+    /// The shared flag that says whether the index may have a checkpoint of this file. Set it before writing one.
     pub(in crate::nodecache) fn checkpointed(&self) -> Arc<AtomicBool> {
         self.checkpointed.clone()
     }
@@ -301,9 +306,11 @@ impl Reservation {
         } else {
             fs::remove_file(&file).map_err(failed("remove", &file))?;
         }
-        inner.wake_and_discard(&self.store, id);
+        // Any suspended download of the same object is now obsolete.
+        inner.discard_suspended(&self.store, id);
         drop(inner);
-        self.store.sync(false)
+        let even_if_not_due = false;
+        self.store.sync(even_if_not_due)
     }
 
     /// Durably deletes the checkpoint of a corrupt file.
@@ -337,7 +344,7 @@ impl Drop for Reservation {
         let store = self.store.clone();
         let mut inner = store.lock();
         inner.promised[self.tier] = inner.promised[self.tier].saturating_sub(self.bytes);
-        // A completed file has already been moved away.
+        // Delete the partial file and its checkpoint. If the file was completed, it has already been moved away.
         inner.remove_unfinished(&store, self.tier, &self.object, &self.name, self.checkpointed.load(Ordering::Relaxed));
     }
 }

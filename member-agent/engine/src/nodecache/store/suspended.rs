@@ -1,6 +1,6 @@
 //! Suspended downloads: partial files that are not open. They keep their reservation, and the next open resumes them.
 //!
-//! They can predate a restart, because parts are synced before they are checkpointed.
+//! A suspended download survives a restart, because its checkpoint lists only parts that were synced to disk.
 
 use std::fs;
 
@@ -10,9 +10,10 @@ use crate::nodecache::index::{Index, Unfinished};
 use crate::nodecache::provenance::Provenance;
 
 impl Inner {
-    /// Suspends a download, keeping its reservation.
+    /// Adds a download to the suspended ones, keeping its reserved space. It replaces an earlier one of the same
+    /// object. If there are too many, the oldest is discarded.
     pub(super) fn suspend(&mut self, store: &Store, file: Unfinished, from: Provenance, tier: usize) {
-        self.wake_and_discard(store, &file.object);
+        self.discard_suspended(store, &file.object);
         self.suspended.push_back(Suspended { file, from, tier, checkpointed: false });
         if self.suspended.len() > MAX_SUSPENDED {
             self.discard_oldest(store);
@@ -27,8 +28,8 @@ impl Inner {
     }
 
     /// Discards an object's suspended download.
-    pub(super) fn wake_and_discard(&mut self, store: &Store, object: &str) {
-        if let Some(suspended) = self.wake(object) {
+    pub(super) fn discard_suspended(&mut self, store: &Store, object: &str) {
+        if let Some(suspended) = self.take_suspended(object) {
             self.discard(store, &suspended);
         }
     }
@@ -63,7 +64,7 @@ impl Inner {
     }
 
     /// Removes an object's download from the suspended ones. Its space stays reserved.
-    pub(super) fn wake(&mut self, object: &str) -> Option<Suspended> {
+    pub(super) fn take_suspended(&mut self, object: &str) -> Option<Suspended> {
         let at = self.suspended.iter().position(|suspended| suspended.file.object == object)?;
         self.suspended.remove(at)
     }
@@ -75,7 +76,8 @@ impl Inner {
         self.remove_unfinished(store, *tier, &file.object, &file.file, true);
     }
 
-    /// Deletes a partial file. If that fails, it is removed as an orphan at the next start.
+    /// Deletes a partial file and, if `checkpointed`, its checkpoint in the index. Failures are only logged; a file
+    /// that remains is removed as an orphan at the next start.
     pub(super) fn remove_unfinished(
         &mut self,
         store: &Store,
@@ -104,7 +106,8 @@ impl Inner {
             .collect()
     }
 
-    /// Marks a download as checkpointed, if it is still suspended.
+    /// Marks a suspended download as checkpointed. Returns false if it was resumed or has changed since `file` was
+    /// captured.
     pub(in crate::nodecache) fn mark_checkpointed(&mut self, file: &Unfinished) -> bool {
         let Some(suspended) = self.suspended.iter_mut().find(|suspended| suspended.file == *file) else { return false };
         suspended.checkpointed = true;
