@@ -10,7 +10,8 @@ use std::time::Duration;
 use fluvial_base::manifest::Digest;
 use fluvial_engine::CachedFile;
 
-/// The number of consecutive pre-order indexes whose locations are stored together.
+/// How many files have their locations stored in one group. A group covers consecutive positions in the manifest's
+/// pre-order.
 const GROUP: u64 = 64;
 /// The limit on stored groups: a million entries, in 36 MiB. Further files are opened through the agent.
 const MAX_GROUPS: usize = 16 << 10;
@@ -19,7 +20,7 @@ const RETRY_SECONDS: u32 = 10;
 
 #[derive(Clone, Copy)]
 enum Slot {
-    /// The location is unknown. The agent may be asked again from the given second on.
+    /// The location is unknown. The agent may be asked again at the time `due`, in seconds.
     Unknown {
         due: u32,
     },
@@ -39,7 +40,8 @@ pub(crate) struct Locations {
 }
 
 impl Locations {
-    /// The slot for a file's location. Returns `None` if the version is outdated or the table is full.
+    /// The slot for the file at position `preorder` of a version's manifest. A newer version clears the table first.
+    /// Returns `None` if the version is outdated or the table is full.
     fn slot(&mut self, version: u32, preorder: u64) -> Option<&mut Slot> {
         if version > self.version {
             *self = Self { version, ..Self::default() };
@@ -52,18 +54,22 @@ impl Locations {
         Some(&mut slots[(preorder % GROUP) as usize])
     }
 
+    /// Where the cache keeps the file at position `preorder` of a version's manifest, if that is known.
     pub(crate) fn get(&mut self, version: u32, preorder: u64) -> Option<CachedFile> {
         let Slot::Cached { tier, object } = *self.slot(version, preorder)? else { return None };
         Some(CachedFile { tier: self.tiers[usize::from(tier)].clone(), object })
     }
 
-    /// Whether the agent should be asked where a file is.
+    /// Whether the agent should be asked where a file is: its location is unknown, and the delay since the last
+    /// question has passed.
     pub(crate) fn is_due(&mut self, version: u32, preorder: u64, now: Duration) -> bool {
         matches!(self.slot(version, preorder), Some(Slot::Unknown { due }) if u64::from(*due) <= now.as_secs())
     }
 
-    /// Records a file's location in the cache, or that the location is unknown.
+    /// Records a file's location in the cache. If `file` is `None`, records that the agent is not to be asked again for
+    /// `RETRY_SECONDS`.
     pub(crate) fn set(&mut self, version: u32, preorder: u64, file: Option<CachedFile>, now: Duration) {
+        // Check the slot first: switching to a newer version clears the list of tiers, which is extended below.
         if self.slot(version, preorder).is_none() {
             return;
         }

@@ -34,7 +34,7 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long an open waits for the agent to locate cached files. After the timeout, the open continues without the
 /// locations.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an open waits to learn of the version that the cache has switched to, and how often it looks.
+/// How long an open waits for the mount to learn of the version that the cache has switched to.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Granularity for tracking cached ranges.
@@ -103,7 +103,8 @@ impl Client {
         }
     }
 
-    /// Switches to a new connection.
+    /// Starts to use a new connection to the agent, and asks that agent in the background to protect the open files
+    /// from eviction.
     pub fn connected(self: &Arc<Self>, socket: Arc<UnixSeqpacket>) {
         let number = self.links.fetch_add(1, Ordering::Relaxed);
         let link = Link { socket, number };
@@ -122,7 +123,7 @@ impl Client {
         self.complete.locked()
     }
 
-    /// Re-pins all open complete files on a new connection.
+    /// Asks the agent on a new connection to protect each open, fully cached file from eviction.
     async fn repin_complete(&self, link: &Link) {
         let open: Vec<Arc<Complete>> = self.complete().values().filter_map(Weak::upgrade).collect();
         for complete in open {
@@ -132,7 +133,8 @@ impl Client {
         }
     }
 
-    /// Tracks an open complete file and the agent handle that pins it.
+    /// Registers an open, fully cached file, so that it is protected from eviction again after a reconnect. `handle` is
+    /// the agent's handle that protects it now, if any.
     fn track_complete(self: &Arc<Self>, root: Root, path: RelativePath, handle: Option<HandleId>) -> Arc<Complete> {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         let complete = Arc::new(Complete { client: self.clone(), number, root, path, handle: Mutex::new(handle) });
@@ -140,7 +142,8 @@ impl Client {
         complete
     }
 
-    /// Closes a handle on its own connection. A broken connection closes all its handles implicitly.
+    /// Tells the agent to close a handle. Does nothing if the handle's connection is gone, because that closed all its
+    /// handles.
     fn close(&self, HandleId { link: number, handle }: HandleId) {
         let link = self.link.borrow().clone().filter(|link| link.number == number);
         if let Some(link) = link {
@@ -165,7 +168,8 @@ impl Client {
         self.pending.locked()
     }
 
-    /// Delivers a reply to its waiter. Returns messages that are not replies.
+    /// Delivers a message from the agent to the request that waits for it, and returns `None`. A message that is not a
+    /// reply is returned to the caller.
     pub fn answered(&self, received: Received<FromAgent>) -> Option<FromAgent> {
         let Received { message, file } = received;
         let (request, answer) = match message {
@@ -192,7 +196,8 @@ impl Client {
         }
     }
 
-    /// Waits for a connection.
+    /// Waits for a connection to the agent. Fails with `EIO` after `AGENT_TIMEOUT`, or if the client has given up on
+    /// the agent.
     async fn link(&self) -> io::Result<Link> {
         let mut link = self.link.subscribe();
         let is_decided = |link: &Option<Link>| link.is_some() || self.abandoned.load(Ordering::SeqCst);
@@ -233,13 +238,17 @@ impl Client {
                 Err(error) if error.raw_os_error() == Some(nix::libc::ESTALE) => error,
                 opened => return opened,
             };
+            // `ESTALE` means that the cache has switched versions. Wait until this mount has switched too.
             let switched = async {
                 while self.versions.current().is_some_and(|(_, tree)| tree.root == root) {
                     tokio::time::sleep(SWITCH_POLL_INTERVAL).await;
                 }
             };
             let has_switched = tokio::time::timeout(SWITCH_TIMEOUT, switched).await.is_ok();
-            root = self.versions.root_with_same_file(root, path).filter(|_| has_switched).ok_or(error)?;
+            root = match self.versions.root_with_same_file(root, path) {
+                Some(newer_root) if has_switched => newer_root,
+                _ => return Err(error),
+            };
         }
     }
 
@@ -277,7 +286,7 @@ struct AgentFileHandle {
     handle: u64,
     opened: OpenedAs,
     file: Option<Arc<File>>,
-    /// The parts of the file that are known to be in the cache file.
+    /// A bitmap of the file's 1 MiB parts that are known to be in the cache file.
     present_parts: Vec<u64>,
     complete: bool,
 }
@@ -357,8 +366,10 @@ impl Remote {
         }
     }
 
-    /// Asks the agent to fill a range of the cache file. `None` if there is no cache file and an uncached read is
-    /// needed. With `confirm`, the agent is asked even if the range has arrived, unless the file has been verified.
+    /// Makes sure that `offset..end` is in the cache file, asking the agent if needed, and returns that file. Returns
+    /// `None` if there is no cache file, so that an uncached read is needed.
+    ///
+    /// With `confirm`, the agent is asked even if the range has arrived, unless the file has been verified.
     async fn fill(&self, offset: u64, end: u64, confirm: bool) -> io::Result<Option<Arc<File>>> {
         let cached_file = || self.cached_file(offset, end).filter(|_| !confirm || self.agent_handle().complete);
         let mut lost = None;
@@ -384,6 +395,7 @@ impl Remote {
                     }
                     return Ok(Some(file));
                 }
+                // After a lost handle or a broken connection (`None`), the next round reopens the file.
                 Some(Answer::Lost) => lost = Some(HandleId { link: handle.link.number, handle: number }),
                 Some(_) => return Err(io::ErrorKind::InvalidData.into()),
                 None => {}
@@ -391,7 +403,8 @@ impl Remote {
         }
     }
 
-    /// Performs an uncached read. `None` if a cache file has become available.
+    /// Reads a range through the agent, for a file that is not being cached. Returns `None` if reopening has produced a
+    /// cache file, from which the caller must then read.
     async fn read_uncached(&self, offset: u64, length: u32) -> io::Result<Option<Bytes>> {
         let mut lost = None;
         loop {
@@ -446,14 +459,15 @@ impl Remote {
     /// Reads ahead in the background. Errors are ignored: the real read retries and reports them.
     fn read_ahead(self: Arc<Self>, from: u64, to: u64) {
         fluvial_runtime::spawn(async move {
-            if let Err(error) = self.fill(from, to, false).await {
+            let confirm = false;
+            if let Err(error) = self.fill(from, to, confirm).await {
                 tracing::debug!(%error, "readahead failed");
             }
         });
     }
 }
 
-/// An open complete file, which the agent and its successors must keep pinned.
+/// An open, fully cached file. The agent must protect it from eviction, also after the agent restarts.
 struct Complete {
     client: Arc<Client>,
     number: u64,
@@ -526,6 +540,8 @@ impl Files for RemoteFiles {
         Box::new(complete)
     }
 
+    /// Asks the agent where files are cached. Returns an empty list if it is disconnected, too old for this request,
+    /// too slow, or fails.
     async fn locate(&self, root: Root, paths: Vec<RelativePath>, opened: bool) -> Vec<Option<CachedFile>> {
         let link = self.0.link.borrow().clone();
         let Some(link) = link else { return Vec::new() };
@@ -546,6 +562,7 @@ impl Files for RemoteFiles {
             let complete = client.track_complete(root, path.clone(), Some(handle.id()));
             return Ok(Opened { contents: Contents::Complete(file.clone()), lease: Some(Box::new(complete)) });
         }
+        // The file is read through the agent. A model file is usually read whole, so fetch all of it right away.
         let prefetch_whole =
             handle.opened == OpenedAs::Filling && MODEL_SUFFIXES.iter().any(|end| path.as_str().ends_with(end));
         let remote = Arc::new(Remote {

@@ -27,7 +27,7 @@ const DEVICE: &str = "/dev/fuse";
 pub const FS_TYPE: &str = "fuse.fluvial";
 /// Buffer size for INIT, larger than any kernel sends.
 const MAX_INIT: usize = 64 << 10;
-/// Threads that answer the kernel.
+/// The number of threads that answer the kernel's requests.
 const THREADS: usize = 4;
 /// The mount's kernel readahead.
 const READ_AHEAD_KIB: u32 = 8192;
@@ -56,7 +56,7 @@ pub enum Access {
 }
 
 impl Device {
-    /// Mounts at a directory.
+    /// Mounts a FUSE file system at a directory, and reads the kernel's INIT request. `serve` answers it later.
     ///
     /// # Errors
     /// When the directory cannot be mounted on.
@@ -81,6 +81,7 @@ impl Device {
 
     /// Completes the INIT handshake, and returns a session that serves `fs`.
     pub fn serve<F: Filesystem>(&self, fs: F) -> io::Result<Session<F>> {
+        // The kernel sends INIT only once, so replay the recorded request to the new session over a socket pair.
         let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
         nix::sys::socket::setsockopt(&ours, ReceiveTimeout, &TimeVal::new(EXCHANGE_SECONDS, 0))?;
         nix::unistd::write(&ours, &self.init)?;
@@ -91,6 +92,8 @@ impl Device {
         // to a successor. The agent keeps this one open.
         config.clone_fd = false;
         let session = Session::from_fd(fs, theirs, SessionACL::All, config)?;
+
+        // Forward the session's reply if the kernel still waits for it. Then put the device in the socket's place.
         let mut answer = vec![0; MAX_INIT];
         let length = nix::unistd::read(&ours, &mut answer)?;
         if self.fresh {
@@ -173,7 +176,9 @@ pub fn unmount(directory: &Path) -> io::Result<()> {
     Ok(umount2(directory, MntFlags::MNT_DETACH)?)
 }
 
-/// Lazily unmounts the topmost mount at a directory if it `matches`. Callers that race never remove the one beneath it.
+/// Lazily unmounts the topmost mount at a directory if it `matches`.
+///
+/// Even if two callers race, neither unmounts a mount that lies beneath the matching one.
 ///
 /// # Errors
 /// If the mount table cannot be read, or permission is denied.
@@ -234,7 +239,8 @@ pub fn mount_point(directory: &Path) -> io::Result<PathBuf> {
     Ok(resolved)
 }
 
-/// The device numbers of [`mounted_below`], which change when a file system that is still open is replaced.
+/// The sorted, comma-separated device numbers of the mounts that [`mounted_below`] lists. The result changes when a
+/// file system that is still open is replaced.
 pub fn devices_below(directory: &Path) -> io::Result<String> {
     let mut devices: Vec<_> = mounted_below(directory)?.into_iter().map(|line| line.device).collect();
     // Sort, because the mount table's order differs between mount namespaces.

@@ -22,11 +22,12 @@ pub struct PodVolume {
     pub fs_group: Option<u32>,
 }
 
-/// The bit that marks the inode numbers of these directories. It is never set in an inode number that contains a
-/// version.
+/// The bit that marks a directory's path-based inode number. The other inode numbers, which encode a version and a
+/// position, never have it.
 const MARK: u64 = 1 << 63;
 
-/// The lookup count of a directory that an earlier process may have given to the kernel. It never reaches zero.
+/// The lookup count for directories that an earlier mount process may have given to the kernel. It is so large that it
+/// never falls to zero.
 const INHERITED: u64 = 1 << 62;
 
 struct Directory {
@@ -73,7 +74,8 @@ impl Directories {
         known.entry(ino).or_insert(Directory { path, lookups: 0, found: None, listed: None }).lookups += lookups;
     }
 
-    /// Takes back lookups, and drops a directory that the kernel no longer knows.
+    /// Subtracts `lookups` from a directory's lookup count, as FUSE's `forget` requires. Drops the directory from the
+    /// table at zero.
     pub(crate) fn forget(&self, ino: u64, lookups: u64) {
         let mut known = self.known.write().ignore_poison();
         let Some(directory) = known.get_mut(&ino) else { return };

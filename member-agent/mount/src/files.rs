@@ -24,8 +24,8 @@ pub trait Files: Send + Sync + 'static {
     /// Errors are passed on to the reading program.
     async fn open(&self, root: Root, path: &RelativePath, size: u64) -> io::Result<Opened>;
 
-    /// Pins a complete file that was not opened through the provider, until the returned guard is dropped. Does not
-    /// wait.
+    /// Protects a fully cached file from eviction until the returned guard is dropped. This is for files that were not
+    /// opened with `open`. Does not wait.
     fn keep(&self, root: Root, path: RelativePath) -> Box<dyn Any + Send + Sync>;
 
     /// Finds where the cache keeps files, like [`fluvial_engine::Engine::locate`]. Returns an empty list if the

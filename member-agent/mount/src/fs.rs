@@ -84,7 +84,7 @@ struct Shared {
     passthrough: Mutex<Passthrough>,
     opens: Mutex<Opens>,
     small: Arc<SmallFiles>,
-    /// The files opened without the agent since the last sweep.
+    /// The files that were opened directly from the cache, without the agent, since the last periodic sweep.
     direct_opens: Mutex<Vec<DirectOpen>>,
     handles: RwLock<HashMap<u64, Arc<OpenHandle>>>,
     next_handle: AtomicU64,
@@ -115,8 +115,8 @@ impl Shared {
         self.inode_in(ino, None)
     }
 
-    /// Resolves an inode number. A directory that follows the dataset is looked up in `version`, or in the current
-    /// version if that is `None`.
+    /// Resolves an inode number to its entry in a manifest. Directories always show the current version, unless
+    /// `version` names another. Other inode numbers contain their version.
     fn inode_in(&self, ino: INodeNo, version: Option<u32>) -> Result<Inode, Errno> {
         let version = if follows(ino) { version } else { Some(version_of(ino.0)) };
         let (version, tree) = match version {
@@ -158,9 +158,9 @@ impl Shared {
         self.handles.read().ignore_poison().get(&handle.0).cloned()
     }
 
-    /// Fast path for opening a complete file that is already registered with the kernel. Otherwise returns the reply
-    /// unused.
-    fn opened_again(&self, request: u64, inode: u64, size: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
+    /// Answers an open immediately if the inode already has a backing file registered for passthrough, and returns
+    /// `None`. Otherwise returns the unused reply.
+    fn try_reuse_backing(&self, request: u64, inode: u64, size: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
         let Some((opened, backing)) = self.opens().again(inode) else { return Some(reply) };
         self.usage.add(1, size);
         self.answer(request, inode, opened, Some(backing), reply);
@@ -195,7 +195,10 @@ impl Shared {
         self.answer(request, inode, opened, backing, reply);
     }
 
-    /// Replies to an already counted open, recording the handle first so that a successor knows it.
+    /// Creates a handle for an open and sends the reply, with passthrough if there is a `backing` file. The handle is
+    /// recorded first, so that a successor process knows it.
+    ///
+    /// The caller must have added the open to the inode's counts, and this undoes that on failure.
     fn answer(
         &self,
         request: u64,
@@ -224,12 +227,13 @@ impl Shared {
         }
     }
 
-    /// Registers an inode's backing file with the kernel.
+    /// Registers a cache file with the kernel as the inode's backing file for passthrough reads. Returns `None` if that
+    /// is not possible.
     fn register(&self, inode: u64, file: &File) -> Option<Arc<Registered>> {
         self.passthrough().register(|| Registered::new(&self.device, &self.table, inode, file)).map(Arc::new)
     }
 
-    /// Forgets a handle.
+    /// Removes a closed handle from memory and from the open-file table, and lowers its inode's open count.
     fn released(&self, handle: u64) {
         let open = self.handles.write().ignore_poison().remove(&handle);
         let Some(open) = open else { return };
@@ -249,7 +253,7 @@ impl Shared {
 }
 
 impl DatasetFs {
-    /// A file system over these versions.
+    /// Creates the file system, and takes over the files that a previous mount process had open.
     pub(crate) fn new(
         versions: Arc<Versions>,
         files: Arc<dyn Files>,
@@ -285,8 +289,10 @@ impl DatasetFs {
         fs
     }
 
-    /// Takes over the previous process's open files. Unregisters its unused backing files, and one it may have been
-    /// registering when it was killed.
+    /// Takes over the files that the previous mount process had open, and protects their cache files from eviction.
+    ///
+    /// Releases the kernel's passthrough registrations that no open file uses, including one that the process may have
+    /// been making when it was killed.
     fn inherit(&self, found: &Found) {
         let mut opens = self.shared.opens();
         for file in found.files.values() {
@@ -296,6 +302,7 @@ impl DatasetFs {
         }
         for (number, ino) in found.registered.iter().map(|(number, inode)| (*number, *inode)) {
             let registered = Registered::known(&self.shared.device, &self.shared.table, number);
+            // If no passthrough open uses the registration, dropping `registered` releases it.
             let Some(inode) = opens.known(ino).filter(|inode| inode.passthrough > 0) else { continue };
             inode.backing = Some(Arc::new(registered));
             if let Ok(resolved) = self.shared.inode(INodeNo(ino)) {
@@ -334,8 +341,8 @@ impl DatasetFs {
         }
     }
 
-    /// Opens a small file of the current version directly from the cache, without asking the agent. Returns the unused
-    /// reply if that is not possible.
+    /// Opens a small file of the current version directly from the cache, without asking the agent. Returns `None` once
+    /// it has replied, and the unused reply if it cannot open the file.
     fn open_directly(&self, request: u64, ino: u64, inode: &Inode, size: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
         let shared = &self.shared;
         let file = if shared.versions.is_current(inode.version) { shared.small.open(inode) } else { None };
@@ -347,8 +354,8 @@ impl DatasetFs {
         None
     }
 
-    /// Reads through a handle inherited from the previous process.
-    fn read_again(
+    /// Answers a read on a handle that the previous mount process created. Opens the file at the agent on first use.
+    fn read_inherited(
         &self,
         inode: Inode,
         size: u64,
@@ -500,10 +507,12 @@ impl Filesystem for DatasetFs {
             Ok(found) => found,
             Err(error) => return reply.error(error),
         };
-        let Some(reply) = self.shared.opened_again(request, ino.0, size, reply) else { return };
+        // Try the two fast paths. Each returns the reply if it has not answered.
+        let Some(reply) = self.shared.try_reuse_backing(request, ino.0, size, reply) else { return };
         let is_small = size <= SMALL_BYTES;
         let unanswered = if is_small { self.open_directly(request, ino.0, &inode, size, reply) } else { Some(reply) };
         let Some(reply) = unanswered else { return };
+        // Otherwise ask the agent in the background. If a small file is cached, also learn where its siblings are.
         let shared = self.shared.clone();
         let reply = self.requests.track(req, &[], reply);
         self.runtime.spawn(async move {
@@ -534,10 +543,11 @@ impl Filesystem for DatasetFs {
         reply: ReplyData,
     ) {
         let Some(handle) = self.shared.handle(fh) else { return reply.error(Errno::EBADF) };
+        // A handle that was inherited from the previous process has no open file yet.
         let Some(opened) = handle.opened.get() else {
             return match self.file(ino) {
                 Ok((inode, size)) => {
-                    self.read_again(inode, size, handle, offset, length, self.requests.track(req, &[], reply))
+                    self.read_inherited(inode, size, handle, offset, length, self.requests.track(req, &[], reply))
                 }
                 Err(error) => reply.error(error),
             };
@@ -625,7 +635,8 @@ impl Filesystem for DatasetFs {
         _: u32,
         reply: ReplyIoctl,
     ) {
-        // Python checks whether each file it opens is a terminal.
+        // No ioctl is supported. `ENOTTY` is the usual answer to Python, which asks of each opened file whether it is a
+        // terminal.
         reply.error(Errno::ENOTTY);
     }
 
