@@ -47,7 +47,7 @@ const fn bit(signal: Signal) -> u64 {
     1 << (signal as i32 - 1)
 }
 
-/// A reply of any kind.
+/// A FUSE reply of any type, which can be answered with an error.
 pub(crate) trait Reply: Send + 'static {
     /// Whether the caller can repeat the request after `EINTR`. This is false for replies that acknowledge writes; in
     /// particular, `close` cannot be called again.
@@ -101,7 +101,10 @@ impl Requests {
         self.in_flight.locked()
     }
 
-    /// Tracks a request that changes these inodes, if any.
+    /// Registers a request so that it fails with `EINTR` if its caller is killed or signalled.
+    ///
+    /// `changes` lists the inodes that the request modifies, and is empty for a read. The returned value holds the
+    /// reply.
     pub(crate) fn track<R: Reply>(self: &Arc<Self>, request: &Request, changes: &[INodeNo], reply: R) -> Pending<R> {
         let number = crate::table::original_id(request.unique().0);
         let pending = Pending { requests: self.clone(), number, reply: Arc::new(Mutex::new(Some(reply))) };
@@ -162,7 +165,8 @@ pub(crate) struct Pending<R> {
 }
 
 impl<R: Reply> Pending<R> {
-    /// The reply, unless the request was interrupted.
+    /// Takes the reply so that the caller can answer. Returns `None` if the request was already answered or
+    /// interrupted.
     pub(crate) fn take(&self) -> Option<R> {
         take(&self.reply)
     }
@@ -174,18 +178,20 @@ impl<R: Reply> Pending<R> {
         }
     }
 
-    /// Blocks until earlier changes of these inodes that were interrupted have ended. Their timeouts bound this wait.
+    /// Blocks while an earlier, interrupted request is still changing one of these inodes. The timeouts of those
+    /// requests bound this wait.
     pub(crate) fn wait_for_interrupted(&self, inodes: &[INodeNo]) {
-        let is_before = |(number, other): (&u64, &InFlight)| {
+        let must_wait_for = |(number, other): (&u64, &InFlight)| {
             *number < self.number && other.interrupt.is_none() && other.changes.iter().any(|ino| inodes.contains(ino))
         };
-        drop(self.requests.finished.wait_while(self.requests.in_flight(), |all| all.iter().any(is_before)));
+        drop(self.requests.finished.wait_while(self.requests.in_flight(), |all| all.iter().any(must_wait_for)));
     }
 }
 
 impl<R> Drop for Pending<R> {
     fn drop(&mut self) {
         let ended = self.requests.in_flight().remove(&self.number);
+        // If the request was interrupted, later requests may be waiting for its work to end.
         if ended.is_some_and(|request| request.interrupt.is_none()) {
             self.requests.finished.notify_all();
         }
@@ -205,8 +211,8 @@ fn should_interrupt(thread: u32, repeatable: bool, agent_is_down: bool) -> bool 
     };
     let status = read("status");
     if status.is_empty() {
-        // A readahead request outlives its caller and keeps pages locked. After it fails, the next reader of those
-        // pages sends its own request.
+        // The thread may have exited, leaving a readahead request that keeps pages locked. While the agent is down,
+        // fail that request; the next reader of those pages then sends its own.
         let has_exited = |thread| kill(Pid::from_raw(thread), None::<Signal>) == Err(nix::errno::Errno::ESRCH);
         return agent_is_down && i32::try_from(thread).is_ok_and(has_exited);
     }
@@ -224,8 +230,8 @@ fn deliverable(status: &str) -> u64 {
     (mask(status, "SigPnd:") | mask(status, "ShdPnd:")) & !(mask(status, "SigBlk:") | mask(status, "SigIgn:"))
 }
 
-/// Whether a thread's `status` and `syscall` show a system call that a signal should end. In a page fault the call's
-/// number is -1.
+/// Whether a thread is in a system call and has a pending signal that should end the call. A page fault does not count:
+/// for it, the `syscall` file in `/proc` starts with -1 instead of a call number.
 fn shows_interrupt(status: &str, agent_is_down: bool, syscall: impl FnOnce() -> String) -> bool {
     let signals = if agent_is_down { TERMINATING_SIGNALS } else { KEYBOARD_SIGNALS };
     deliverable(status) & signals != 0 && syscall().starts_with(|first: char| first.is_ascii_digit())
@@ -235,9 +241,10 @@ fn shows_interrupt(status: &str, agent_is_down: bool, syscall: impl FnOnce() -> 
 /// pending in every thread. A thread that is already closing its files has no memory left, and has the signal in its
 /// exit code. `stat` is read only in that case, because reading it blocks while the thread is in `execve`.
 fn shows_kill(status: &str, stat: impl FnOnce() -> String) -> bool {
-    /// Field 52 of proc_pid_stat(5), counted from field 3.
+    /// The index of `exit_code` (field 52 of proc_pid_stat(5)) among the fields that follow the command name.
     const EXIT_CODE: usize = 49;
-    // No SIGKILL is added for a signal that dumps core, or that arrives while another one is pending.
+    // The kernel adds no SIGKILL for a signal that dumps core, or that arrives while another one is pending. So a
+    // terminating signal without a handler counts as fatal too.
     let fatal = bit(Signal::SIGKILL) | (TERMINATING_SIGNALS & !mask(status, "SigCgt:"));
     if deliverable(status) & fatal != 0 {
         return true;

@@ -44,15 +44,20 @@ impl Switch {
             // Nothing to invalidate: the kernel caches no failed lookups here, and rereads listings for each version.
             Change::Added(_) => {}
             Change::Changed { before: Entry::Directory { .. }, after: Entry::Directory { .. }, .. } => {
-                self.probe.known_directory(path).into_iter().for_each(|ino| self.forget_attributes(ino));
+                if let Some(ino) = self.probe.known_directory(path) {
+                    self.forget_attributes(ino);
+                }
             }
             Change::Changed { .. } | Change::Removed(_) => {
                 let parent = self.probe.known_directory(&path.parent().unwrap_or_else(RelativePath::root));
-                parent.zip(path.name()).into_iter().for_each(|(parent, name)| self.forget_name(parent, name));
+                if let Some((parent, name)) = parent.zip(path.name()) {
+                    self.forget_name(parent, name);
+                }
             }
         }
     }
 
+    /// Invalidates the kernel's cached attributes and data of an inode.
     fn forget_attributes(&self, ino: INodeNo) {
         if let Err(error) = self.notifier.inval_inode(ino, 0, 0) {
             tracing::debug!(%error, "the kernel had not cached a directory of the previous version");
@@ -65,7 +70,8 @@ impl Switch {
         }
     }
 
-    /// Drops the names in the root, and with them all names below that are not in use.
+    /// Invalidates every name that the kernel has cached. Invalidating the names in the root also drops the unused
+    /// names below them; the names of open files are invalidated separately.
     fn forget_all(&self) {
         let Self { previous, probe, mount_point, .. } = self;
         let Ok(Some((_, Item::Directory { block, .. }))) = previous.find(&RelativePath::root()) else { return };

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 const FOLDER: &str = "mounts";
 /// How long to wait for an exiting process to release the lock.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Lock poll interval.
+/// The pause between attempts to take the lock.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The exclusive lock for serving a mount, released on drop.
@@ -37,7 +37,7 @@ impl MountLock {
         loop {
             let file = OpenOptions::new().create(true).append(true).open(&path)?;
             match file.try_lock() {
-                // The file may have been unlinked and recreated since it was opened.
+                // The lock counts only if the file is still at `path`. If it was unlinked meanwhile, try again.
                 Ok(()) if std::fs::metadata(&path).is_ok_and(|at_path| is_same(&at_path, &file)) => {
                     return Ok(Self { _locked: file });
                 }

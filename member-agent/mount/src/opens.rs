@@ -18,11 +18,11 @@ use crate::files::{Contents, Opened};
 use crate::raw;
 use crate::table::Table;
 
-/// How long a closed file is kept.
+/// How long a closed file stays registered with the kernel, so that reopening it is cheap.
 const IDLE: Duration = Duration::from_secs(30);
 /// Maximum closed files to keep; each holds one descriptor.
 const MAX_IDLE: usize = 4096;
-/// Closed files also use at most the descriptor limit divided by this.
+/// Closed files that are kept for reuse may hold at most one in this many of the process's file descriptors.
 const IDLE_DIVISOR: usize = 4;
 
 /// A file registered with the kernel for passthrough, until this is dropped.
@@ -58,12 +58,15 @@ impl Drop for Registered {
 /// The state of an inode's open handles.
 #[derive(Default)]
 pub(crate) struct InodeOpens {
+    /// The number of handles that the kernel reads directly.
     pub(crate) passthrough: usize,
+    /// The number of handles that are read through this process.
     pub(crate) daemon: usize,
     /// The file registered for passthrough. It stays registered while any passthrough handle is open, and while the
     /// closed file is kept for reuse.
     pub(crate) backing: Option<Arc<Registered>>,
-    /// Pins a cache file that the previous process registered, or that was opened without the agent.
+    /// Keeps the cache from evicting the file. It is set for a file that the previous process registered, or that was
+    /// opened without the agent.
     pub(crate) lease: Option<Box<dyn Any + Send + Sync>>,
     /// The complete file, kept so that the next open can reuse it.
     kept: Option<Arc<Opened>>,
@@ -79,14 +82,14 @@ pub(crate) struct Opens {
     idle: VecDeque<(u64, u64, Instant)>,
     closings: u64,
     /// Maximum closed files to keep.
-    most: usize,
+    max_idle: usize,
 }
 
 impl Opens {
     /// Creates an empty set, sized for the process's descriptor limit.
     pub(crate) fn new(descriptors: u64) -> Self {
         let share = usize::try_from(descriptors).unwrap_or(usize::MAX) / IDLE_DIVISOR;
-        Self { inodes: HashMap::new(), idle: VecDeque::new(), closings: 0, most: MAX_IDLE.min(share) }
+        Self { inodes: HashMap::new(), idle: VecDeque::new(), closings: 0, max_idle: MAX_IDLE.min(share) }
     }
 
     /// Returns the state of an inode, creating it if the inode is not tracked yet.
@@ -110,7 +113,8 @@ impl Opens {
     pub(crate) fn again(&mut self, inode: u64) -> Option<(Arc<Opened>, Arc<Registered>)> {
         let opens = self.inodes.get_mut(&inode)?;
         let (opened, backing) = opens.kept.clone().zip(opens.backing.clone())?;
-        // The cache may have found damage in the file. An inode that is open cannot change its backing file.
+        // The cache may have found damage in the file, so forget a file that has been modified. That is possible only
+        // while the inode is closed, because an open inode cannot change its backing file.
         if !opens.is_open() && matches!(&opened.contents, Contents::Complete(file) if !is_untouched(file)) {
             self.inodes.remove(&inode);
             return None;
@@ -150,8 +154,9 @@ impl Opens {
     /// Releases closed files that have expired or exceed the limit.
     pub(crate) fn sweep(&mut self, now: Instant) {
         while let Some((inode, closing, since)) = self.idle.front().copied() {
+            // An entry is stale if its inode has since been forgotten or reopened. Only the entry is dropped then.
             let stale = self.inodes.get(&inode).is_none_or(|opens| opens.closed != closing || opens.is_open());
-            if !stale && self.idle.len() <= self.most && now.duration_since(since) < IDLE {
+            if !stale && self.idle.len() <= self.max_idle && now.duration_since(since) < IDLE {
                 break;
             }
             self.idle.pop_front();

@@ -30,7 +30,8 @@ pub(crate) struct Passthrough {
 }
 
 impl Passthrough {
-    /// Asks the kernel for passthrough. A depth of 1 leaves room for an overlay above the mount.
+    /// Requests passthrough in the FUSE handshake, and records the reason if the kernel lacks it. A stacking depth of 1
+    /// leaves room for an overlay file system above the mount.
     pub(crate) fn negotiate(&mut self, config: &mut KernelConfig) {
         if config.add_capabilities(InitFlags::FUSE_PASSTHROUGH).is_err() {
             self.unsupported = Some("the kernel does not support FUSE passthrough");
@@ -48,7 +49,8 @@ impl Passthrough {
         }
     }
 
-    /// Tries to register a file, if the kernel has passthrough.
+    /// Calls `register` to register a file for passthrough. Returns `None` if the kernel lacks passthrough or refuses
+    /// this file. Only the first refusal is logged.
     pub(crate) fn register<T>(&mut self, register: impl FnOnce() -> io::Result<T>) -> Option<T> {
         if self.unsupported.is_some() {
             return None;

@@ -19,14 +19,16 @@ pub fn place(directory: &Path, source: &str) -> io::Result<()> {
     }
     std::fs::create_dir_all(directory)?;
     if directory.read_dir()?.next().is_none() {
-        // Closing the device aborts the connection.
+        // Close the FUSE device immediately, so that every call on the placeholder fails with ENOTCONN.
         drop(device::mount_fuse(directory, source, PLACEHOLDER_TYPE, Access::Read)?);
     }
     Ok(())
 }
 
-/// Like [`place`], but first removes a placeholder that another mount left behind. That mount is no longer served, so
-/// it has no claim to the directory.
+/// Replaces a placeholder that another mount left on the directory with one for `source`.
+///
+/// The other mount is no longer served, so it has no claim to the directory. Does nothing if there is no such
+/// placeholder.
 pub fn take_over(directory: &Path, source: &str) -> io::Result<()> {
     let is_foreign = |line: &MountLine| is_placeholder(line) && line.source != source;
     if !device::mounted_at(directory)?.as_ref().is_some_and(is_foreign) {
@@ -40,6 +42,7 @@ pub fn take_over(directory: &Path, source: &str) -> io::Result<()> {
 pub fn remove(directory: &Path, source: &str) -> io::Result<()> {
     let is_own = |line: &MountLine| is_placeholder(line) && line.source == source;
     if device::mounted_below(directory)?.iter().any(is_own) {
+        // A mount whose root is not `/` is a bind mount of a subdirectory.
         device::unmount_if(directory, |line| line.root != "/")?;
     }
     device::unmount_if(directory, is_own)

@@ -41,8 +41,8 @@ use crate::write::targets::WriteTargets;
 
 /// How long a mount stays up when it has neither an agent nor open files.
 pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the first connection may take.
-const CONNECT: Duration = Duration::from_secs(10);
+/// How long to keep trying to connect to the agent.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval for releasing closed files, and for reporting direct opens to the agent.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between usage reports to the agent.
@@ -50,7 +50,7 @@ const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay between attempts to open the write targets of a cutover.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay between connection attempts.
-const PAUSE: Duration = Duration::from_millis(200);
+const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Why a mount process failed.
 #[derive(Debug, thiserror::Error)]
@@ -110,8 +110,7 @@ struct Process {
     /// Whether the mount is a volume of pods. The kubelet does not request a volume again while pods use it, so the
     /// mount must survive any outage of the agent.
     is_volume: bool,
-    /// Whether the kernel may still cache names that a previous process gave it. This is true from a takeover until the
-    /// next version switch.
+    /// Whether the kernel may still cache names from a previous process: from a takeover until the next version switch.
     has_inherited_names: bool,
     nodes: Nodes,
     versions: Arc<Versions>,
@@ -211,6 +210,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             Some(_) if for_all => Access::WriteForAll,
             Some(_) => Access::Write,
         };
+        // Start the FUSE session: writable if the agent announced write targets, and read-only otherwise.
         let at = MountParams { directory: directory.clone(), source, access, has_placeholder };
         let has_inherited_names = file.is_some();
         let inherited = file.map(|file| InheritedDevice { file, init });
@@ -297,7 +297,7 @@ async fn open_write_targets(
     spec::open(&specs, staging, Arc::new(RemoteObjects(client.clone()))).await.map_err(ProcessError::WriteTargets)
 }
 
-/// Mount parameters.
+/// Where and how to mount the file system.
 struct MountParams {
     directory: PathBuf,
     source: String,
@@ -406,14 +406,14 @@ fn begin_session<F: Filesystem>(
     }
 }
 
-/// Connects to the agent and sends the hello message. Retries until `CONNECT` has passed.
+/// Connects to the agent and sends the hello message. Retries until `CONNECT_TIMEOUT` has passed.
 async fn connect(
     socket: &Path,
     mount: &str,
     serving: bool,
     versions: &[NumberedVersion],
 ) -> io::Result<Arc<UnixSeqpacket>> {
-    let deadline = Instant::now() + CONNECT;
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
     loop {
         match UnixSeqpacket::connect(socket).await {
             Ok(connection) => {
@@ -425,7 +425,7 @@ async fn connect(
                 return Ok(Arc::new(connection));
             }
             Err(error) if Instant::now() >= deadline => return Err(error),
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => tokio::time::sleep(RECONNECT_PAUSE).await,
         }
     }
 }
@@ -439,16 +439,16 @@ impl Process {
         claim: MountLock,
     ) -> Result<(), ProcessError> {
         let mut connection = Some(first);
-        let mut alone_since = Instant::now();
-        let mut sweeping = JoinSet::new();
+        let mut disconnected_at = Instant::now();
+        let mut tasks = JoinSet::new();
         let written = Arc::new(Notify::new());
         match self.served.clone() {
-            Served::Versions(probe) => sweeping.spawn(sweep(probe)),
+            Served::Versions(probe) => tasks.spawn(sweep(probe)),
             // Report a write at startup, in case the previous process had unreported writes.
-            Served::WriteTargets(_, write_notifier, _) => sweeping.spawn(gather(write_notifier, written.clone())),
+            Served::WriteTargets(_, write_notifier, _) => tasks.spawn(forward_writes(write_notifier, written.clone())),
         };
         if let Some(spool) = &self.spool {
-            sweeping.spawn(spool_usage(self.served.clone(), spool.clone()));
+            tasks.spawn(spool_usage(self.served.clone(), spool.clone()));
         }
         loop {
             if let Some(socket) = connection.take() {
@@ -456,13 +456,13 @@ impl Process {
                 self.client.connected(socket.clone());
                 let confirm = confirm_holds(self.served.clone(), &socket);
                 tokio::select! {
-                    ended = &mut end => return self.ended(Some(&socket), ended).await,
+                    ended = &mut end => return self.finish(Some(&socket), ended).await,
                     () = self.listen(&socket) => {}
                     () = confirm => {}
-                    () = notify(&written, &socket) => {}
+                    () = report_writes(&written, &socket) => {}
                 }
                 self.client.disconnected();
-                alone_since = Instant::now();
+                disconnected_at = Instant::now();
             }
             // After an unmount, stop reconnecting if this is a user's mount (one with a placeholder), and release the
             // lock for a successor. For pods and jobs, whose bind mounts still need this process, keep reconnecting
@@ -470,30 +470,30 @@ impl Process {
             if self.unmounted && (self.has_placeholder || !self.is_assigned) {
                 drop(claim);
                 self.client.abandon();
-                return self.ended(None, end.await).await;
+                return self.finish(None, end.await).await;
             }
             let reconnect = connect(&self.socket_path, &self.mount, true, &self.numbered);
             tokio::select! {
-                ended = &mut end => return self.ended(None, ended).await,
+                ended = &mut end => return self.finish(None, ended).await,
                 connected = reconnect => connection = connected.ok(),
             }
             // After a reconnect, the mount counts as unassigned until the agent sends its welcome message.
             self.is_assigned &= connection.is_none();
             if connection.is_none() {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RECONNECT_PAUSE).await;
             }
-            let is_orphan = connection.is_none() && !self.is_volume && alone_since.elapsed() > ORPHAN_TIMEOUT;
+            let is_orphan = connection.is_none() && !self.is_volume && disconnected_at.elapsed() > ORPHAN_TIMEOUT;
             if is_orphan && self.served.open_files() == 0 {
                 tracing::warn!(directory = %self.directory.display(), "no agent reconnected; unmounting");
                 self.remove_mount().await;
-                alone_since = Instant::now();
+                disconnected_at = Instant::now();
             }
         }
     }
 
-    /// Sends the read mode and the takeover state to the agent.
+    /// Sends the agent the read mode, and the open-file table and FUSE device that a successor needs to take over.
     async fn announce(&self, socket: &UnixSeqpacket) {
-        // The receive loop detects a broken connection.
+        // Errors are ignored here, because the receive loop detects a broken connection.
         let _ = wire::send(socket, &FromMount::Mode(self.served.mode()), None::<&File>).await;
         let init = self.device.init.clone();
         if let Served::Versions(probe) = &self.served {
@@ -508,12 +508,12 @@ impl Process {
     /// Handles the agent's messages until the connection breaks.
     async fn listen(&mut self, socket: &UnixSeqpacket) {
         let mut pending = PendingWriteTargets::default();
-        let mut unopened: Option<Vec<WriteTargetSpec>> = None;
+        let mut specs_to_retry: Option<Vec<WriteTargetSpec>> = None;
         loop {
             let received = tokio::select! {
                 received = wire::receive::<FromAgent>(socket) => received,
-                () = tokio::time::sleep(REOPEN_INTERVAL), if unopened.is_some() => {
-                    unopened = self.write_to(unopened.unwrap_or_default()).await;
+                () = tokio::time::sleep(REOPEN_INTERVAL), if specs_to_retry.is_some() => {
+                    specs_to_retry = self.switch_write_targets(specs_to_retry.unwrap_or_default()).await;
                     continue;
                 }
             };
@@ -526,18 +526,18 @@ impl Process {
                 }
             };
             match self.client.answered(received) {
-                Some(FromAgent::Version(version)) => self.show(version),
+                Some(FromAgent::Version(version)) => self.show_version(version),
                 Some(FromAgent::Welcome { versions, targets, locates, opens_objects, .. }) => {
                     self.client.set_features(locates, opens_objects);
                     self.is_assigned = true;
-                    versions.into_iter().for_each(|version| self.show(version));
+                    versions.into_iter().for_each(|version| self.show_version(version));
                     pending = PendingWriteTargets { count: targets.map_or(0, |(_, count)| count), specs: Vec::new() };
                 }
                 Some(FromAgent::WriteTargets(count)) => pending = PendingWriteTargets { count, specs: Vec::new() },
                 Some(FromAgent::WriteTarget(spec)) => {
                     pending.specs.push(spec);
                     if pending.specs.len() == pending.count {
-                        unopened = self.write_to(std::mem::take(&mut pending).specs).await;
+                        specs_to_retry = self.switch_write_targets(std::mem::take(&mut pending).specs).await;
                     }
                 }
                 Some(FromAgent::Unmount) => self.remove_mount().await,
@@ -548,12 +548,11 @@ impl Process {
 
     /// Switches to new write targets. Open files keep their original ones.
     ///
-    /// Returns the specs if they must be tried again: after a cutover, a write to the previous targets would be lost.
-    async fn write_to(&mut self, specs: Vec<WriteTargetSpec>) -> Option<Vec<WriteTargetSpec>> {
+    /// Returns the specs for a retry if a cutover's new targets cannot be opened: writes to the old ones would be lost.
+    async fn switch_write_targets(&mut self, specs: Vec<WriteTargetSpec>) -> Option<Vec<WriteTargetSpec>> {
         let Served::WriteTargets(probe, _, opener) = &mut self.served else { return None };
         let is_cutover = probe.gate().confirmed().borrow().is_some() && opener.is_elsewhere(&specs);
-        // When an engine's client is replaced, files that are still open at the old client must not be reused for opens
-        // at the new client.
+        // After an engine's client is replaced, new opens must not reuse files that are still open at the old client.
         let changes_engine = opener.changes_engine(&specs);
         match opener.open(&specs, &[]).await {
             Ok(targets) if is_cutover || changes_engine => {
@@ -575,7 +574,7 @@ impl Process {
     }
 
     /// Makes a version current, and invalidates what it changes in the kernel.
-    fn show(&mut self, version: NumberedVersion) {
+    fn show_version(&mut self, version: NumberedVersion) {
         if self.numbered.iter().any(|known| known.number == version.number) {
             return;
         }
@@ -600,8 +599,7 @@ impl Process {
 
     /// Lazily unmounts this process's own mount, but never another mount at the same directory.
     async fn remove_mount(&mut self) {
-        // Flush the usage counts first: an agent that is shutting down sends its last report as soon as the mount is
-        // gone.
+        // Flush usage first: an agent that is shutting down sends its last report as soon as the mount is gone.
         self.flush_usage().await;
         let directory = self.directory.clone();
         let number = self.device_number.clone();
@@ -614,7 +612,7 @@ impl Process {
     }
 
     /// Handles the end of the FUSE session: saves the usage counts, notifies the agent, and returns the outcome.
-    async fn ended(
+    async fn finish(
         &self,
         socket: Option<&UnixSeqpacket>,
         ended: Result<io::Result<()>, oneshot::error::RecvError>,
@@ -662,15 +660,15 @@ async fn sweep(probe: Probe) {
     }
 }
 
-/// Forwards debounced write notifications, until aborted.
-async fn gather(write_notifier: Arc<WriteNotifier>, written: Arc<Notify>) {
+/// Signals `written` once at the start and then after each debounced batch of writes, until the task is aborted.
+async fn forward_writes(write_notifier: Arc<WriteNotifier>, written: Arc<Notify>) {
     loop {
         written.notify_one();
         write_notifier.next().await;
     }
 }
 
-/// Notifies the agent each time a requested hold on writes has taken effect, until sending fails.
+/// Notifies the agent each time a pause of writes that it requested (a hold) has taken effect, until sending fails.
 async fn confirm_holds(served: Served, socket: &UnixSeqpacket) {
     let Served::WriteTargets(probe, ..) = served else { return std::future::pending().await };
     let mut confirmed = probe.gate().confirmed();
@@ -686,7 +684,7 @@ async fn confirm_holds(served: Served, socket: &UnixSeqpacket) {
 }
 
 /// Notifies the agent of writes until sending fails.
-async fn notify(written: &Notify, socket: &UnixSeqpacket) {
+async fn report_writes(written: &Notify, socket: &UnixSeqpacket) {
     loop {
         written.notified().await;
         if let Err(error) = wire::send(socket, &FromMount::Written, None::<&File>).await {

@@ -14,7 +14,7 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::unistd::{ForkResult, Pid, fork};
 
-/// Duplicates `file` onto the session's descriptor `number`.
+/// Makes the FUSE session's descriptor `number` refer to `file`, and closes what it referred to before.
 pub(crate) fn replace_fd(file: &File, number: i32) -> io::Result<()> {
     // SAFETY: `number` is open and owned by the live session, and the socket it refers to is no longer used. `dup3`
     // replaces it atomically, and the session keeps ownership of the descriptor.
@@ -39,7 +39,7 @@ pub(crate) fn unregister(device: &File, number: u32) {
     // SAFETY: the ioctl only reads `number`, which outlives the call. The kernel validates the id.
     match unsafe { backing_close(device.as_raw_fd(), &raw const number) } {
         Ok(_) | Err(Errno::ENOENT) => {}
-        // Expected on kernels without passthrough.
+        // This error is expected on kernels without passthrough.
         Err(error) => tracing::debug!(%error, "no passthrough registration to release"),
     }
 }
@@ -59,7 +59,7 @@ pub(crate) fn can_map_shared(file: &File) -> bool {
 /// # Errors
 /// Without `CAP_SYS_ADMIN`, or before Linux 5.12.
 pub fn reopen_on_read_only_mount(file: &File) -> io::Result<File> {
-    // From linux/mount.h. `struct mount_attr` begins with the attributes to set.
+    // These values are from linux/mount.h. `READ_ONLY` is a `struct mount_attr` that sets only `MOUNT_ATTR_RDONLY`.
     const OPEN_TREE_CLONE: libc::c_int = 1;
     static READ_ONLY: [u64; 4] = [1, 0, 0, 0];
     let flags = OPEN_TREE_CLONE | libc::O_CLOEXEC | libc::AT_EMPTY_PATH;
@@ -110,9 +110,10 @@ pub(crate) fn cached_inode(path: &Path) -> io::Result<CachedInode> {
     })
 }
 
-/// Limits malloc to one arena per CPU instead of eight. Multi-MiB buffers are freed on other threads than allocated
-/// them, and each arena retains its peak size. Call before spawning threads. On two CPUs this cut an S3 backup from 520
-/// to 310 MiB, with no slowdown.
+/// Limits malloc to one arena per CPU instead of eight. Call before spawning threads.
+///
+/// Large buffers are often allocated on one thread and freed on another, and each arena retains its peak size. On two
+/// CPUs, the limit cut the memory of an S3 backup from 520 to 310 MiB, with no slowdown.
 pub fn limit_malloc_arenas() {
     #[cfg(target_env = "gnu")]
     {
@@ -123,9 +124,10 @@ pub fn limit_malloc_arenas() {
     }
 }
 
-/// Starts the first process of the PID namespace that this thread has unshared, together with a mount namespace. It
-/// mounts `/proc` and reaps orphans. When the returned socket is closed it exits, and the kernel kills the namespace's
-/// other processes.
+/// Forks the init process of a new PID namespace. This thread must already have unshared the PID and mount namespaces.
+///
+/// The init process mounts `/proc` and reaps orphans. It exits when the returned socket is closed, and the kernel then
+/// kills the namespace's other processes.
 ///
 /// The new process executes no program, so it needs no file and almost no memory.
 ///
@@ -139,11 +141,13 @@ pub fn fork_init() -> io::Result<(Pid, UnixStream)> {
             ForkResult::Parent { child } => child,
             ForkResult::Child => {
                 libc::close(ours.as_raw_fd());
+                // Ignoring SIGCHLD makes the kernel reap orphans.
                 libc::signal(libc::SIGCHLD, libc::SIG_IGN);
                 let proc = c"proc".as_ptr();
                 let flags = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
                 let is_ready = libc::chdir(c"/".as_ptr()) == 0
                     && libc::mount(proc, c"/proc".as_ptr(), proc, flags, std::ptr::null()) == 0;
+                // Send the result to the parent, and wait until it closes the socket.
                 let errno = if is_ready { 0 } else { Errno::last_raw() };
                 let _ = nix::unistd::write(&theirs, &errno.to_ne_bytes());
                 while nix::unistd::read(&theirs, &mut [0]) == Err(Errno::EINTR) {}
@@ -160,7 +164,7 @@ pub fn fork_init() -> io::Result<(Pid, UnixStream)> {
     }
 }
 
-/// Lets the programs that this thread starts have at most the capabilities with these numbers, even as root.
+/// Drops all Linux capabilities except `kept` for the programs that this thread starts, even if they run as root.
 ///
 /// # Errors
 /// Without `CAP_SETPCAP`.

@@ -9,14 +9,16 @@ const MIB: u64 = 1 << 20;
 const INITIAL_WINDOW: u64 = 4 * MIB;
 /// Bytes that the window grows by for each byte read.
 const GROWTH: u64 = 16;
-/// The maximum window. It exceeds what an agent fetches at once by default, so that another request is already waiting
-/// when one ends.
+/// The most bytes to fetch ahead of a reader. It exceeds what an agent fetches concurrently by default, so that another
+/// request is already waiting when one ends.
 const MAX_WINDOW: u64 = 96 * MIB;
 /// The request sizes in MiB, used in rotation. Requests of equal size on one network link would all finish together and
 /// leave the link idle for a round trip.
 const REQUEST_MIB: [u64; 6] = [2, 3, 4, 5, 6, 7];
-/// The largest seek that still counts as sequential reading: the minimum applies at first, and the maximum after a long
-/// run. Some gap is needed because the kernel's readahead arrives out of order.
+/// The largest seek that still counts as sequential reading equals the bytes read since the last seek, clamped to
+/// `MIN_GAP..=MAX_GAP`.
+///
+/// Some gap is needed because the kernel's readahead arrives out of order.
 const MIN_GAP: u64 = 4 * MIB;
 const MAX_GAP: u64 = 16 * MIB;
 
@@ -43,6 +45,7 @@ impl Readahead {
         self.position = self.position.max(read.end);
         self.run = (self.run + (read.end - read.start)).min(MAX_WINDOW);
         self.requested = self.requested.max(self.position.next_multiple_of(MIB));
+        // The window grows with the bytes read sequentially. Request the part of it that is not requested yet.
         let window = (INITIAL_WINDOW + self.run * GROWTH).min(MAX_WINDOW);
         let mut ranges = Vec::new();
         while self.requested < size.min(self.position + window) {

@@ -39,9 +39,8 @@ use crate::tree::ShownVersion;
 use crate::wire::{self, Failure, FromAgent, FromMount, NumberedVersion, OpenedAs, PodVolume, Received};
 use crate::write::spec::{StagingSpec, WriteTargetSpec};
 
-/// Maximum concurrent requests per mount; the rest wait. Each holds at most one range, and the engine bounds their
-/// total memory.
-const REQUESTS: usize = 256;
+/// Maximum concurrent requests per mount; the rest wait. The engine limits the memory that they use.
+const MAX_CONCURRENT_REQUESTS: usize = 256;
 
 /// Maximum concurrent small-file prefetches.
 const MAX_CONCURRENT_PREFETCHES: usize = 32;
@@ -53,9 +52,9 @@ pub enum MountContent {
     Version(ShownVersion),
     /// The dataset's sources, or an engine's mount.
     WriteTargets {
-        /// The write targets.
+        /// The directories or buckets that receive the mount's writes.
         targets: Vec<WriteTargetSpec>,
-        /// Where files are staged.
+        /// Where written files are kept on local disk until they are uploaded to a bucket.
         staging: StagingSpec,
         /// Skips permission checks for every user who can reach the mount.
         for_all: bool,
@@ -127,7 +126,7 @@ pub struct SlotState {
     /// A read that has failed recently or is waiting. A failure is forgotten at `failure_expires`.
     pub failed_read: Option<FailedRead>,
     pub failure_expires: Option<Instant>,
-    /// The last hold on writes that the mount process has confirmed.
+    /// The id of the last pause of writes (a hold) that the mount process has confirmed.
     pub held: Option<String>,
     /// Set once the mount is gone or has failed: the error message, or empty after a clean unmount.
     pub ended: Option<String>,
@@ -190,7 +189,7 @@ impl Slot {
         self.writes.is_some()
     }
 
-    /// Switches the mount's content. Returns false if that would change its access mode.
+    /// Switches to another version or other write targets. Returns false if that would change who may write.
     pub fn show(&self, content: &MountContent) -> bool {
         match (&self.writes, content) {
             (None, MountContent::Version(shown)) => self.show_version(*shown),
@@ -257,7 +256,7 @@ impl Slot {
         *self.takeover() = TakeoverState::default();
     }
 
-    /// Whether a successor could take the mount over.
+    /// Whether the agent holds the FUSE device and other state that a new process needs to take over the mount.
     pub fn has_device(&self) -> bool {
         self.can_take_over(&self.takeover())
     }
@@ -331,7 +330,7 @@ pub fn serve(
             socket: Arc::new(socket),
             files: Mutex::default(),
             handles: AtomicU64::new(1),
-            permits: Semaphore::new(REQUESTS),
+            permits: Semaphore::new(MAX_CONCURRENT_REQUESTS),
         });
         let reads_block_files = !hello.reads_database && !connection.slot.is_writable();
         connection.slot.state.send_modify(|state| state.reads_block_files = reads_block_files);
@@ -348,8 +347,7 @@ pub fn serve(
 }
 
 impl Connection {
-    /// Sends the welcome, then forwards changes of the mount to its process and serves its messages, until it
-    /// disconnects.
+    /// Sends the welcome, then forwards changes to the mount process and serves its messages, until it disconnects.
     async fn run(self: Arc<Self>, pid: u32, serving: bool, known: Vec<NumberedVersion>) -> io::Result<()> {
         let slot = self.slot.clone();
         // A reconnecting process may know versions that this restarted agent does not. Preserve their numbers.
@@ -416,7 +414,7 @@ impl Connection {
         }
     }
 
-    /// Gives a process of an earlier release the manifests of `versions` in the form that it reads.
+    /// Writes the manifests of `versions` as block files, if the mount process is too old to read the block database.
     async fn write_block_files(&self, versions: &[NumberedVersion]) {
         if !self.slot.state.borrow().reads_block_files {
             return;
@@ -456,6 +454,7 @@ impl Connection {
         targets: &[WriteTargetSpec],
     ) -> io::Result<()> {
         let slot = &self.slot;
+        // Duplicate the FUSE device and the open-file table if this process is to take over the mount.
         let (device, table, init) = {
             let takeover = slot.takeover();
             match &takeover.device {
@@ -496,7 +495,7 @@ impl Connection {
                 match self.engine.open_object(&self.slot.uid, &path, size, &tag).await {
                     Ok(Some(open)) => return self.hand_over(request, open).await,
                     // The mount reads from the bucket instead, and reports any error from there.
-                    Ok(None) | Err(_) => (request, self.lost(request).await),
+                    Ok(None) | Err(_) => (request, self.reply_lost(request).await),
                 }
             }
             FromMount::Keep { request, root, path } => (request, self.keep(request, root, &path).await),
@@ -529,9 +528,9 @@ impl Connection {
     }
 
     async fn open(&self, request: u64, root: Root, path: &RelativePath) -> Result<(), EngineError> {
-        let open = self.of_version(root, || self.engine.open(&self.slot.uid, root, path)).await?;
-        // If a table's hint file has changed at the source, report it as missing. Table readers can cope with a missing
-        // hint file, but not with one that opens and then fails to read.
+        let open = self.open_when_prepared(root, || self.engine.open(&self.slot.uid, root, path)).await?;
+        // A hint file points readers to a table's latest version. If it has changed at the source, report it as
+        // missing: readers cope with a missing hint file, but not with one that opens and then fails to read.
         if is_hint(path)
             && let Contents::Filling(_, filling) = &open.contents
             && let Err(EngineError::SourceDiffers { path, .. }) = filling.fill(0, 1).await
@@ -555,10 +554,12 @@ impl Connection {
         self.answer(FromAgent::Opened { request, handle, opened }, file.as_deref()).await;
     }
 
-    /// Pins a complete file that the mount process already has open.
+    /// Protects a fully cached file from eviction while the mount process has it open. Replies `Lost` if there is none.
     async fn keep(&self, request: u64, root: Root, path: &RelativePath) -> Result<(), EngineError> {
-        let Some(open) = self.of_version(root, || self.engine.open_complete(&self.slot.uid, root, path)).await? else {
-            return self.lost(request).await;
+        let Some(open) =
+            self.open_when_prepared(root, || self.engine.open_complete(&self.slot.uid, root, path)).await?
+        else {
+            return self.reply_lost(request).await;
         };
         let handle = self.handles.fetch_add(1, Ordering::Relaxed);
         self.files().insert(handle, Arc::new(ServedFile { contents: None, _lease: open.lease }));
@@ -566,10 +567,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Opens a file of a version. The cache may receive the current version slightly later than the mount does, so this
-    /// function waits for it. It does not wait for older versions, or after an unmount, which may also remove the
-    /// cache.
-    async fn of_version<T, F>(&self, root: Root, mut open: impl FnMut() -> F) -> Result<T, EngineError>
+    /// Calls `open` for a file of version `root`. The cache may learn of the current version later than the mount, so
+    /// this waits for it, except after an unmount request, which may also remove the cache.
+    async fn open_when_prepared<T, F>(&self, root: Root, mut open: impl FnMut() -> F) -> Result<T, EngineError>
     where
         F: Future<Output = Result<T, EngineError>>,
     {
@@ -583,10 +583,10 @@ impl Connection {
                 opened = self.retry(&mut open) => opened,
                 _ = unwanted.changed() => continue,
             };
-            let current = self.slot.versions.borrow().last().is_some_and(|version| version.shown.root == root);
+            let is_current = self.slot.versions.borrow().last().is_some_and(|version| version.shown.root == root);
             match opened {
                 Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. })
-                    if current && Instant::now() < deadline =>
+                    if is_current && Instant::now() < deadline =>
                 {
                     tokio::time::sleep(INITIAL_RETRY_DELAY).await;
                 }
@@ -621,7 +621,7 @@ impl Connection {
     /// reopened.
     async fn fill(&self, request: u64, handle: u64, offset: u64, length: u64) -> Result<(), EngineError> {
         // The handle may have been closed after another reader of the file received `Lost`.
-        let Some(open) = self.open_file(handle) else { return self.lost(request).await };
+        let Some(open) = self.open_file(handle) else { return self.reply_lost(request).await };
         let complete = match &open.contents {
             None | Some(Contents::Complete(_)) => true,
             Some(Contents::Filling(_, filling)) => match self.retry(|| filling.fill(offset, length)).await {
@@ -631,7 +631,7 @@ impl Connection {
                         error = &error as &dyn std::error::Error,
                         "a cache tier failed; serving the reader from another location"
                     );
-                    return self.lost(request).await;
+                    return self.reply_lost(request).await;
                 }
                 Err(error) => return Err(error),
             },
@@ -643,7 +643,7 @@ impl Connection {
 
     /// Reads a range of an uncached file from its source, and sends the data to the process in a memfd.
     async fn read(&self, request: u64, handle: u64, offset: u64, length: u32) -> Result<(), EngineError> {
-        let Some(open) = self.open_file(handle) else { return self.lost(request).await };
+        let Some(open) = self.open_file(handle) else { return self.reply_lost(request).await };
         let Some(Contents::Uncached(reader)) = &open.contents else { return Err(local("read", nix::libc::EINVAL)) };
         let length = u64::from(length.min(MAX_READ_BYTES));
         let data = self.retry(|| reader.read(offset, length)).await?;
@@ -656,14 +656,14 @@ impl Connection {
         Ok(())
     }
 
-    /// Replies that the request's file is not available, or no longer available, under a handle.
-    async fn lost(&self, request: u64) -> Result<(), EngineError> {
+    /// Replies `Lost`: the agent has no usable cache file or open handle for the request. Never fails.
+    async fn reply_lost(&self, request: u64) -> Result<(), EngineError> {
         self.answer(FromAgent::Lost { request }, None).await;
         Ok(())
     }
 
     async fn answer(&self, message: FromAgent, file: Option<&File>) {
-        // The receive loop detects a broken connection.
+        // Only log a failure, because the receive loop detects a broken connection.
         if let Err(error) = wire::send(&self.socket, &message, file).await {
             tracing::debug!(%error, "failed to send an answer to a mount process");
         }
@@ -676,8 +676,8 @@ fn change_token() -> String {
     format!("{:x}", since.as_nanos())
 }
 
-/// Takes over a process's version numbers, then appends the agent's current version if it differs. Returns whether
-/// anything changed.
+/// Adopts the versions `known` to a reconnecting process, so that its inode numbers stay valid, and appends the agent's
+/// current version if it differs. Returns whether `versions` changed.
 fn merge_versions(versions: &mut Vec<NumberedVersion>, known: &[NumberedVersion]) -> bool {
     if known.is_empty() || versions.starts_with(known) {
         return false;

@@ -1,7 +1,7 @@
 //! Detects sequential opens of small files in a directory, to prefetch the following ones.
 
 /// Sequential opens needed to trigger prefetch.
-const ROW: u32 = 2;
+const MIN_STREAK: u32 = 2;
 /// Maximum gap in pre-order index between opens that count as sequential.
 const MAX_SEQUENTIAL_GAP: u64 = 16;
 /// Files per prefetch batch.
@@ -16,23 +16,26 @@ pub(crate) struct Siblings {
     directory: u64,
     /// The pre-order index after the last opened file.
     after: u64,
-    row: u32,
+    /// The number of files that were opened in sequence.
+    streak: u32,
     /// The pre-order index up to which files have been requested.
     asked: u64,
 }
 
 impl Siblings {
-    /// Records a small-file open, and returns the pre-order index to prefetch from, if due.
+    /// Records that a small file was opened. If files are being opened in order and the next batch is due, returns the
+    /// pre-order index at which that batch starts.
     pub(crate) fn step(&mut self, version: u32, directory: u64, preorder: u64) -> Option<u64> {
-        let same = (self.version, self.directory) == (version, directory);
-        if !(same && preorder >= self.after && preorder < self.after + MAX_SEQUENTIAL_GAP) {
-            *self = Self { version, directory, after: preorder + 1, row: 1, asked: preorder + 1 };
+        let is_same_directory = (self.version, self.directory) == (version, directory);
+        let is_sequential = is_same_directory && preorder >= self.after && preorder < self.after + MAX_SEQUENTIAL_GAP;
+        if !is_sequential {
+            *self = Self { version, directory, after: preorder + 1, streak: 1, asked: preorder + 1 };
             return None;
         }
         self.after = preorder + 1;
-        self.row += 1;
+        self.streak += 1;
         // Start the next batch when less than half a batch remains.
-        let due = self.row >= ROW && self.asked < self.after + BATCH as u64 / 2;
+        let due = self.streak >= MIN_STREAK && self.asked < self.after + BATCH as u64 / 2;
         due.then(|| self.asked.max(self.after))
     }
 

@@ -52,9 +52,11 @@ impl SmallFiles {
         file
     }
 
-    /// Asks the agent for the locations of the files next to `inode`, which turned out to be cached.
+    /// Asks the agent where the files near `inode` in its directory are cached. Call this after `inode` turned out to
+    /// be cached, since its neighbors then probably are too.
     pub(crate) async fn locate_siblings(&self, inode: &Inode) {
         if self.locations().is_due(inode.version, inode.preorder, self.started.elapsed()) {
+            // Start at a multiple of the batch size, but not before the directory's first entry.
             let from = (inode.preorder - inode.preorder % BATCH as u64).max(inode.place.parent + 1);
             self.locate(inode, &batch(inode, from).0).await;
         }
@@ -74,7 +76,8 @@ impl SmallFiles {
         let this = self.clone();
         let inode = inode.clone();
         runtime.spawn(async move {
-            // After an eviction, the known locations of the following files are probably outdated too.
+            // If the opened file has no known location, it may have been evicted. The known locations of the following
+            // files are then probably outdated too, so ask about all of them.
             if this.locations().get(inode.version, inode.preorder).is_some() {
                 this.locate(&inode, &files).await;
             } else {
@@ -110,23 +113,26 @@ impl SmallFiles {
         }
     }
 
-    /// Reports direct opens to the cache, which needs them for its eviction order and its metrics.
+    /// Tells the agent which files were opened directly from the cache. It needs that for its eviction order and
+    /// metrics.
     pub(crate) async fn report(&self, opens: &[DirectOpen]) {
         for of_version in opens.chunk_by(|one, other| one.root == other.root) {
             for chunk in of_version.chunks(BATCH) {
                 let paths = chunk.iter().map(|open| open.path.clone()).collect();
-                self.files.locate(chunk[0].root, paths, true).await;
+                let were_opened = true;
+                self.files.locate(chunk[0].root, paths, were_opened).await;
             }
         }
     }
 }
 
-/// The small files among [`BATCH`] entries of an inode's directory, and the pre-order index after those entries.
+/// Scans up to [`BATCH`] entries of `inode`'s directory, starting at the pre-order index `from`. Returns the small
+/// files among them, and the index after the last scanned entry.
 fn batch(inode: &Inode, from: u64) -> (Batch, u64) {
     let mut files = Vec::new();
     let mut visited = 0;
     let mut end = from;
-    // Errors surface when a file is opened.
+    // Errors are ignored here; they are reported when a file is opened.
     if let Ok(Some(directory)) = inode.tree.entry_at(inode.place.parent)
         && let Item::Directory { block, .. } = directory.item
     {

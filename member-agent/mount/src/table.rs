@@ -18,8 +18,8 @@ use std::os::unix::fs::FileExt;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 /// Record size: four native-endian u64 values.
-const RECORD: usize = 32;
-/// The header record holds this magic number and the last backing id.
+const RECORD_BYTES: usize = 32;
+/// Identifies the table's format. The header record holds this number, followed by the last registered backing id.
 const MAGIC: u64 = u64::from_be_bytes(*b"fluvopn1");
 const EMPTY: u64 = 0;
 const DAEMON: u64 = 1;
@@ -93,7 +93,7 @@ impl Table {
         let file = File::from(file);
         let mut bytes = vec![0; usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX)];
         file.read_exact_at(&mut bytes, 0)?;
-        let mut records = bytes.chunks_exact(RECORD).map(numbers);
+        let mut records = bytes.chunks_exact(RECORD_BYTES).map(numbers);
         let Some([MAGIC, last, ..]) = records.next() else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the open file table belongs to another version"));
         };
@@ -115,7 +115,8 @@ impl Table {
                 _ => table.free.push(at),
             }
         }
-        // Backing ids start at 1.
+        // The previous process may have died after it registered the next backing id, but before it recorded that id.
+        // In a new table `last` is 0, and backing ids start at 1.
         let next = u32::try_from(last).ok().and_then(|last| last.checked_add(1));
         found.unrecorded = next.filter(|next| !found.registered.contains_key(next));
         Ok((table, found))
@@ -126,7 +127,7 @@ impl Table {
         Self { file, files: BTreeMap::new(), registered: BTreeMap::new(), free: Vec::new(), records: 1 }
     }
 
-    /// The memfd, for a successor.
+    /// The memfd that holds the table, to be passed to a process that takes over the mount.
     pub(crate) fn file(&self) -> &File {
         &self.file
     }
@@ -142,14 +143,14 @@ impl Table {
         Ok(())
     }
 
-    /// Drops an open file.
+    /// Removes the record of a file that has been closed.
     pub(crate) fn closed(&mut self, handle: u64) {
         if let Some(at) = self.files.remove(&handle) {
             self.clear(at);
         }
     }
 
-    /// Records an inode's backing file.
+    /// Records that an inode's cache file is registered for passthrough under the backing id `number`.
     ///
     /// # Errors
     /// If out of memory; nothing is recorded.
@@ -179,17 +180,18 @@ impl Table {
     fn clear(&mut self, at: u64) {
         match self.write(at, [EMPTY; 4]) {
             Ok(()) => self.free.push(at),
-            // Unlikely, since the page is already allocated. At worst a successor leaks the file.
+            // A failure is unlikely, since the page is already allocated. At worst, the next mount process leaks the
+            // file.
             Err(error) => tracing::warn!(%error, "cannot remove the record of a closed file"),
         }
     }
 
     fn write(&self, at: u64, record: [u64; 4]) -> io::Result<()> {
-        let mut bytes = [0; RECORD];
+        let mut bytes = [0; RECORD_BYTES];
         for (place, number) in bytes.chunks_exact_mut(8).zip(record) {
             place.copy_from_slice(&number.to_ne_bytes());
         }
-        self.file.write_all_at(&bytes, at * RECORD as u64)
+        self.file.write_all_at(&bytes, at * RECORD_BYTES as u64)
     }
 }
 

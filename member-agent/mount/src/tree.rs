@@ -18,18 +18,19 @@ use serde::{Deserialize, Serialize};
 
 /// Block cache capacity in bytes, as estimated by [`NodeWeight`].
 const NODES_BYTES: u64 = 32 << 20;
-/// The estimated number of blocks at that capacity.
+/// The estimated number of blocks in a full block cache.
 const NODES: usize = 1024;
 /// Inode cache capacity, at about 300 bytes per entry.
 const INODE_CACHE_CAPACITY: usize = 4096;
 
-/// Memory per entry, excluding its name.
+/// The estimated memory of one decoded directory entry in bytes, excluding its name.
 const ENTRY_BYTES: u64 = 120;
 
 #[derive(Debug, Clone)]
 struct NodeWeight;
 
 impl Weighter<BlockHash, Arc<Node>> for NodeWeight {
+    /// Estimates the memory of a decoded block in bytes: its entries, plus 64 for the block itself.
     fn weight(&self, _key: &BlockHash, node: &Arc<Node>) -> u64 {
         match node.as_ref() {
             Node::Page(entries) => entries.iter().map(|entry| ENTRY_BYTES + entry.name.len() as u64).sum::<u64>() + 64,
@@ -52,7 +53,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Reads blocks from this store.
+    /// Creates an empty cache that reads missing blocks from `blocks`.
     pub fn new(blocks: BlockStore) -> Self {
         let cache = Arc::new(Cache::with_weighter(NODES, NODES_BYTES, NodeWeight));
         Self { blocks, cache, entries: Arc::new(Cache::new(INODE_CACHE_CAPACITY)) }
@@ -92,7 +93,8 @@ impl Versions {
         self.0.read().ignore_poison().last().is_some_and(|(current, _)| *current == number)
     }
 
-    /// The same entry in the current version, unless it has changed or is gone.
+    /// Finds the entry at `inode`'s path in the current version. Returns `None` if it has changed, is gone or cannot be
+    /// read.
     pub(crate) fn unchanged(&self, inode: &Inode) -> Option<Inode> {
         let (version, tree) = self.current()?;
         if version == inode.version {
@@ -102,7 +104,7 @@ impl Versions {
         Some(Inode { version, preorder, place: tree.entry_at(preorder).ok()??, tree })
     }
 
-    /// The root of the current version, if that has the same file at `path` as the version `root`.
+    /// Returns the current version's root hash if the file at `path` is the same there as in the version `root`.
     pub(crate) fn root_with_same_file(&self, root: Root, path: &RelativePath) -> Option<Root> {
         let all = self.0.read().ignore_poison();
         let earlier = all.iter().rfind(|(_, tree)| tree.root == root).map(|(_, tree)| tree.clone())?;

@@ -34,7 +34,7 @@ impl Counter {
         self.is_used.store(true, Ordering::Release);
     }
 
-    /// The counts since the last call, if there was any use.
+    /// Returns the counts and resets them, or `None` if the mount has not been used since the last call.
     pub fn take(&self) -> Option<Counts> {
         self.is_used.swap(false, Ordering::Acquire).then(|| Counts {
             bytes_read: self.bytes_read.swap(0, Ordering::Relaxed),
@@ -101,7 +101,7 @@ pub fn collect<E>(
         let Ok(json) = fs::read(file.path()) else {
             continue;
         };
-        // A power failure can leave an empty file.
+        // A power failure can leave an empty file, so a file that does not parse is only deleted.
         if let Ok((time, consumer, counts)) = serde_json::from_slice(&json) {
             store(&file.file_name().to_string_lossy(), time, consumer, counts)?;
         }

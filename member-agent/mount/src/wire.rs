@@ -62,18 +62,19 @@ pub enum FromMount {
         #[serde(default)]
         reads_database: bool,
     },
-    /// Sent before `Serving` by a read-only mount. Attached: the open-file table, for a successor.
+    /// Carries the open-file table as the attached descriptor, for a process that later takes over the mount. A
+    /// read-only mount sends it before `Serving`.
     OpenFiles,
-    /// The mount is being served. Attached: the FUSE device, for a successor.
+    /// Reports that the mount is being served. The FUSE device is attached, so that another process can take over.
     Serving {
         /// The INIT request, which the kernel sends only once.
         init: Vec<u8>,
     },
-    /// How complete files are read.
+    /// Reports whether fully cached files are read by the kernel directly or through the mount process.
     Mode(Mode),
     /// Data was written, so the dataset has a new version.
     Written,
-    /// Confirms the hold with this id: no file is open for writing, and new writes wait.
+    /// Confirms that the pause of writes with this id is in effect: no file is open for writing, and new writes wait.
     Held(String),
     /// Opens a file.
     Open {
@@ -84,8 +85,10 @@ pub enum FromMount {
         /// The file's path in the version.
         path: RelativePath,
     },
-    /// Opens a file of the cached version if it is a bucket's object with this size and tag. Otherwise the reply is
-    /// `Lost`. Sent only to an agent that set `opens_objects` in its `Welcome`.
+    /// Asks to read a bucket's object from the cache.
+    ///
+    /// If the cached version has no file at `path` with this size and tag, the reply is `Lost`. Sent only to an agent
+    /// that set `opens_objects` in its `Welcome`.
     OpenObject {
         /// The request id.
         request: u64,
@@ -223,7 +226,7 @@ pub enum FromAgent {
     /// One write target.
     #[serde(rename = "Home")]
     WriteTarget(WriteTargetSpec),
-    /// Attached: the previous process's open-file table.
+    /// Carries the previous process's open-file table as the attached descriptor.
     OpenFiles,
     /// A newer version is current.
     Version(NumberedVersion),

@@ -29,8 +29,10 @@ fn child_number(ino: INodeNo, parent: &Inode, preorder: u64, name: &str, item: &
 }
 
 impl DatasetFs {
-    /// Resolves a directory. One that follows the dataset is resolved in the version `begun_in`, in which a listing
-    /// began, or else in the current version.
+    /// Resolves a directory to its inode and the manifest block of its entries.
+    ///
+    /// A directory that normally shows the current version is resolved in version `begun_in`, if that is set. A listing
+    /// passes it to continue in the version in which it began.
     pub(super) fn directory(&self, ino: INodeNo, begun_in: Option<u32>) -> Result<(Inode, BlockRef), Errno> {
         let inode = self.shared.inode_in(ino, begun_in)?;
         match inode.place.item {
@@ -57,8 +59,8 @@ impl DatasetFs {
             Some(_) if kind == FileType::Directory || perm & 0o100 != 0 => 0o050,
             Some(_) => 0o040,
         };
-        let since = Duration::from_nanos(mtime_ns.unsigned_abs());
-        let time = if mtime_ns < 0 { SystemTime::UNIX_EPOCH - since } else { SystemTime::UNIX_EPOCH + since };
+        let from_epoch = Duration::from_nanos(mtime_ns.unsigned_abs());
+        let time = if mtime_ns < 0 { SystemTime::UNIX_EPOCH - from_epoch } else { SystemTime::UNIX_EPOCH + from_epoch };
         FileAttr {
             ino: INodeNo(ino),
             size,
@@ -78,8 +80,8 @@ impl DatasetFs {
         }
     }
 
-    /// Looks up a name in a directory. A subdirectory that follows the dataset is entered in the table of directories,
-    /// because the kernel now knows its number.
+    /// Looks up a name in a directory and returns its attributes. A subdirectory that always shows the current version
+    /// is added to the table of directories, because the kernel now knows its inode number.
     pub(super) fn find(&self, parent: INodeNo, name: &OsStr) -> Result<FileAttr, Errno> {
         let (inode, block) = self.directory(parent, None)?;
         // A name that is not UTF-8 cannot be in a manifest.
@@ -87,7 +89,9 @@ impl DatasetFs {
         match inode.tree.child(&block, inode.preorder, name) {
             Ok(Some((preorder, item))) => {
                 let (child, directory) = child_number(parent, &inode, preorder, name, &item);
-                directory.into_iter().for_each(|path| self.shared.directories.enter(child, path));
+                if let Some(path) = directory {
+                    self.shared.directories.enter(child, path);
+                }
                 Ok(self.attributes(child, &inode.tree, &item))
             }
             Ok(None) => Err(Errno::ENOENT),
@@ -95,10 +99,12 @@ impl DatasetFs {
         }
     }
 
-    /// Passes directory entries from `offset` to `add` until it returns true (full). The offset after an entry is 1
-    /// plus the next entry's pre-order index, relative to the directory's. Like an inode number it includes the
-    /// version, so that a listing continues in the version that it began in. With `looks_up`, the kernel remembers each
-    /// entry as after a lookup.
+    /// Passes the entries of a directory, from `offset` on, to `add` until it returns true (the reply is full).
+    ///
+    /// `add` receives the inode number, the offset after the entry, the name and the attributes. That offset is 1 plus
+    /// the next entry's pre-order index, relative to the directory's. It also encodes the version, so that a listing
+    /// continues in the version that it began in. `looks_up` means that the kernel remembers each entry as after a
+    /// lookup.
     pub(super) fn list(
         &self,
         ino: INodeNo,
@@ -106,6 +112,7 @@ impl DatasetFs {
         looks_up: bool,
         mut add: impl FnMut(u64, u64, &OsStr, &FileAttr) -> bool,
     ) -> Result<(), Errno> {
+        // The version is 0 until the listing has returned its first real entry.
         let version = version_of(offset);
         let offset = preorder_of(offset);
         let (inode, block) = self.directory(ino, (version != 0).then_some(version))?;
@@ -124,8 +131,10 @@ impl DatasetFs {
                 return Ok(());
             }
         }
+        // Convert the offset back to the pre-order index of the next entry to list.
         let from = inode.preorder + offset.max(2) - 1;
         let listed = inode.tree.entries(&block, inode.preorder, from, &mut |preorder, entry| {
+            // The next entry comes after this entry's whole subtree, whose size is its weight.
             let after = number(inode.version, preorder + weight(&entry.item) - inode.preorder + 1);
             let (child, directory) = child_number(ino, &inode, preorder, &entry.name, &entry.item);
             let full = add(child, after, OsStr::new(&entry.name), &self.attributes(child, &inode.tree, &entry.item));

@@ -1,4 +1,4 @@
-//! What the mount process can ask its running file system.
+//! A handle through which the mount process inspects its running file system.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -27,12 +27,13 @@ impl Probe {
         &self.0.usage
     }
 
-    /// How complete files are read, as far as it is known.
+    /// Returns whether fully cached files are read by the kernel directly (passthrough) or through this process.
     pub fn mode(&self) -> Mode {
         self.0.passthrough().mode()
     }
 
-    /// Releases files that have been closed for a while, and reports direct opens to the agent. Call periodically.
+    /// Releases files that have been closed for a while. Files that were opened without the agent are reported to it,
+    /// and are pinned in the cache if they are still open. Call periodically.
     pub async fn sweep(&self) {
         self.0.opens().sweep(Instant::now());
         let opens = std::mem::take(&mut *self.0.direct_opens.locked());
@@ -42,7 +43,7 @@ impl Probe {
         self.0.small.report(&opens).await;
     }
 
-    /// The open-file table, for a successor.
+    /// Duplicates the descriptor of the open-file table, for a process that later takes over the mount.
     pub(crate) fn table(&self) -> io::Result<File> {
         self.0.table().file().try_clone()
     }
@@ -56,8 +57,10 @@ impl Probe {
         self.0.directories.contains(number).then_some(INodeNo(number))
     }
 
-    /// The parent directory and name of each open file. The kernel keeps the names of open files when it invalidates
-    /// the other names.
+    /// Returns the parent directory and name of each open file, except for files directly in the root.
+    ///
+    /// These names must be invalidated one by one, because the kernel keeps them when it drops the unused names of a
+    /// directory.
     pub(crate) fn open_names(&self) -> Vec<(INodeNo, String)> {
         let handles = self.0.handles.read().ignore_poison();
         let inodes: HashSet<u64> = handles.values().map(|open| open.inode).collect();

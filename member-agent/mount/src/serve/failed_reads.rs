@@ -14,8 +14,8 @@ use super::Slot;
 const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
 
 impl Slot {
-    /// Records a failure. An earlier one of the same kind stays, so that a reader that fails at every file causes one
-    /// report.
+    /// Records a failed read in the mount's status. If a failure of the same kind is already recorded, only its expiry
+    /// is extended, so a reader that fails on every file causes a single report.
     pub(super) fn record_failure(&self, problem: Problem) {
         let Some(root) = self.versions.borrow().last().map(|version| version.shown.root.to_string()) else { return };
         self.state.send_if_modified(|state| {

@@ -19,9 +19,9 @@ pub(super) const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum retry backoff.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// How long a reader may wait for a source that fails before that is reported.
+/// How long a source may keep returning errors before the reader's wait is reported in the mount's status.
 const RETRY_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a reader may wait for a source that neither answers nor fails before that is reported.
+/// How long a source may stay silent before the reader's wait is reported in the mount's status.
 const SILENCE_PATIENCE: Duration = Duration::from_secs(20);
 
 /// The problem to report for a request that has failed. `None` for a missing file or a replaced version, which concern

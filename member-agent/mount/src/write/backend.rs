@@ -26,7 +26,7 @@ pub enum Kind {
 /// An entry's attributes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attr {
-    /// The preferred inode number, used if free.
+    /// The inode number that the entry should get in the mount, unless another entry already has it.
     pub number: u64,
     /// Distinguishes a file from a replacement at the same path.
     pub identity: u64,
@@ -213,7 +213,8 @@ pub trait OpenFile: Send + Sync {
     /// Opens the same file again, even if it has no name any more.
     fn reopen(self: Arc<Self>, how: OpenMode) -> io::Result<Arc<dyn OpenFile>>;
 
-    /// Whether [`OpenFile::flush`] would store an empty file, or discard all that the write target has at its path.
+    /// Whether a call of [`OpenFile::flush`] now would store an empty file, or discard the contents that are stored at
+    /// the file's path.
     fn would_discard_contents(&self) -> bool {
         false
     }

@@ -18,8 +18,10 @@ use crate::raw;
 /// file costs more than forwarding one read.
 pub(super) const MIN_BYTES: u64 = 128 << 10;
 
-/// Whether a writable mount may use passthrough to this type of file system. The kernel also opens the backing file for
-/// a writer, but never writes to it. A file system that uploads on close might then store an empty file.
+/// Whether this type of file system tolerates a file that is opened for writing but never written.
+///
+/// Passthrough needs that, because the kernel also opens the backing file for a writer, whose writes still go through
+/// this process. A file system that uploads on close might then store an empty file.
 pub(super) fn tolerates_idle_writers(fs_type: &str) -> bool {
     // Alluxio is safe because it refuses to open a file for writing while the file has readers.
     matches!(fs_type, "fuse.juicefs" | "fuse.alluxio-fuse") || !fs_type.starts_with("fuse")
@@ -67,6 +69,7 @@ impl Registrar {
     /// kernel's backing ids increase, so all inherited ids are below the next id that it issues. Call this before any
     /// file is registered.
     pub(super) fn release_inherited(&self) {
+        // Register a dummy file to learn the next backing id.
         let Ok(marker) = memfd_create("marker", MFdFlags::MFD_CLOEXEC) else { return };
         let Ok(last) = BackingId::create_raw(&self.device, &marker) else { return };
         let device = self.device.clone();

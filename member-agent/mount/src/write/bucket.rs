@@ -37,7 +37,7 @@ pub struct Settings {
     pub owner: Owner,
     /// Where the mount stages files.
     pub staging: Staging,
-    /// Where unchanged objects may be read instead.
+    /// The agent's cache, from which unchanged objects are read instead of from the bucket.
     pub cache: Arc<dyn ObjectCache>,
 }
 
@@ -46,7 +46,8 @@ pub(super) struct Bucket {
     pub runtime: Handle,
     /// Replaced when the credentials change.
     store: RwLock<Arc<Objects>>,
-    /// For each path, when the store was asked and what it answered, or when this mount last changed the path.
+    /// The attribute cache. For each path, it holds the time of the request and the store's answer. After this mount
+    /// has changed the path, it holds the time of the change and `None`.
     seen: Mutex<Cache<RelativePath, (Instant, Option<Found>)>>,
 }
 
@@ -69,7 +70,8 @@ impl Bucket {
         self.runtime.block_on(self.with_retries(call))
     }
 
-    /// The asynchronous form of [`Self::call`].
+    /// Runs a call to the store. During an outage, it is retried with backoff for up to `SOURCE_TIMEOUT` after the
+    /// first failure.
     pub async fn with_retries<T>(
         &self,
         mut call: impl AsyncFnMut(&Arc<Objects>) -> Result<T, TransferError>,
@@ -83,7 +85,7 @@ impl Bucket {
                     tracing::warn!(error, "a call waits for the source, for up to {SOURCE_TIMEOUT:?}");
                     failing_since = Some(Instant::now());
                 }
-                Err(error) if failing_since.is_some_and(|since| is_repeated(&error, since.elapsed())) => {}
+                Err(error) if failing_since.is_some_and(|since| should_retry(&error, since.elapsed())) => {}
                 ended => return ended.map_err(|error| to_io_error(&error)),
             }
             tokio::time::sleep(backoff.next_delay()).await;
@@ -104,7 +106,8 @@ impl Bucket {
         }
     }
 
-    /// Discards what is known about a path that has been changed, and the answers that are still on their way.
+    /// Invalidates the cached attributes of a path that has been changed. Answers to earlier requests that arrive later
+    /// are discarded too.
     pub fn forget(&self, path: &RelativePath) {
         self.remember(path, Instant::now(), None);
     }
@@ -117,7 +120,7 @@ fn is_outage(error: &TransferError) -> bool {
 }
 
 /// Whether a call that has been failing for this long is sent again after `error`.
-fn is_repeated(error: &TransferError, failing_for: Duration) -> bool {
+fn should_retry(error: &TransferError, failing_for: Duration) -> bool {
     is_outage(error) && failing_for < SOURCE_TIMEOUT
 }
 
@@ -161,11 +164,11 @@ mod tests {
     #[test]
     fn a_call_is_repeated_for_five_minutes_of_an_outage_and_then_fails_with_eio() {
         let outage = TransferError::Unreachable { op: "write", backend: "a store".to_owned(), why: String::new() };
-        assert!(is_repeated(&outage, Duration::from_secs(299)));
-        assert!(!is_repeated(&outage, Duration::from_secs(300)));
+        assert!(should_retry(&outage, Duration::from_secs(299)));
+        assert!(!should_retry(&outage, Duration::from_secs(300)));
         assert_eq!(to_io_error(&outage).raw_os_error(), Some(libc::EIO));
 
         let full = TransferError::NoSpace { op: "write", backend: "a store".to_owned(), path: String::new() };
-        assert!(!is_repeated(&full, Duration::ZERO));
+        assert!(!should_retry(&full, Duration::ZERO));
     }
 }

@@ -22,7 +22,7 @@ impl WriteNotifier {
         self.wrote.notify_one();
     }
 
-    /// Waits until a notification is due.
+    /// Waits for a write, and then until writes have paused for `QUIET`, but at most for `LATEST`.
     pub async fn next(&self) {
         self.wrote.notified().await;
         let latest = Instant::now() + LATEST;

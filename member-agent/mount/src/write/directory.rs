@@ -65,7 +65,7 @@ impl Directory {
     }
 
     /// Fails with `EACCES` if the path is protected.
-    fn check_open(&self, path: &RelativePath) -> io::Result<()> {
+    fn refuse_if_protected(&self, path: &RelativePath) -> io::Result<()> {
         if self.protected.covers(Path::new(path.as_str())) { Err(errno(libc::EACCES)) } else { Ok(()) }
     }
 
@@ -75,7 +75,8 @@ impl Directory {
         if self.is_fixed(path) { Err(errno(libc::EACCES)) } else { self.parent(path) }
     }
 
-    /// Marks the directory as an engine's mount. Every entry whose name equals `hidden` is refused.
+    /// Marks the directory as the mount of an external cache engine. Entries named `hidden` are treated as missing.
+    /// `passthrough` lets the kernel read the files directly.
     pub(crate) fn of_engine(self, hidden: Option<String>, passthrough: bool) -> Self {
         Self { is_engine: true, passthrough, hidden, ..self }
     }
@@ -85,7 +86,7 @@ impl Directory {
         let truncate = if how.truncate { OFlag::O_TRUNC } else { OFlag::empty() };
         let access = if how.write || how.truncate { OFlag::O_RDWR } else { OFlag::O_RDONLY };
         // `O_NONBLOCK` avoids hanging on a FIFO.
-        let file = below(parent, name, access | truncate | OFlag::O_NONBLOCK, 0)?;
+        let file = open_beneath(parent, name, access | truncate | OFlag::O_NONBLOCK, 0)?;
         match kind(fstat(&file)?.st_mode) {
             Some(Kind::File) => self.opened(file, how),
             Some(Kind::Directory) => Err(errno(libc::EISDIR)),
@@ -96,7 +97,7 @@ impl Directory {
     /// Wraps an open descriptor as a file of the mount. For appending, the file is opened a second time with
     /// `O_APPEND`.
     fn opened(&self, file: OwnedFd, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
-        let append = how.append.then(|| File::options().append(true).open(by_number(&file))).transpose()?;
+        let append = how.append.then(|| File::options().append(true).open(proc_fd_path(&file))).transpose()?;
         Ok(Arc::new(Open {
             file: file.into(),
             append,
@@ -106,31 +107,32 @@ impl Directory {
     }
 
     /// Opens the entry at a path.
-    fn at(&self, path: &RelativePath, flags: OFlag) -> io::Result<OwnedFd> {
-        self.check_open(path)?;
+    fn open_at(&self, path: &RelativePath, flags: OFlag) -> io::Result<OwnedFd> {
+        self.refuse_if_protected(path)?;
         let name = if path.is_root() { "." } else { path.as_str() };
-        below(&self.root, name, flags, 0)
+        open_beneath(&self.root, name, flags, 0)
     }
 
-    /// A path's parent directory and file name.
+    /// Opens a path's parent directory, and returns it with the file name. Fails with `EACCES` if the path is
+    /// protected.
     fn parent<'p>(&self, path: &'p RelativePath) -> io::Result<(OwnedFd, &'p str)> {
-        self.check_open(path)?;
+        self.refuse_if_protected(path)?;
         self.parent_of_listed(path)
     }
 
-    /// Like [`Self::parent`], but also accepts a protected entry. Use it only to read what a listing of the parent
-    /// would show.
+    /// Opens a path's parent directory, and returns it with the file name, even if the entry is protected. Use it only
+    /// to read what a listing of the parent would show.
     fn parent_of_listed<'p>(&self, path: &'p RelativePath) -> io::Result<(OwnedFd, &'p str)> {
         let (parent, name) = split(path)?;
         if self.hidden.as_deref() == Some(name) {
             return Err(errno(libc::ENOENT));
         }
-        Ok((self.at(&parent, OFlag::O_PATH | OFlag::O_DIRECTORY)?, name))
+        Ok((self.open_at(&parent, OFlag::O_PATH | OFlag::O_DIRECTORY)?, name))
     }
 }
 
 /// Opens a path beneath a directory without following symlinks.
-fn below(directory: &OwnedFd, path: &str, flags: OFlag, mode: u32) -> io::Result<OwnedFd> {
+fn open_beneath(directory: &OwnedFd, path: &str, flags: OFlag, mode: u32) -> io::Result<OwnedFd> {
     let how = OpenHow::new()
         .flags(flags | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW)
         .mode(Mode::from_bits_truncate(mode))
@@ -145,7 +147,7 @@ fn below(directory: &OwnedFd, path: &str, flags: OFlag, mode: u32) -> io::Result
 }
 
 /// A descriptor's `/proc/self/fd` path, for path-based calls.
-fn by_number(file: &impl AsFd) -> PathBuf {
+fn proc_fd_path(file: &impl AsFd) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_fd().as_raw_fd()))
 }
 
@@ -185,7 +187,7 @@ fn attr(stat: &FileStat) -> io::Result<Attr> {
 }
 
 /// Converts a time to the form that `utimensat` takes. `None` leaves the file's time unchanged.
-fn spec(time: Option<Time>) -> TimeSpec {
+fn to_timespec(time: Option<Time>) -> TimeSpec {
     match time {
         None => TimeSpec::UTIME_OMIT,
         Some(Time::Now) => TimeSpec::UTIME_NOW,
@@ -214,8 +216,9 @@ struct NewOwner {
     inherited_mode: u32,
 }
 
-/// The owner of a new entry. A setgid parent directory passes on its group.
-fn owner(parent: &OwnedFd, attrs: CreateAttrs) -> io::Result<NewOwner> {
+/// Determines the owner of a new entry: the requested user and group, except that a setgid parent directory passes on
+/// its own group.
+fn new_owner(parent: &OwnedFd, attrs: CreateAttrs) -> io::Result<NewOwner> {
     let stat = fstat(parent)?;
     let inherits = stat.st_mode & SET_GROUP_ID != 0;
     let group = if inherits { stat.st_gid } else { attrs.owner.1 };
@@ -245,9 +248,9 @@ impl WritableBackend for Directory {
     }
 
     fn list(&self, path: &RelativePath) -> io::Result<Vec<Listed>> {
-        let directory = self.at(path, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
+        let directory = self.open_at(path, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
         let mut listed = Vec::new();
-        for entry in std::fs::read_dir(by_number(&directory))? {
+        for entry in std::fs::read_dir(proc_fd_path(&directory))? {
             let entry = entry?;
             let kind = entry.file_type().ok().and_then(|kind| {
                 if kind.is_file() {
@@ -260,7 +263,8 @@ impl WritableBackend for Directory {
                     None
                 }
             });
-            // Hide entries that a dataset cannot hold. A scan of the source reports them as errors.
+            // Hide special files and names that are not UTF-8, which a dataset cannot contain. A scan of the source
+            // reports them as errors.
             if let (Ok(name), Some(kind)) = (entry.file_name().into_string(), kind) {
                 let number = std::os::unix::fs::DirEntryExt::ino(&entry);
                 listed.push(Listed { name, kind, number });
@@ -278,19 +282,20 @@ impl WritableBackend for Directory {
         let (parent, name) = self.parent_of_replaceable(path)?;
         // The creator can write to the file regardless of its mode.
         let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL;
-        // An engine may store only the mode given at creation in its source, so create the file with its final mode
-        // there.
+        // An engine may pass only the mode given at creation on to its source, so its files get their final mode now.
+        // Other files stay private until they have their owner.
         let mode = if self.is_engine { attrs.mode & 0o777 } else { 0o600 };
-        let file = match below(&parent, name, flags, mode) {
+        let file = match open_beneath(&parent, name, flags, mode) {
             Err(error) if error.raw_os_error() == Some(libc::EEXIST) && !how.exclusive => {
                 return self.open_file(&parent, name, how);
             }
             file => file?,
         };
-        let NewOwner { user, group, .. } = owner(&parent, attrs)?;
+        let NewOwner { user, group, .. } = new_owner(&parent, attrs)?;
         ignore_unprivileged(fchown(&file, user, group), || fstat(&file))?;
         let created = fstat(&file)?;
         let has_owner = (user, group) == (Some(Uid::from_raw(created.st_uid)), Some(Gid::from_raw(created.st_gid)));
+        // If the file could not get the requested owner, remove the setuid and setgid bits from its mode.
         fchmod(&file, Mode::from_bits_truncate(if has_owner { attrs.mode } else { written_mode(attrs.mode) }))?;
         self.opened(file, how)
     }
@@ -298,8 +303,8 @@ impl WritableBackend for Directory {
     fn make_directory(&self, path: &RelativePath, attrs: CreateAttrs) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         mkdirat(&parent, name, Mode::from_bits_truncate(0o700))?;
-        let NewOwner { user, group, inherited_mode } = owner(&parent, attrs)?;
-        let created = below(&parent, name, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
+        let NewOwner { user, group, inherited_mode } = new_owner(&parent, attrs)?;
+        let created = open_beneath(&parent, name, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
         ignore_unprivileged(fchown(&created, user, group), || fstat(&created))?;
         Ok(fchmod(&created, Mode::from_bits_truncate(attrs.mode | inherited_mode))?)
     }
@@ -307,7 +312,7 @@ impl WritableBackend for Directory {
     fn make_link(&self, path: &RelativePath, target: &str, attrs: CreateAttrs) -> io::Result<()> {
         let (parent, name) = self.parent_of_replaceable(path)?;
         symlinkat(target, &parent, name)?;
-        let NewOwner { user, group, .. } = owner(&parent, attrs)?;
+        let NewOwner { user, group, .. } = new_owner(&parent, attrs)?;
         let flags = AtFlags::AT_SYMLINK_NOFOLLOW;
         ignore_unprivileged(fchownat(&parent, name, user, group, flags), || fstatat(&parent, name, flags))
     }
@@ -341,7 +346,7 @@ impl WritableBackend for Directory {
         }
         let (parent, name) = self.parent(path)?;
         if let Some(size) = changes.size {
-            File::from(below(&parent, name, OFlag::O_WRONLY, 0)?).set_len(size)?;
+            File::from(open_beneath(&parent, name, OFlag::O_WRONLY, 0)?).set_len(size)?;
         }
         if changes.user.is_some() || changes.group.is_some() {
             let user = changes.user.map(Uid::from_raw);
@@ -349,22 +354,22 @@ impl WritableBackend for Directory {
             fchownat(&parent, name, user, group, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         }
         if let Some(mode) = changes.mode {
-            let entry = below(&parent, name, OFlag::O_PATH, 0)?;
+            let entry = open_beneath(&parent, name, OFlag::O_PATH, 0)?;
             if kind(fstat(&entry)?.st_mode) == Some(Kind::Link) {
                 return Err(errno(libc::EOPNOTSUPP));
             }
-            std::fs::set_permissions(by_number(&entry), Permissions::from_mode(mode))?;
+            std::fs::set_permissions(proc_fd_path(&entry), Permissions::from_mode(mode))?;
         }
         if changes.accessed.is_some() || changes.modified.is_some() {
-            let accessed = spec(changes.accessed);
-            let modified = spec(changes.modified);
+            let accessed = to_timespec(changes.accessed);
+            let modified = to_timespec(changes.modified);
             utimensat(&parent, name, &accessed, &modified, UtimensatFlags::NoFollowSymlink)?;
         }
         Ok(())
     }
 
     fn sync_directory(&self, path: &RelativePath) -> io::Result<()> {
-        File::from(self.at(path, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?).sync_all()
+        File::from(self.open_at(path, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?).sync_all()
     }
 
     fn is_engine(&self) -> bool {
@@ -393,7 +398,7 @@ fn change_open(file: &impl AsFd, changes: &Changes) -> io::Result<()> {
         fchmod(file, Mode::from_bits_truncate(mode))?;
     }
     if changes.accessed.is_some() || changes.modified.is_some() {
-        futimens(file, &spec(changes.accessed), &spec(changes.modified))?;
+        futimens(file, &to_timespec(changes.accessed), &to_timespec(changes.modified))?;
     }
     Ok(())
 }
@@ -401,7 +406,8 @@ fn change_open(file: &impl AsFd, changes: &Changes) -> io::Result<()> {
 /// An open file of the directory.
 struct Open {
     file: File,
-    /// An `O_APPEND` descriptor for the same file. Writeback of mapped pages has fixed offsets and uses `file`.
+    /// A second descriptor for the same file, with `O_APPEND`. Writes of memory-mapped pages have fixed offsets, so
+    /// they use `file` instead.
     append: Option<File>,
     /// Keeps consecutive reads in order. Set only for the files of engines.
     reads: Option<ReadOrder>,
@@ -417,7 +423,7 @@ impl OpenFile for Open {
         if !how.write && !how.truncate {
             return Ok(self);
         }
-        let path = by_number(&self.file);
+        let path = proc_fd_path(&self.file);
         let file = File::options().read(true).write(true).truncate(how.truncate).open(&path)?;
         let append = how.append.then(|| File::options().append(true).open(&path)).transpose()?;
         Ok(Arc::new(Self { file, append, reads: None, passthrough: self.passthrough }))
@@ -448,7 +454,7 @@ impl OpenFile for Open {
             match self.file.set_len(size) {
                 // The descriptor is read-only, but the caller may write to the file, so reopen it for writing.
                 Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-                    File::options().write(true).open(by_number(&self.file))?.set_len(size)?;
+                    File::options().write(true).open(proc_fd_path(&self.file))?.set_len(size)?;
                 }
                 done => done?,
             }

@@ -32,7 +32,9 @@ use crate::write::bind_mounts::BoundInode;
 use crate::write::debounce::WriteNotifier;
 use crate::write::gate::Effect;
 pub use crate::write::handlers::WritableFsProbe;
-use crate::write::handlers::{BLOCK_SIZE, Opened, Shared, answer, create_attrs, open_mode, set, text};
+use crate::write::handlers::{
+    BLOCK_SIZE, Opened, Shared, backend_time, checked_name, create_attrs, open_mode, to_errno,
+};
 use crate::write::links;
 use crate::write::path_locks::Lock;
 use crate::write::targets::WriteTargets;
@@ -41,11 +43,11 @@ use crate::write::targets::WriteTargets;
 const MAX_BYTES: u32 = 1 << 20;
 /// Maximum concurrent reads and writes, each buffering up to [`MAX_BYTES`]. The kernel issues one write per file and
 /// [`MAX_BACKGROUND`] readaheads at a time, so reaching 64 MiB takes 64 files being written at once.
-const TRANSFERS: usize = 64;
+const MAX_TRANSFERS: usize = 64;
 /// Maximum in-flight readahead requests.
 const MAX_BACKGROUND: u16 = 16;
 
-/// The file system.
+/// The FUSE file system of a writable mount.
 pub struct WritableFs {
     shared: Arc<Shared>,
     requests: Arc<Requests>,
@@ -63,13 +65,14 @@ macro_rules! respond {
         match ($done, $reply.take()) {
             (Ok(value), Some($reply)) => ($good)(value),
             (Ok(value), None) => ($undo)(value),
-            (Err(error), Some(reply)) => reply.error(answer(&error)),
+            (Err(error), Some(reply)) => reply.error(to_errno(&error)),
             (Err(_), None) => {}
         }
     };
 }
 
-/// Answers with an entry that was found or created.
+/// Answers a request with the entry that was found or created. If the request was interrupted, the kernel never learns
+/// of the entry, so its lookup count is decremented again.
 fn respond_entry(shared: &Shared, reply: &Pending<ReplyEntry>, entry: io::Result<FileAttr>) {
     let forget = |attr: FileAttr| shared.nodes().forget(attr.ino.0, 1);
     let ttl = shared.attr_ttl();
@@ -101,14 +104,15 @@ impl WritableFs {
         is_successor: bool,
     ) -> Self {
         let registrar = device.map(Registrar::new).inspect(Registrar::release_inherited);
-        let shared = Shared::new(targets, write_notifier, TRANSFERS, registrar, is_successor);
+        let shared = Shared::new(targets, write_notifier, MAX_TRANSFERS, registrar, is_successor);
         // A read-only mount interrupts more requests while its agent is down, because they would wait for it. A writable
         // mount reaches its write targets itself, so it always behaves as if the agent were up.
         let agent_is_down = || false;
         Self { shared: Arc::new(shared), requests: Requests::start(&runtime, agent_is_down), runtime, mount_point }
     }
 
-    /// Continues to serve the inodes that bind mounts obtained from an earlier mount process.
+    /// Adds the inodes that are the roots of bind mounts to the inode table. The kernel obtained them from an earlier
+    /// mount process, and does not look them up again.
     pub fn inherit(&self, bound: &[BoundInode]) {
         bound.iter().for_each(|inode| self.shared.nodes().inherit(inode));
     }
@@ -118,7 +122,8 @@ impl WritableFs {
         WritableFsProbe::new(self.shared.clone())
     }
 
-    /// Runs the work of a request that concerns these inodes on a separate thread.
+    /// Runs the work of a request on a blocking thread. It first waits for interrupted requests that are still changing
+    /// any of `inodes`.
     fn call<R: Reply, const N: usize>(
         &self,
         inodes: [INodeNo; N],
@@ -133,7 +138,10 @@ impl WritableFs {
         });
     }
 
-    /// Like [`Self::call`], but a request with an [`Effect`] on the write targets waits while writes are held.
+    /// Runs the work of a request on a separate thread, like [`Self::call`].
+    ///
+    /// If the request has an [`Effect`] on the write targets, it first waits while writes are paused for a cutover, and
+    /// fails if that wait times out.
     fn gated_call<R: Reply, const N: usize>(
         &self,
         effect: Option<Effect>,
@@ -144,7 +152,7 @@ impl WritableFs {
         self.call(inodes, reply, move |shared, reply| {
             match effect.map(|effect| shared.gate.enter(effect)).transpose() {
                 Ok(_permit) => call(shared, reply),
-                Err(error) => reply.fail(answer(&error)),
+                Err(error) => reply.fail(to_errno(&error)),
             }
         });
     }
@@ -158,12 +166,12 @@ impl WritableFs {
         reply: ReplyEmpty,
         remove: fn(&WriteTargets, &RelativePath) -> io::Result<()>,
     ) {
-        let name = text(name);
+        let name = checked_name(name);
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
             let done = name.and_then(|name| {
                 shared.at_name((parent, &name), Lock::Exclusive, |path| {
-                    shared.changed(remove(&shared.targets(), path))?;
+                    shared.note_change(remove(&shared.targets(), path))?;
                     shared.nodes().removed(parent.0, &name);
                     Ok(())
                 })
@@ -173,7 +181,7 @@ impl WritableFs {
     }
 
     /// Acquires a permit to buffer up to [`MAX_BYTES`]. Blocks, applying backpressure to the kernel.
-    fn acquire(&self) -> Option<OwnedSemaphorePermit> {
+    fn acquire_transfer_permit(&self) -> Option<OwnedSemaphorePermit> {
         self.runtime.block_on(self.shared.transfers.clone().acquire_owned()).ok()
     }
 }
@@ -198,7 +206,7 @@ impl Filesystem for WritableFs {
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let name = text(name);
+        let name = checked_name(name);
         let reply = self.requests.track(req, &[], reply);
         self.call([parent], reply, move |shared, reply| {
             let found = name.and_then(|name| {
@@ -240,10 +248,11 @@ impl Filesystem for WritableFs {
         reply: ReplyAttr,
     ) {
         let mode = mode.map(|mode| mode & 0o7777);
-        let changes = Changes { mode, user, group, size, accessed: set(accessed), modified: set(modified) };
+        let changes =
+            Changes { mode, user, group, size, accessed: backend_time(accessed), modified: backend_time(modified) };
         let reply = self.requests.track(req, &[ino], reply);
         self.gated_call(Some(Effect::Changes), [ino], reply, move |shared, reply| {
-            let done = shared.changed(shared.change(ino, fh, &changes));
+            let done = shared.note_change(shared.change(ino, fh, &changes));
             respond!(reply, done, |attr: FileAttr| reply.attr(&Duration::ZERO, &attr));
         });
     }
@@ -270,7 +279,7 @@ impl Filesystem for WritableFs {
             // Datasets cannot hold FIFOs, sockets or devices.
             return reply.error(Errno::EPERM);
         }
-        let name = text(name);
+        let name = checked_name(name);
         let attrs = create_attrs(req, mode, umask);
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
@@ -282,7 +291,7 @@ impl Filesystem for WritableFs {
     }
 
     fn mkdir(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
-        let name = text(name);
+        let name = checked_name(name);
         let attrs = create_attrs(req, mode, umask);
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
@@ -301,7 +310,7 @@ impl Filesystem for WritableFs {
     }
 
     fn symlink(&self, req: &Request, parent: INodeNo, link_name: &OsStr, target: &Path, reply: ReplyEntry) {
-        let name = text(link_name);
+        let name = checked_name(link_name);
         let target = target.to_owned();
         let attrs = create_attrs(req, 0o777, 0);
         let mount_point = self.mount_point.clone();
@@ -329,13 +338,13 @@ impl Filesystem for WritableFs {
         if !(flags - RenameFlags::RENAME_NOREPLACE).is_empty() {
             return reply.error(Errno::EINVAL);
         }
-        let name = text(name);
-        let new_name = text(newname);
+        let name = checked_name(name);
+        let new_name = checked_name(newname);
         let replace = flags.is_empty();
         let reply = self.requests.track(req, &[parent, newparent], reply);
         self.gated_call(Some(Effect::Changes), [parent, newparent], reply, move |shared, reply| {
-            let done =
-                name.and_then(|name| shared.changed(shared.rename((parent, &name), (newparent, &new_name?), replace)));
+            let done = name
+                .and_then(|name| shared.note_change(shared.rename((parent, &name), (newparent, &new_name?), replace)));
             respond!(reply, done, |()| reply.ok());
         });
     }
@@ -368,7 +377,7 @@ impl Filesystem for WritableFs {
         flags: i32,
         reply: ReplyCreate,
     ) {
-        let name = text(name);
+        let name = checked_name(name);
         let attrs = create_attrs(req, mode, umask);
         let thread = req.pid();
         let reply = self.requests.track(req, &[parent], reply);
@@ -379,13 +388,14 @@ impl Filesystem for WritableFs {
                     reply.created(&Duration::ZERO, &attr, shared.generation, handle, flags);
                 }
                 (Ok((attr, opened)), reply) => {
-                    // Unless the request was interrupted, the file already exists and is open with passthrough.
-                    // `ESTALE` makes the kernel look it up and open it.
+                    // Either the request was interrupted, or the file already existed and is open with passthrough,
+                    // which a create reply does not carry here. Undo the open; `ESTALE` makes the kernel look the file
+                    // up and open it normally.
                     reply.into_iter().for_each(|reply| reply.error(Errno::ESTALE));
                     shared.release(attr.ino, opened.handle);
                     shared.nodes().forget(attr.ino.0, 1);
                 }
-                (Err(error), Some(reply)) => reply.error(answer(&error)),
+                (Err(error), Some(reply)) => reply.error(to_errno(&error)),
                 (Err(_), None) => {}
             }
         });
@@ -403,7 +413,7 @@ impl Filesystem for WritableFs {
         reply: ReplyData,
     ) {
         let reply = self.requests.track(req, &[], reply);
-        let permit = self.acquire();
+        let permit = self.acquire_transfer_permit();
         self.call([ino], reply, move |shared, reply| {
             let read = shared.file(ino, fh).and_then(|file| file.read(offset, size));
             let read = read.inspect(|data| shared.usage.add(0, data.len() as u64));
@@ -425,7 +435,7 @@ impl Filesystem for WritableFs {
         reply: ReplyWrite,
     ) {
         let reply = self.requests.track(req, &[ino], reply);
-        let permit = self.acquire();
+        let permit = self.acquire_transfer_permit();
         let data = data.to_vec();
         // Writeback of mapped pages has fixed offsets, even with `O_APPEND`.
         let append = open_mode(flags).append && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
@@ -484,7 +494,8 @@ impl Filesystem for WritableFs {
         self.call([ino], reply, move |shared, reply| {
             let listed = shared.listed(ino, fh, offset);
             let Some(mut reply) = reply.take() else {
-                // The handle may have been released meanwhile.
+                // The request was interrupted. The handle may have been released meanwhile, so drop the stored listing,
+                // which would otherwise leak.
                 shared.directories.locked().remove(&fh.0);
                 return;
             };
@@ -493,7 +504,7 @@ impl Filesystem for WritableFs {
                     shared.read_directory(ino, &listed, offset, &mut reply);
                     reply.ok();
                 }
-                Err(error) => reply.error(answer(&error)),
+                Err(error) => reply.error(to_errno(&error)),
             }
         });
     }
@@ -554,7 +565,7 @@ impl Filesystem for WritableFs {
         _: u32,
         reply: ReplyIoctl,
     ) {
-        // Python checks whether each file it opens is a terminal.
+        // Python asks whether each file that it opens is a terminal, so answer "not a terminal".
         reply.error(Errno::ENOTTY);
     }
 

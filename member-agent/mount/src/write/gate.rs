@@ -13,10 +13,10 @@ use tokio::sync::watch;
 
 use crate::write::backend::errno;
 
-/// How long a call waits for the end of a hold.
+/// How long a call waits for a pause of writes (a hold) to end before it fails.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// How long an `open` waits during a hold for other files to be closed. The wait is limited because the caller itself
-/// may have those files open.
+/// How long an open for writing waits, while writes are paused, so that other files can be closed. The wait is limited
+/// because the caller itself may have those files open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a call does to the write targets.
@@ -34,7 +34,8 @@ struct State {
     files: usize,
 }
 
-/// Counts the calls and open files that may write. During a hold, no new call is admitted once that count is zero.
+/// Pauses a mount's writes for a cutover, and counts the calls and open files that may still write. While a pause (a
+/// hold) is requested, new calls wait as soon as no file is open for writing.
 #[derive(Default)]
 pub struct Gate {
     state: Mutex<State>,
@@ -56,7 +57,8 @@ impl Gate {
         self.state.locked()
     }
 
-    /// Changes the state, and then publishes the hold as confirmed if nothing can write any more.
+    /// Applies `change` to the state. If a pause of writes (a hold) is requested and no call or open file can write any
+    /// more, publishes the hold as confirmed.
     fn update(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         change(&mut state);
@@ -66,19 +68,20 @@ impl Gate {
         }
     }
 
-    /// Begins or ends a hold.
+    /// Begins the pause of writes with this id or, with `None`, ends the current pause.
     pub fn set_hold(&self, hold: Option<String>) {
         self.update(|state| state.hold = hold);
         self.released.notify_all();
     }
 
-    /// Subscribes to the confirmed hold: the id of the current hold, once no call or open file can write any more.
+    /// Subscribes to the id of the pause of writes (the hold) that is in effect. The value is `None` while there is no
+    /// hold, or while a call or open file can still write.
     pub fn confirmed(&self) -> watch::Receiver<Option<String>> {
         self.confirmed.subscribe()
     }
 
-    /// Blocks until a call may proceed. During a hold, calls still proceed while files are open for writing, so that
-    /// the writers can finish.
+    /// Blocks while writes are paused, and then returns a permit for one modifying call. As long as files are open for
+    /// writing, calls proceed in spite of the pause, so that the writers can finish.
     pub(super) fn enter(self: &Arc<Self>, effect: Effect) -> io::Result<Permit> {
         self.enter_within(effect, TIMEOUT)
     }

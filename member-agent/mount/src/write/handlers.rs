@@ -50,7 +50,8 @@ pub(super) struct Opened {
 
 /// State shared by the handler threads.
 pub(super) struct Shared {
-    /// Replaced when the dataset's sources or credentials change. Open files keep the old write targets.
+    /// The current write targets. They are replaced when the dataset's sources or credentials change; open files keep
+    /// the old ones.
     targets: RwLock<Arc<WriteTargets>>,
     nodes: Mutex<Nodes>,
     paths: PathLocks,
@@ -65,7 +66,8 @@ pub(super) struct Shared {
     pub(super) write_notifier: Arc<WriteNotifier>,
     pub(super) gate: Arc<Gate>,
     pub(super) usage: Arc<Counter>,
-    /// Registers files for passthrough. Set only if the mount started on an engine's mount.
+    /// Registers files for passthrough. It is set only if the write target was an engine's mount when this process
+    /// started.
     pub(super) registrar: Option<Registrar>,
     notifier: OnceLock<Notifier>,
     forgetting: AtomicBool,
@@ -93,7 +95,7 @@ impl WritableFsProbe {
         self.0.nodes().has_backings()
     }
 
-    /// The gate that holds back writes during a cutover.
+    /// The gate that pauses writes during a cutover.
     pub fn gate(&self) -> &Gate {
         &self.0.gate
     }
@@ -112,7 +114,7 @@ impl WritableFsProbe {
 
     /// Sets the notifier for invalidating kernel entries.
     pub fn notify_by(&self, notifier: Notifier) {
-        // Set only once, when the session starts.
+        // This is called only once, when the session starts, so `set` cannot fail.
         let _ = self.0.notifier.set(notifier);
     }
 }
@@ -129,7 +131,8 @@ impl Shared {
         is_successor: bool,
     ) -> Self {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        // The kernel keeps 31 bits of the generation, so a count of milliseconds wraps after 24 days.
+        // The start time in milliseconds tells this process's inodes and handles from an earlier process's. The kernel
+        // keeps only 31 bits of the generation, so it wraps after 24 days.
         let generation = u64::try_from(since.as_millis()).unwrap_or_default() & u64::from(u32::MAX >> 1);
         Self {
             generation: Generation(generation),
@@ -163,7 +166,7 @@ impl Shared {
     }
 
     /// Runs `call` with the paths that `resolve` finds, while they are locked.
-    fn locked<T, const N: usize>(
+    fn with_locked_paths<T, const N: usize>(
         &self,
         lock: Lock,
         resolve: impl Fn(&Nodes) -> Done<[RelativePath; N]>,
@@ -172,7 +175,8 @@ impl Shared {
         loop {
             let paths = resolve(&self.nodes())?;
             let _guard = self.paths.lock(&paths, lock);
-            // An earlier request may have moved them meanwhile.
+            // An earlier request may have renamed the paths while this one waited for the lock. If so, resolve them
+            // again.
             let is_current = resolve(&self.nodes())? == paths;
             if is_current {
                 return call(&paths);
@@ -182,7 +186,7 @@ impl Shared {
 
     /// Runs `call` with the locked path of an inode.
     pub(super) fn at<T>(&self, ino: INodeNo, lock: Lock, call: impl FnOnce(&RelativePath) -> Done<T>) -> Done<T> {
-        self.locked(lock, |nodes| Ok([nodes.path(ino.0)?]), |[path]| call(path))
+        self.with_locked_paths(lock, |nodes| Ok([nodes.path(ino.0)?]), |[path]| call(path))
     }
 
     /// Runs `call` with the locked path of a name in a directory.
@@ -192,7 +196,7 @@ impl Shared {
         lock: Lock,
         call: impl FnOnce(&RelativePath) -> Done<T>,
     ) -> Done<T> {
-        self.locked(lock, |nodes| Ok([child(nodes, parent, name)?]), |[path]| call(path))
+        self.with_locked_paths(lock, |nodes| Ok([child(nodes, parent, name)?]), |[path]| call(path))
     }
 
     /// Creates an entry with `make`, and gives it an inode.
@@ -202,13 +206,14 @@ impl Shared {
         make: impl FnOnce(&WriteTargets, &RelativePath) -> Done<()>,
     ) -> Done<FileAttr> {
         self.at_name((parent, name), Lock::Exclusive, |path| {
-            self.changed(make(&self.targets(), path))?;
+            self.note_change(make(&self.targets(), path))?;
             self.enter(parent, name, path)
         })
     }
 
-    /// Signals a write if the operation succeeded.
-    pub(super) fn changed<T>(&self, done: Done<T>) -> Done<T> {
+    /// Passes a modifying call's result through. If the call succeeded, notifies the agent that the dataset has
+    /// changed.
+    pub(super) fn note_change<T>(&self, done: Done<T>) -> Done<T> {
         if done.is_ok() {
             self.write_notifier.record_write();
         }
@@ -235,20 +240,27 @@ impl Shared {
         };
         let attr = match handle {
             Some(file) => file.attr(),
-            None => self.locked(Lock::Shared, |nodes| Ok([nodes.last_path(ino.0)?]), stat),
+            None => self.with_locked_paths(Lock::Shared, |nodes| Ok([nodes.last_path(ino.0)?]), stat),
         };
         Ok(file_attr(ino.0, &attr?))
     }
 
-    /// For an inode whose file is gone, returns `attr`, the attributes of the entry now at its path, if that entry is
-    /// of the same kind. Otherwise fails with `ESTALE`. Always failing would not do: the kernel retries only once after
-    /// `ESTALE`, so programs would see errors for a file that is replaced often.
+    /// Checks that the entry now at a deleted inode's path, with the attributes `attr`, may stand in for the inode.
+    /// Returns `attr` if both are of the same kind, and `ESTALE` otherwise.
+    ///
+    /// Always returning `ESTALE` would not work: the kernel retries only once, so programs would see errors for a file
+    /// that is replaced often.
     fn as_replacement(&self, ino: INodeNo, attr: Done<Attr>) -> Done<Attr> {
         attr.ok().filter(|attr| Some(attr.kind) == self.nodes().kind(ino.0)).ok_or_else(|| errno(libc::ESTALE))
     }
 
+    /// Returns the target of the symbolic link with this inode.
     pub(super) fn read_link(&self, ino: INodeNo) -> Done<String> {
-        self.locked(Lock::Shared, |nodes| Ok([nodes.last_path(ino.0)?]), |[path]| self.targets().read_link(path))
+        self.with_locked_paths(
+            Lock::Shared,
+            |nodes| Ok([nodes.last_path(ino.0)?]),
+            |[path]| self.targets().read_link(path),
+        )
     }
 
     /// Applies `setattr`, and returns the new attributes. Uses an open file for a truncation through a handle or for an
@@ -256,6 +268,7 @@ impl Shared {
     pub(super) fn change(&self, ino: INodeNo, fh: Option<FileHandle>, changes: &Changes) -> Done<FileAttr> {
         let is_directory = self.nodes().kind(ino.0) == Some(Kind::Directory);
         let change = |[path]: &[RelativePath; 1]| {
+            // Look up the open file only if this is a truncation through a handle.
             let (truncated_file, is_gone) = {
                 let nodes = self.nodes();
                 nodes.check_attached(ino.0)?;
@@ -272,7 +285,7 @@ impl Shared {
             Ok(())
         };
         let lock = if is_directory { Lock::Shared } else { Lock::Exclusive };
-        self.locked(lock, |nodes| path_of_file(nodes, ino), change)?;
+        self.with_locked_paths(lock, |nodes| path_of_file(nodes, ino), change)?;
         self.attr(ino, fh)
     }
 
@@ -283,8 +296,9 @@ impl Shared {
         }
     }
 
-    /// Creates a handle for a file that was just opened.
-    fn add(&self, number: u64, file: Arc<dyn OpenFile>, how: OpenMode, thread: u32) -> Done<Opened> {
+    /// Creates a handle for a file that was just opened as inode `number` by the calling `thread`. Decides whether the
+    /// handle uses passthrough, and records it as a writer or counts it as a read.
+    fn add_handle(&self, number: u64, file: Arc<dyn OpenFile>, how: OpenMode, thread: u32) -> Done<Opened> {
         let (identity, size) = file.attr().map_or((None, 0), |attr| (Some(attr.identity), attr.size));
         let writes = how.write || how.truncate;
         // Passthrough is offered only for large files that are opened for reading.
@@ -297,6 +311,7 @@ impl Shared {
             nodes.opened(number, handle, file, identity);
             backing
         };
+        // A writer is recorded as `Some`, and a truncation counts as its first write.
         self.written().insert(handle, writes.then_some(how.truncate));
         if writes {
             self.openers.add(handle, number, thread);
@@ -305,6 +320,7 @@ impl Shared {
             // This process does not see passthrough reads, so count the whole file as read.
             self.usage.add(1, if backing.is_some() { size } else { 0 });
         }
+        // A reader needs no flush on close. A writer must bypass passthrough, so that its writes reach this process.
         let mut flags = FopenFlags::empty();
         flags.set(FopenFlags::FOPEN_NOFLUSH, !writes);
         flags.set(FopenFlags::FOPEN_DIRECT_IO, writes && backing.is_some());
@@ -316,8 +332,13 @@ impl Shared {
         if self.targets().is_engine() { ENGINE_TTL } else { Duration::ZERO }
     }
 
+    /// Opens an inode for the calling `thread`, while its path is locked exclusively.
     pub(super) fn open(&self, ino: INodeNo, how: OpenMode, thread: u32) -> Done<Opened> {
-        self.locked(Lock::Exclusive, |nodes| path_of_file(nodes, ino), |[path]| self.open_at(ino, path, how, thread))
+        self.with_locked_paths(
+            Lock::Exclusive,
+            |nodes| path_of_file(nodes, ino),
+            |[path]| self.open_at(ino, path, how, thread),
+        )
     }
 
     /// Opens an inode whose path is locked. An unlinked or replaced inode is reopened through one of its open files; if
@@ -344,7 +365,7 @@ impl Shared {
             // The negative offset keeps the cached pages.
             let _ = notifier.inval_inode(ino, -1, 0);
         }
-        self.add(ino.0, file, how, thread)
+        self.add_handle(ino.0, file, how, thread)
     }
 
     /// Creates and opens a file, and enters it in the inode table.
@@ -361,11 +382,12 @@ impl Shared {
             let attr = file.attr()?;
             let number = self.nodes().enter(parent.0, name, &attr);
             // With `truncate` set, the handle counts as having written, so that even an empty new file is stored.
-            let opened = self.add(number, file, OpenMode { truncate: true, ..how }, thread)?;
+            let opened = self.add_handle(number, file, OpenMode { truncate: true, ..how }, thread)?;
             Ok((file_attr(number, &attr), opened))
         })
     }
 
+    /// Returns the open file behind a handle, or `EBADF` if the handle is unknown.
     pub(super) fn file(&self, ino: INodeNo, fh: FileHandle) -> Done<Arc<dyn OpenFile>> {
         self.nodes().handle(ino.0, fh.0).ok_or_else(|| errno(libc::EBADF))
     }
@@ -373,6 +395,7 @@ impl Shared {
     /// Handles a `close`. Closing a read-only handle must not store the file, because a writer may be only halfway
     /// through it.
     pub(super) fn flush(&self, ino: INodeNo, fh: FileHandle, thread: u32) -> Done<()> {
+        // An entry of `None` marks a read-only handle.
         if self.written().get(&fh.0) == Some(&None) {
             return Ok(());
         }
@@ -385,7 +408,8 @@ impl Shared {
         self.settle(ino, fh, |file| file.flush())
     }
 
-    /// Runs the flush for `close` or `fsync`, and signals any writes.
+    /// Calls `settle` to store a handle's file for `close` or `fsync`. If the handle has written since the last time,
+    /// notifies the agent that the dataset has changed.
     pub(super) fn settle(
         &self,
         ino: INodeNo,
@@ -406,6 +430,7 @@ impl Shared {
         if self.nodes().has_backing(ino.0) {
             self.mark_written(fh.0);
         }
+        // `None` for a read-only handle; otherwise whether the handle has written since its last flush.
         let wrote = self.written().remove(&fh.0).flatten();
         let file = self.nodes().closed(ino.0, fh.0);
         if let Some(file) = file
@@ -431,7 +456,7 @@ impl Shared {
         replace: bool,
     ) -> Done<()> {
         let resolve = |nodes: &Nodes| Ok([child(nodes, parent, name)?, child(nodes, new_parent, new_name)?]);
-        self.locked(Lock::Exclusive, resolve, |[old_path, new_path]| {
+        self.with_locked_paths(Lock::Exclusive, resolve, |[old_path, new_path]| {
             let targets = self.targets();
             if !targets.is_engine() {
                 links::check_move(targets.as_ref(), old_path, new_path)?;
@@ -478,6 +503,7 @@ impl Shared {
     /// Invalidates unused kernel entries if the inode table is too large.
     pub(super) fn shrink_inode_table(&self) {
         let Some(notifier) = self.notifier.get() else { return };
+        // The `forgetting` flag lets only one thread do this at a time.
         if self.nodes().len() < MAX_NODES || self.forgetting.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -534,8 +560,8 @@ fn file_attr(number: u64, attr: &Attr) -> FileAttr {
     }
 }
 
-/// Validates a file name's length and encoding.
-pub(super) fn text(name: &OsStr) -> Done<String> {
+/// Converts a file name from the kernel to a string. Fails if it is too long or not UTF-8.
+pub(super) fn checked_name(name: &OsStr) -> Done<String> {
     if name.as_bytes().len() > MAX_COMPONENT_BYTES {
         return Err(errno(libc::ENAMETOOLONG));
     }
@@ -543,7 +569,7 @@ pub(super) fn text(name: &OsStr) -> Done<String> {
 }
 
 /// The errno for the kernel: that of the error, or `EIO` if it has none.
-pub(super) fn answer(error: &io::Error) -> Errno {
+pub(super) fn to_errno(error: &io::Error) -> Errno {
     Errno::from_i32(error.raw_os_error().unwrap_or(libc::EIO))
 }
 
@@ -558,7 +584,7 @@ pub(super) fn open_mode(flags: OpenFlags) -> OpenMode {
 }
 
 /// Converts a time from a `setattr` request to the form that backends take.
-pub(super) fn set(time: Option<TimeOrNow>) -> Option<Time> {
+pub(super) fn backend_time(time: Option<TimeOrNow>) -> Option<Time> {
     time.map(|time| match time {
         TimeOrNow::Now => Time::Now,
         TimeOrNow::SpecificTime(time) => Time::At(time),

@@ -37,7 +37,9 @@ pub(super) fn stored_target(link: &RelativePath, target: &Path, mount_point: &Pa
     Ok(target)
 }
 
-/// Checks that no link would lead out of the dataset after a rename. Only a move towards the top can cause that.
+/// Checks that no relative symbolic link would point outside the dataset after `from` is renamed to `to`.
+///
+/// Only a move to a shallower path can cause that. The search ends after about `MAX_SEARCHED` entries.
 ///
 /// # Errors
 /// `EPERM` if one would, or the backend's error.
@@ -50,7 +52,7 @@ pub(super) fn check_move(backend: &dyn WritableBackend, from: &RelativePath, to:
     while let Some((from, to, kind)) = waiting.pop() {
         if kind == Kind::Link {
             let target = backend.read_link(&from)?;
-            // A link that leads out already is not the fault of this move.
+            // Refuse only a link that stays inside the dataset now, and would leave it after the move.
             if let (Ok(()), Err(why)) = (check_link(&from, &target), check_link(&to, &target)) {
                 tracing::warn!("a rename is refused: at {:?}, {why}", to.as_str());
                 return Err(errno(libc::EPERM));

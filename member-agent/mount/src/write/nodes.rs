@@ -42,11 +42,12 @@ struct Node {
 /// The inode table.
 pub struct Nodes {
     by_number: HashMap<u64, Node>,
-    by_place: HashMap<(u64, Arc<str>), u64>,
+    by_name: HashMap<(u64, Arc<str>), u64>,
     /// The backing files of the inodes that are open with passthrough.
     backings: HashMap<u64, Arc<Backing>>,
     next: u64,
-    /// The bits that are flipped in a write target's inode numbers to give this table's numbers.
+    /// A value that is combined by XOR with a write target's inode numbers, so that this process uses other numbers
+    /// than earlier mount processes did.
     salt: u64,
 }
 
@@ -72,12 +73,14 @@ impl Nodes {
     /// are now in use.
     pub fn of_successor(generation: u64) -> Self {
         let salt = generation << 24;
-        let (by_number, by_place, backings) = Default::default();
-        Self { by_number, by_place, backings, next: OWN_NUMBERS | salt, salt }
+        let (by_number, by_name, backings) = Default::default();
+        Self { by_number, by_name, backings, next: OWN_NUMBERS | salt, salt }
     }
 
-    /// Keeps an inode of an earlier process permanently. Lookups never return it, because the kernel would treat the
-    /// new generation as another file and invalidate the old inode.
+    /// Adds an inode that a bind mount obtained from an earlier mount process, and keeps it permanently.
+    ///
+    /// It is not indexed by name, so lookups never return it. They would report it with this process's generation,
+    /// which the kernel would treat as another file, invalidating the old inode.
     pub fn inherit(&mut self, bound: &BoundInode) {
         let node = Node {
             parent: ROOT,
@@ -147,15 +150,17 @@ impl Nodes {
 
     /// The inode number assigned to a name. If it has none, a number derived from the write target's inode `number`.
     pub fn inode_number(&self, parent: u64, name: &str, number: u64) -> u64 {
-        self.by_place.get(&(parent, Arc::from(name))).copied().unwrap_or(number ^ self.salt)
+        self.by_name.get(&(parent, Arc::from(name))).copied().unwrap_or(number ^ self.salt)
     }
 
-    /// Returns the inode for a name that was just looked up, and increments its lookup count.
+    /// Returns the inode number for a name that was just looked up, and increments its lookup count. Adds an inode if
+    /// the name is new or now refers to another file.
     pub fn enter(&mut self, parent: u64, name: &str, attr: &Attr) -> u64 {
         let place = (parent, Arc::<str>::from(name));
-        if let Some(number) = self.by_place.get(&place).copied()
+        if let Some(number) = self.by_name.get(&place).copied()
             && let Some(node) = self.by_number.get_mut(&number)
         {
+            // Reuse the inode, unless the entry's type has changed or another file has replaced one that is open.
             let is_other_file = node.kind != attr.kind || (node.identity != attr.identity && !node.handles.is_empty());
             if !is_other_file {
                 node.identity = attr.identity;
@@ -165,6 +170,7 @@ impl Nodes {
             // The file was replaced externally.
             node.gone = true;
         }
+        // Derive the new inode's number from the write target's, and use a fallback number if that is taken.
         let taken = |number: u64| number <= ROOT || self.by_number.contains_key(&number);
         let mut number = attr.number ^ self.salt;
         while taken(number) {
@@ -183,7 +189,7 @@ impl Nodes {
             last_file: None,
         };
         self.by_number.insert(number, node);
-        self.by_place.insert(place, number);
+        self.by_name.insert(place, number);
         number
     }
 
@@ -201,8 +207,8 @@ impl Nodes {
             return;
         };
         let place = (node.parent, node.name.clone());
-        if self.by_place.get(&place) == Some(&number) {
-            self.by_place.remove(&place);
+        if self.by_name.get(&place) == Some(&number) {
+            self.by_name.remove(&place);
         }
         self.by_number.remove(&number);
     }
@@ -211,7 +217,7 @@ impl Nodes {
     pub fn detach_open_files(&mut self) {
         for node in self.by_number.values_mut().filter(|node| !node.handles.is_empty()) {
             if !node.gone {
-                self.by_place.remove(&(node.parent, node.name.clone()));
+                self.by_name.remove(&(node.parent, node.name.clone()));
             }
             node.gone = true;
             node.detached = true;
@@ -228,7 +234,7 @@ impl Nodes {
 
     /// Records that a name was removed from a directory.
     pub fn removed(&mut self, parent: u64, name: &str) {
-        if let Some(number) = self.by_place.remove(&(parent, Arc::from(name)))
+        if let Some(number) = self.by_name.remove(&(parent, Arc::from(name)))
             && let Some(node) = self.by_number.get_mut(&number)
         {
             node.gone = true;
@@ -243,17 +249,18 @@ impl Nodes {
             return;
         }
         self.removed(new_parent, new_name);
-        if let Some(number) = self.by_place.remove(&from)
+        if let Some(number) = self.by_name.remove(&from)
             && let Some(node) = self.by_number.get_mut(&number)
         {
             node.parent = new_parent;
             node.name = to.1.clone();
-            self.by_place.insert(to, number);
+            self.by_name.insert(to, number);
         }
     }
 
-    /// The backing file that a new handle must use. An inode's first handle uses `offered`; later handles use the same
-    /// backing file as the existing ones.
+    /// Chooses the passthrough backing file for a new handle, or `None` for reads through this process.
+    ///
+    /// An inode's first handle uses `offered`; later handles use the same backing file as the existing ones.
     ///
     /// # Errors
     /// `ESTALE` if the existing handles have another file open, because the new handle would share their pages. The
@@ -267,8 +274,15 @@ impl Nodes {
         let Some(node) = self.by_number.get(&number) else { return Ok(None) };
         if node.handles.is_empty() {
             self.backings.extend(offered.map(|backing| (number, backing.clone())));
-        } else if identity.map_or(self.backings.contains_key(&number), |identity| identity != node.identity) {
-            return Err(errno(libc::ESTALE));
+        } else {
+            let may_be_other_file = match identity {
+                Some(identity) => identity != node.identity,
+                // A file whose identity is unknown is refused only if it would share a backing file.
+                None => self.backings.contains_key(&number),
+            };
+            if may_be_other_file {
+                return Err(errno(libc::ESTALE));
+            }
         }
         Ok(self.backings.get(&number).cloned())
     }
@@ -297,7 +311,8 @@ impl Nodes {
         node.handles.iter().find(|(known, _)| *known == handle).map(|(_, file)| file.clone())
     }
 
-    /// The open file behind the most recent of an inode's handles.
+    /// Returns any open file of an inode. An unlinked inode without handles may still have the file that was closed
+    /// last.
     pub fn any_handle(&self, number: u64) -> Option<Arc<dyn OpenFile>> {
         let node = self.by_number.get(&number)?;
         node.handles.last().map(|(_, file)| file).or(node.last_file.as_ref()).cloned()
@@ -310,13 +325,15 @@ impl Nodes {
         let (_, file) = node.handles.swap_remove(at);
         if node.handles.is_empty() {
             self.backings.remove(&number);
+            // The kernel may still reopen an unlinked inode, so keep its file, unless it is from before a cutover.
             node.last_file = (node.gone && !node.detached).then(|| file.clone());
         }
         self.drop_if_unknown(number);
         Some(file)
     }
 
-    /// Up to `max` entries without open handles, as candidates for invalidation.
+    /// Returns the parent inode and name of up to `max` files and links that are not open, so that the kernel can be
+    /// asked to forget them.
     pub fn idle(&self, max: usize) -> Vec<(u64, Arc<str>)> {
         let idle = self.by_number.values();
         let idle = idle.filter(|node| node.handles.is_empty() && !node.gone && node.kind != Kind::Directory);

@@ -28,15 +28,17 @@ impl Openers {
         self.all().remove(&handle);
     }
 
-    /// Whether the thread that closes a handle, or the one that opened it, still has a descriptor for it. Descriptors
-    /// of several writing handles of one file cannot be told apart, so in that case they count only if the file
-    /// `is_empty`.
+    /// Whether a handle that the thread `closing` is closing still has a duplicate descriptor, in that thread or in the
+    /// one that opened it.
+    ///
+    /// If the file has several writing handles, their descriptors cannot be told apart. The answer is then false,
+    /// unless the file `is_empty`.
     pub fn is_still_open(&self, handle: u64, closing: u32, is_empty: bool) -> bool {
         let all = self.all();
         let Some(&(inode, opening)) = all.get(&handle) else { return false };
-        let is_alone = all.values().filter(|(other, _)| *other == inode).count() == 1;
+        let is_only_writer = all.values().filter(|(other, _)| *other == inode).count() == 1;
         drop(all);
-        (is_alone || is_empty)
+        (is_only_writer || is_empty)
             && (has_open_for_writing(closing, inode) || (opening != closing && has_open_for_writing(opening, inode)))
     }
 }

@@ -14,7 +14,7 @@ use fluvial_base::poison::Locked as _;
 pub(super) enum Lock {
     /// Keeps the paths and the directories above them from being moved or removed.
     Shared,
-    /// Also keeps all other requests from the paths and from everything below them.
+    /// Blocks all other requests for the paths and for everything below them.
     Exclusive,
 }
 
@@ -24,7 +24,8 @@ struct Claim {
 }
 
 impl Claim {
-    /// Whether this claim is exclusive, and one of the other claim's paths is at or below one of its own.
+    /// Whether this lock request blocks `other`: it is exclusive, and one of `other`'s paths is at or below one of its
+    /// own.
     fn excludes(&self, other: &Self) -> bool {
         let covers = |path: &RelativePath| self.paths.iter().any(|own| path.strip_prefix(own).is_some());
         self.lock == Lock::Exclusive && other.paths.iter().any(covers)
@@ -35,7 +36,7 @@ impl Claim {
     }
 }
 
-/// The claims that are held or waiting, in the order of their arrival.
+/// The path locks that are held or waited for, in the order in which they were requested.
 #[derive(Default)]
 pub(super) struct PathLocks {
     claims: Mutex<BTreeMap<u64, Claim>>,
@@ -69,7 +70,7 @@ impl Drop for Guard<'_> {
     fn drop(&mut self) {
         let mut claims = self.locks.claims();
         claims.remove(&self.number);
-        // Only later claims can be waiting for this one.
+        // Only later requests can be waiting for this lock, so wake waiters only if there is one.
         if claims.range(self.number..).next().is_some() {
             self.locks.released.notify_all();
         }

@@ -17,7 +17,7 @@ pub(super) struct ReadOrder {
 }
 
 impl ReadOrder {
-    /// Runs `read` once no read in flight ends where `range` starts.
+    /// Runs `read` for `range`. If a read of the directly preceding bytes is in flight, waits for it first.
     pub(super) fn run<T>(&self, range: Range<u64>, read: impl FnOnce() -> T) -> T {
         let mut in_flight = self.in_flight.locked();
         in_flight.push(range.clone());

@@ -33,12 +33,12 @@ use crate::write::bucket::{Bucket, Settings, nanoseconds, system_time};
 use crate::write::staged::Staged;
 use crate::write::staging::Unfinished;
 
-/// Links have no mode of their own.
+/// The mode shown for every symbolic link, because links have no mode of their own.
 const LINK_MODE: u32 = 0o777;
 /// The nominal capacity reported, since a bucket has none to query.
 const BUCKET_BYTES: u64 = 1 << 50;
 const BUCKET_FILES: u64 = 1 << 40;
-/// How many directories have a time of their own.
+/// The most directories whose modification time is tracked individually. At this limit, the table is reset.
 const MAX_DIRECTORY_TIMES: usize = 20_000;
 
 /// A prefix of a bucket.
@@ -53,7 +53,7 @@ pub struct S3Target {
 /// directory again only when its time has changed.
 struct DirectoryTimes {
     changed: HashMap<RelativePath, SystemTime>,
-    /// The time of all other directories.
+    /// The modification time shown for the directories that are not in `changed`.
     otherwise: SystemTime,
 }
 
@@ -111,23 +111,25 @@ impl S3Target {
         (!staged.has_failed()).then_some(staged)
     }
 
-    /// The open files whose paths match, as for [`Self::staged`].
+    /// Returns the open files whose paths satisfy `matches`, except for those on which a write has failed.
     fn all_staged(&self, matches: impl Fn(&RelativePath) -> bool) -> Vec<(RelativePath, Arc<Staged>)> {
         let paths: Vec<RelativePath> = self.table().keys().filter(|path| matches(path)).cloned().collect();
         paths.into_iter().filter_map(|path| self.staged(&path).map(|staged| (path, staged))).collect()
     }
 
     /// Enters a file in the table of open files, and drops the entries of files that have been closed.
-    fn keep(&self, path: &RelativePath, staged: &Arc<Staged>) {
+    fn record_open(&self, path: &RelativePath, staged: &Arc<Staged>) {
         let mut table = self.table();
         table.retain(|_, staged| staged.strong_count() > 0);
         table.insert(path.clone(), Arc::downgrade(staged));
     }
 
-    /// Records that an entry has been added or removed.
+    /// Records that the entry at `path` was added or removed: drops its cached attributes, and updates its directory's
+    /// modification time.
     fn changed_entry(&self, path: &RelativePath) {
         self.bucket.forget(path);
         let mut times = self.times.locked();
+        // When the table is full, start again and treat every directory as changed now.
         if times.changed.len() >= MAX_DIRECTORY_TIMES {
             *times = DirectoryTimes { changed: HashMap::new(), otherwise: SystemTime::now() };
         }
@@ -142,6 +144,7 @@ impl S3Target {
         let asked = Instant::now();
         let found = self.bucket.call(async |store| match store.find(path).await {
             Err(error @ TransferError::NotFound { .. }) => {
+                // No object has this key, but it may be a directory. Only one with a marker object has a stored mode.
                 let marked = store.directory(path).await?.ok_or(error)?.marked;
                 let mode = if marked { store.directory_mode(path).await? } else { None };
                 Ok(Found {
@@ -221,11 +224,12 @@ impl S3Target {
     /// Opens the object with this tag as a staged file, or a new file if there is no tag, and records it as open.
     fn stage(&self, path: &RelativePath, entry: &FileEntry, tag: Option<Tag>) -> io::Result<Arc<Staged>> {
         let staged = Staged::open(self.bucket.clone(), path.clone(), hash(path), entry, tag)?;
-        self.keep(path, &staged);
+        self.record_open(path, &staged);
         Ok(staged)
     }
 
-    /// Removes the entry at a path from the store. Its directory gets a marker first, so that it survives.
+    /// Removes the entry at a path from the store. Its parent first gets a marker object, because a bucket's directory
+    /// without one vanishes with its last entry.
     fn remove(&self, path: &RelativePath) -> io::Result<()> {
         let (parent, _) = split(path)?;
         let removed = self.bucket.call(async |store| {
@@ -238,11 +242,16 @@ impl S3Target {
         removed
     }
 
-    /// Runs a call that removes or replaces the object at `path`. If the file is open, its handles keep the contents.
+    /// Runs a call that removes or replaces the object at `path`.
+    ///
+    /// If the file is open, its contents are first fetched to local disk and it is marked as unlinked, so that its
+    /// handles keep working. If the call fails, the mark is removed again.
     fn replacing<T>(&self, path: &RelativePath, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let staged = self.staged(path);
         let held = staged.as_deref().map(Staged::hold);
-        held.as_ref().map_or(Ok(()), |held| held.detach())?;
+        if let Some(held) = &held {
+            held.detach()?;
+        }
         let done = call();
         match (&done, held) {
             (Ok(_), _) => drop(self.table().remove(path)),
@@ -259,7 +268,7 @@ impl S3Target {
         done
     }
 
-    /// Runs a call that creates an entry, unless the path exists.
+    /// Runs a call that creates an entry at `path`, or fails with `EEXIST` if there already is one.
     fn make(&self, path: &RelativePath, make: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         if self.find(path)?.is_some() {
             return Err(errno(libc::EEXIST));
@@ -307,6 +316,7 @@ impl WritableBackend for S3Target {
         let asked = Instant::now();
         for found in self.bucket.call(async |store| store.children(path).await)? {
             listed.extend(found.path.name().map(|name| (name.to_owned(), self.attr(&found).kind)));
+            // Cache a file's attributes only if the listing included its modification time.
             if matches!(&found.entry, Entry::File(file) if file.mtime_ns != 0) {
                 self.bucket.remember(&found.path.clone(), asked, Some(found));
             }
@@ -382,6 +392,7 @@ impl WritableBackend for S3Target {
             }
             Current::Stored(_) => return Ok(()),
         };
+        // A new size changes the data, so open the file and upload it again.
         if changes.size.is_some_and(|size| size != entry.size) {
             let staged = self.stage(path, &entry, Some(tag))?;
             staged.change(changes)?;

@@ -49,13 +49,14 @@ pub struct WriteTargetSpec {
     /// agent sends them, because only the agent knows them all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub protected: Vec<String>,
-    /// Whether a user chose the directory. If so, the state of any hub or agent inside it is protected too.
+    /// Whether a user chose the directory. If so, any data directory of a hub or agent inside it is protected too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confined: bool,
     /// For a bucket: the owner that its entries show. By default it is the user of the mount process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
-    /// The id of the mount's [hold](crate::write::gate). It is sent with the targets so that both change at once.
+    /// The id of a requested [pause of writes](crate::write::gate), if any. It is sent with the targets so that both
+    /// change together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
 }
@@ -80,7 +81,7 @@ impl fmt::Debug for WriteTargetSpec {
     }
 }
 
-/// Where files are staged, and how much at a time.
+/// Where written files are kept on local disk until they are uploaded, and how much space they may take.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StagingSpec {
     /// A directory used only by this mount.
@@ -175,7 +176,7 @@ pub struct Opener {
     staging: Staging,
     cache: Arc<dyn ObjectCache>,
     /// The open buckets, by the index of their write target. A bucket tracks its open files, so it is reused as long as
-    /// it is the same place.
+    /// its location and path stay the same.
     buckets: BTreeMap<usize, (WriteTargetSpec, Arc<S3Target>)>,
     /// The specs of the write targets that were opened last.
     specs: Vec<WriteTargetSpec>,
@@ -183,12 +184,13 @@ pub struct Opener {
     context: TransferContext,
 }
 
-/// The hold that these write targets are under.
+/// Returns the id of the pause of writes (the hold) that the agent requests with these specs, if any.
 pub(crate) fn hold(specs: &[WriteTargetSpec]) -> Option<String> {
     specs.iter().find_map(|spec| spec.hold.clone())
 }
 
 impl Opener {
+    /// Returns the id of the pause of writes that came with the write targets that were opened last, if any.
     pub(crate) fn hold(&self) -> Option<String> {
         hold(&self.specs)
     }
@@ -208,7 +210,8 @@ impl Opener {
         self.specs.iter().map(|spec| (&spec.uri, &spec.options)).ne(specs.iter().map(|spec| (&spec.uri, &spec.options)))
     }
 
-    /// Opens write targets, and aborts the `unfinished` uploads.
+    /// Opens the directory or bucket of each spec, and combines them into one tree. Also aborts the `unfinished`
+    /// multipart uploads that a previous process left.
     ///
     /// # Errors
     /// For the first write target that cannot be opened.
@@ -220,6 +223,7 @@ impl Opener {
         let mut placed = Vec::new();
         let mut hidden = Vec::new();
         for (index, spec) in specs.iter().enumerate() {
+            // Leave out the pause of writes, so that a bucket's spec compares equal when only the pause has changed.
             let spec = &WriteTargetSpec { hold: None, ..spec.clone() };
             let uri = spec.uri.clone();
             let text = spec.path.trim_matches('/');

@@ -65,9 +65,9 @@ struct Content {
     is_gone: bool,
     has_new_data: bool,
     has_new_metadata: bool,
-    /// Whether the base object is being replaced.
+    /// Whether the file is being uploaded, which replaces its stored object.
     is_storing: bool,
-    /// How often the base object has been replaced.
+    /// How many times this file has been stored since it was opened.
     stores: u64,
     /// The errno of the write that has failed.
     failure: Option<i32>,
@@ -83,7 +83,8 @@ pub struct Staged {
     content: Mutex<Content>,
     /// Signals the end of a fetch or of an upload.
     settled: Condvar,
-    /// The object with this tag in the agent's cache. It is looked up for the first read, and dropped when it fails.
+    /// The stored object's tag, and a reader for its copy in the agent's cache. The copy is looked up at the first
+    /// read, and dropped when a read from it fails.
     cached: OnceLock<Mutex<Option<CachedObject>>>,
 }
 
@@ -108,6 +109,7 @@ impl Content {
         !self.is_gone && (self.has_new_data || self.has_new_metadata || self.chunks.base.is_none())
     }
 
+    /// Fails with the errno of an earlier failed write, if there was one.
     fn check_usable(&self) -> io::Result<()> {
         self.failure.map_or(Ok(()), |number| Err(errno(number)))
     }
@@ -118,7 +120,8 @@ impl Content {
         Ok(self.is_dirty())
     }
 
-    /// How the file is stored, for a close, a sync or a move.
+    /// Chooses how to store the file: by a server-side copy if its data is unchanged and small enough, and otherwise by
+    /// an upload.
     fn method(&self) -> Method {
         let has_data_of_base = !self.has_new_data && self.chunks.base.is_some();
         if has_data_of_base && self.size <= MAX_SERVER_SIDE_COPY_BYTES { Method::Copy } else { Method::Send }
@@ -176,12 +179,13 @@ impl Staged {
         self.settled.wait_while(self.content(), |content| !is_ready(content)).ignore_poison()
     }
 
-    /// Waits for the running write or upload, and keeps others from starting.
+    /// Locks the file against writes, uploads and moves by others, after waiting for one that is running.
     pub(super) fn hold(&self) -> Held<'_> {
         Held { staged: self, _changing: self.changing.locked() }
     }
 
-    /// The object that the file equals. `None` if it has local changes, which take precedence over the store.
+    /// Identifies the stored object whose contents this file has. Returns `None` if the file is new or has local
+    /// changes.
     pub(super) fn stored(&self) -> Option<Stored> {
         let content = self.content();
         let base = content.chunks.base.as_ref().filter(|_| !content.is_dirty())?;
@@ -197,8 +201,10 @@ impl Staged {
         self.content().failure.is_some()
     }
 
-    /// Makes sure that a chunk is staged or consists of zeros, and returns the locked state. If the staging area has no
-    /// room for the chunk, its data is returned too.
+    /// Fetches a chunk from the bucket into the local file, unless it is there already or consists of zeros.
+    ///
+    /// Returns the locked state. The second value is `Some` with the chunk's data only if the data was fetched but
+    /// could not be kept, as when the staging area is full.
     fn load(&self, chunk: u64) -> io::Result<(MutexGuard<'_, Content>, Option<Bytes>)> {
         let staging = &self.bucket.settings.staging;
         loop {
@@ -217,6 +223,7 @@ impl Staged {
             let mut content = self.content_once(|content| fetched.is_ok() || !content.is_storing);
             content.fetching.remove(&chunk);
             self.settled.notify_all();
+            // The file may have been moved, written or truncated during the fetch. If so, start again.
             let is_wanted = content.path == path && content.chunks.missing(chunk) == Some((tag, range.clone()));
             let data =
                 fetched.and_then(|data| if data.len() as u64 == length { Ok(data) } else { Err(errno(libc::EIO)) });
@@ -234,7 +241,8 @@ impl Staged {
         }
     }
 
-    /// Reads a range that lies within one chunk. The result lacks the zeros at its end.
+    /// Reads a range that lies within one chunk. The result may be shorter than the range, or empty; the missing bytes
+    /// are zeros, which the caller must add.
     fn read_in_chunk(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
         let chunk = range.start / CHUNK_BYTES;
         let length = (range.end - range.start) as usize;
@@ -249,7 +257,8 @@ impl Staged {
         }
     }
 
-    /// Reads a range of an unchanged file from the agent's cache, if that has the object.
+    /// Reads a range of an unchanged file from the agent's cache. Returns `None` if the caller must read from the
+    /// bucket instead: the file has changed, or the cache lacks the object, fails or times out.
     fn read_cached(&self, range: &Range<u64>) -> Option<Bytes> {
         // The agent's cache is used only until this mount first stores the file.
         let Stored { tag, stores: 0 } = self.stored()? else { return None };
@@ -262,6 +271,7 @@ impl Staged {
             let open = async { tokio::time::timeout(CACHE_TIMEOUT, settings.cache.open(path, size, &tag.0)).await };
             Some((tag.clone(), runtime.block_on(open).ok()??))
         };
+        // Look the object up only once. After a failed read, the cache is not used for this file again.
         let cached = self.cached.get_or_init(|| Mutex::new(look_up()));
         let (_, object) = cached.lock().ok()?.clone().filter(|(known, _)| *known == tag)?;
         let length = (range.end - range.start) as u32;
@@ -273,7 +283,7 @@ impl Staged {
         data
     }
 
-    /// Frees the chunks beyond `size`.
+    /// Discards the local data beyond `size` bytes, and returns its space to the staging area.
     fn cut(&self, content: &mut Content, size: u64) -> io::Result<()> {
         self.bucket.settings.staging.release(content.chunks.truncate(size) * CHUNK_BYTES);
         if self.file.metadata()?.len() > size { self.file.set_len(size) } else { Ok(()) }
@@ -281,14 +291,15 @@ impl Staged {
 }
 
 impl Held<'_> {
-    /// Runs a change of the file's data. If it fails, the file is given up, and its space is freed.
+    /// Runs a change of the file's data. If it fails, the file is marked as failed and will never be stored, and its
+    /// local data is discarded.
     fn change_data(&self, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.staged.content().check_usable()?;
         change().inspect_err(|error| {
             let mut content = self.staged.content();
             tracing::warn!(path = content.path.as_str(), %error, "a write failed, so the file will not be stored");
             content.failure = Some(error.raw_os_error().unwrap_or(libc::EIO));
-            // The space is freed with the last handle at the latest.
+            // Ignore an error here: the space is freed at the latest when the last handle is closed.
             let _ = self.staged.cut(&mut content, 0);
         })
     }
@@ -321,9 +332,10 @@ impl Held<'_> {
             if data.len() as u64 == CHUNK_BYTES { (staged.content(), None) } else { staged.load(chunk)? };
         let mut reserved = 0;
         if unstaged.is_some() {
+            // The chunk's old contents were fetched, but there was no room to keep them.
             return Err(errno(libc::ENOSPC));
         } else if !content.chunks.has(chunk) {
-            // Making room locks other files, and perhaps this one.
+            // Release the lock first: reserving space may evict chunks, which locks staged files, perhaps this one too.
             drop(content);
             staging.take(CHUNK_BYTES)?;
             content = staged.content();
@@ -357,17 +369,19 @@ impl Held<'_> {
         })
     }
 
-    /// Marks the file unlinked, after staging its remaining chunks for the open handles.
+    /// Marks the file as unlinked, and fetches its missing chunks so that open handles can still read them once the
+    /// object is deleted. On an error, the mark is removed again.
     pub(super) fn detach(&self) -> io::Result<()> {
         let (size, has_new_data) = {
             let mut content = self.staged.content();
-            // From now on, its chunks are not evicted.
+            // The chunks of an unlinked file are never evicted, so those fetched below stay.
             content.is_gone = true;
             (content.chunks.base.as_ref().map_or(0, |base| base.valid_bytes), content.has_new_data)
         };
         for chunk in covering(&(0..size)) {
             let error = match self.staged.load(chunk).map(|(_content, unstaged)| unstaged) {
                 Ok(None) => continue,
+                // The chunk was fetched, but there was no room to keep it.
                 Ok(Some(_)) => errno(libc::ENOSPC),
                 Err(error) => error,
             };
@@ -382,7 +396,7 @@ impl Held<'_> {
         Ok(())
     }
 
-    /// Reverts `detach`.
+    /// Removes the mark of an unlinked file that `detach` set, because the file keeps its name after all.
     pub(super) fn attach(&self) {
         self.staged.content().is_gone = false;
     }
@@ -427,6 +441,8 @@ impl Held<'_> {
 }
 
 impl Evictable for Staged {
+    /// Frees one chunk that can be fetched again, and returns the bytes freed. An unlinked file has no object to fetch
+    /// from, and an upload is reading the chunks, so neither frees any.
     fn evict(&self) -> u64 {
         let mut content = self.content();
         if content.is_gone || content.is_storing {
@@ -510,7 +526,9 @@ impl OpenFile for Staged {
 
     fn change(&self, changes: &Changes) -> io::Result<()> {
         let held = self.hold();
-        changes.size.map_or(Ok(()), |size| held.resize(size))?;
+        if let Some(size) = changes.size {
+            held.resize(size)?;
+        }
         let mut content = self.content();
         if let Some(mode) = changes.mode.filter(|mode| *mode != content.mode) {
             content.mode = mode;
@@ -524,6 +542,7 @@ impl OpenFile for Staged {
     }
 
     fn reserve(&self, mode: i32, offset: u64, length: u64) -> io::Result<()> {
+        // Only plain allocation is supported, and it merely extends the file.
         if mode != 0 {
             return Err(errno(libc::EOPNOTSUPP));
         }

@@ -30,7 +30,7 @@ pub struct Unfinished {
 
 /// A staged file that may hold data which can be fetched again.
 pub trait Evictable: Send + Sync {
-    /// Drops some of that data, and returns how many reserved bytes it took.
+    /// Drops some local data that can be fetched again, and returns the number of bytes freed.
     fn evict(&self) -> u64;
 }
 
@@ -60,7 +60,7 @@ impl Drop for UploadRecord {
 impl Staging {
     /// Opens and empties the mount's private directory, returning the unfinished uploads recorded there.
     pub fn open(directory: &Path, most: u64) -> io::Result<(Self, Vec<Unfinished>)> {
-        make(directory)?;
+        create_private_directory(directory)?;
         let mut unfinished = Vec::new();
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();
@@ -80,7 +80,7 @@ impl Staging {
 
     /// Recreates the directory: unmounting removes it, but files that are still open need it.
     fn make_directory(&self) -> io::Result<()> {
-        make(&self.0.directory)
+        create_private_directory(&self.0.directory)
     }
 
     /// Creates an unlinked temporary file.
@@ -112,7 +112,7 @@ impl Staging {
         freed.inspect(|bytes| self.release(*bytes)).is_some()
     }
 
-    /// Reserves space, and [evicts](Self::evict) for it if necessary.
+    /// Reserves `bytes` in the staging area, [evicting](Self::evict) data that can be fetched again if necessary.
     ///
     /// # Errors
     /// `ENOSPC` if the limit would be exceeded.
@@ -148,7 +148,7 @@ impl Staging {
 }
 
 /// Creates the staging directory, accessible only to its owner, unless it exists.
-fn make(directory: &Path) -> io::Result<()> {
+fn create_private_directory(directory: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)
 }
 

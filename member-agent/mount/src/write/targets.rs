@@ -13,7 +13,8 @@ use crate::write::backend::{
     Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Space, WritableBackend, errno,
 };
 
-/// The write target's index is mixed into inode numbers above this many bits.
+/// The number of low bits of an inode number that stay unchanged. The write target's index is mixed into the bits
+/// above.
 const NUMBER_BITS: u32 = 56;
 /// Permission bits of a synthetic parent directory.
 const SYNTHETIC_PARENT_MODE: u32 = 0o555;
@@ -68,7 +69,8 @@ impl WriteTargets {
         if is_ancestor { Ok(Found::SyntheticDirectory) } else { Err(errno(libc::ENOENT)) }
     }
 
-    /// Resolves a path for writing.
+    /// Returns the write target that holds a path, and the path within it. Fails with `EROFS` if the path is not in a
+    /// writable target.
     fn writable(&self, path: &RelativePath) -> io::Result<(&MountedSource, RelativePath)> {
         match self.find(path) {
             Ok(Found::WritableBackend(_, source, inside)) if !source.read_only => Ok((source, inside)),
@@ -77,8 +79,9 @@ impl WriteTargets {
         }
     }
 
-    /// Resolves a path for create, remove or rename, none of which applies to a write target's root.
-    fn named(&self, path: &RelativePath) -> io::Result<(&MountedSource, RelativePath)> {
+    /// Resolves a path that is to be created, removed or renamed to its write target and the path within it. Fails with
+    /// `EBUSY` for a write target's root.
+    fn writable_below_root(&self, path: &RelativePath) -> io::Result<(&MountedSource, RelativePath)> {
         let (source, inside) = self.writable(path)?;
         if inside.is_root() { Err(errno(libc::EBUSY)) } else { Ok((source, inside)) }
     }
@@ -86,7 +89,8 @@ impl WriteTargets {
     /// The attributes of a read-only directory that exists only because a write target is below it.
     fn synthetic_parent(&self, path: &RelativePath) -> Attr {
         let hash = fluvial_base::manifest::Digest::of(path.as_str().as_bytes());
-        // Fourteen hex digits are the `NUMBER_BITS` bits below the index. Synthetic directories use index 255.
+        // The inode number is 14 hex digits (`NUMBER_BITS` bits) of the path's hash, tagged with 255 in place of a
+        // write target's index.
         let number = hash.to_string().get(..14).and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(1);
         Attr {
             number: tagged(usize::from(u8::MAX), number),
@@ -129,6 +133,7 @@ impl WritableBackend for WriteTargets {
                 Ok(listed.map(|listed| Listed { number: tagged(index, listed.number), ..listed }).collect())
             }
             Found::SyntheticDirectory => {
+                // List the next component of the path of each write target below this directory.
                 let mut names = BTreeMap::new();
                 for source in &self.sources {
                     let next = source.path.strip_prefix(path);
@@ -155,17 +160,17 @@ impl WritableBackend for WriteTargets {
     }
 
     fn create(&self, path: &RelativePath, attrs: CreateAttrs, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
-        let (source, inside) = self.named(path)?;
+        let (source, inside) = self.writable_below_root(path)?;
         source.backend.create(&inside, attrs, how)
     }
 
     fn make_directory(&self, path: &RelativePath, attrs: CreateAttrs) -> io::Result<()> {
-        let (source, inside) = self.named(path)?;
+        let (source, inside) = self.writable_below_root(path)?;
         source.backend.make_directory(&inside, attrs)
     }
 
     fn make_link(&self, path: &RelativePath, target: &str, attrs: CreateAttrs) -> io::Result<()> {
-        let (source, inside) = self.named(path)?;
+        let (source, inside) = self.writable_below_root(path)?;
         source.backend.make_link(&inside, target, attrs)
     }
 
@@ -177,12 +182,12 @@ impl WritableBackend for WriteTargets {
     }
 
     fn unlink(&self, path: &RelativePath) -> io::Result<()> {
-        let (source, inside) = self.named(path)?;
+        let (source, inside) = self.writable_below_root(path)?;
         source.backend.unlink(&inside)
     }
 
     fn remove_directory(&self, path: &RelativePath) -> io::Result<()> {
-        let (source, inside) = self.named(path)?;
+        let (source, inside) = self.writable_below_root(path)?;
         source.backend.remove_directory(&inside)
     }
 
@@ -191,8 +196,8 @@ impl WritableBackend for WriteTargets {
         if self.hidden.iter().any(|hidden| [from, to].iter().any(|path| hidden.strip_prefix(path).is_some())) {
             return Err(errno(libc::EROFS));
         }
-        let (source, from) = self.named(from)?;
-        let (other, to) = self.named(to)?;
+        let (source, from) = self.writable_below_root(from)?;
+        let (other, to) = self.writable_below_root(to)?;
         if !Arc::ptr_eq(&source.backend, &other.backend) {
             return Err(errno(libc::EXDEV));
         }

@@ -36,6 +36,7 @@ impl S3Target {
     /// Renames a file, link or directory by copying and deleting, after checking the destination as `rename(2)` does.
     pub(super) fn rename_entry(&self, from: &RelativePath, to: &RelativePath, replace: bool) -> io::Result<()> {
         let source = self.current(from, Self::stat_uncached)?;
+        // If the destination exists, the pair says whether the source and the destination are directories.
         match self.find(to)?.map(|target| (is_directory(&source), is_directory(&target))) {
             Some(_) if !replace => return Err(errno(libc::EEXIST)),
             Some((true, false)) => return Err(errno(libc::ENOTDIR)),
@@ -48,7 +49,8 @@ impl S3Target {
             Current::Stored(Found { entry: Entry::Directory { mode }, .. }) => self.rename_directory(from, to, mode),
             Current::Stored(found) => {
                 self.copy_file(from, to, found.entry.totals().bytes)?;
-                // The table of open files may still have an earlier object of this name, which a reader holds.
+                // A reader may still have an earlier object of this name open. Drop its entry, since the name is going
+                // away.
                 self.table().remove(from);
                 self.remove(from)
             }
@@ -77,9 +79,10 @@ impl S3Target {
             None => self.replacing(to, || held.store_at(to))?,
         }
         self.table().remove(from);
-        self.keep(to, staged);
+        self.record_open(to, staged);
         drop(held);
         self.changed_entry(from);
+        // A file that was never uploaded has no object to delete at its old path.
         if is_new { Ok(()) } else { self.remove(from) }
     }
 
@@ -94,25 +97,28 @@ impl S3Target {
         let open = self.all_staged(|path| path.strip_prefix(from).is_some());
         let held: Vec<_> =
             open.iter().map(|(path, staged)| Ok((staged.hold(), new_path(path)?))).collect::<io::Result<_>>()?;
+        // Plan the moves. `objects` becomes `None` if there are too many, or one is too large to copy.
         let objects = self.bucket.call(async |store| store.descendants(from, MAX_OBJECTS).await)?;
         let objects = objects.filter(|all| all.iter().all(|object| object.size <= MAX_SERVER_SIDE_COPY_BYTES));
         let plan = |object: Descendant| Ok(Move { from: object.path.clone(), to: new_path(&object.path)?, object });
         let moves: Vec<Move> =
             objects.ok_or_else(|| errno(libc::EXDEV))?.into_iter().map(plan).collect::<io::Result<_>>()?;
 
+        // Copy everything, point the open files to their new paths, and only then delete the originals.
         let copies = self.bucket.runtime.block_on(self.copy_all(&moves))?;
         self.put_directory(to, mode)?;
         self.changed_entry(to);
         for ((path, staged), (held, new_path)) in open.iter().zip(held) {
             held.moved(&new_path, copies.get(path));
             self.table().remove(path);
-            self.keep(&new_path, staged);
+            self.record_open(&new_path, staged);
         }
         self.bucket.runtime.block_on(self.remove_all(moves.iter().map(|moved| &moved.from)))?;
         self.remove(from)
     }
 
-    /// Copies the objects, and returns the old and the new tag of each by its old path. A failure removes the copies.
+    /// Copies the objects to their new paths. Returns each object's old and new tag, keyed by its old path. If any copy
+    /// fails, tries to delete all copies again.
     async fn copy_all(&self, moves: &[Move]) -> io::Result<HashMap<RelativePath, (Tag, Tag)>> {
         let copy = async |Move { object, from, to }: &Move| {
             let copied = self.bucket.with_retries(async |store| {

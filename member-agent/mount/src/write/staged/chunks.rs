@@ -17,18 +17,18 @@ pub(super) fn covering(bytes: &Range<u64>) -> Range<u64> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Base {
     pub tag: Tag,
-    /// How many of its bytes still belong to the file. A truncation lowers this.
+    /// How many leading bytes of the object still belong to the file. A truncation lowers this.
     pub valid_bytes: u64,
 }
 
 /// Tracks which chunks of a file are staged. Any other chunk has the base object's bytes, or zeros beyond its end.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Chunks {
-    /// `None` for a file that has never been stored.
+    /// The stored object from which missing chunks are fetched, or `None` if the file has never been stored.
     pub base: Option<Base>,
     /// The staged chunks that can be fetched again.
     clean: BTreeSet<u64>,
-    /// The staged chunks that exist only here.
+    /// The chunks that were written locally and are not uploaded yet.
     written: BTreeSet<u64>,
 }
 
@@ -59,7 +59,8 @@ impl Chunks {
         self.written.insert(chunk) && !was_clean
     }
 
-    /// Removes a clean chunk: the first, which a sequential reader has passed.
+    /// Removes a chunk that can be fetched again, and returns its index. It picks the lowest, which a sequential reader
+    /// has already passed.
     pub fn evict(&mut self) -> Option<u64> {
         self.clean.pop_first()
     }
@@ -71,7 +72,7 @@ impl Chunks {
         (self.clean.split_off(&first).len() + self.written.split_off(&first).len()) as u64
     }
 
-    /// Records that the whole file is now the object `base`.
+    /// Records that the whole file was uploaded as the object `base`, so every local chunk can now be fetched again.
     pub fn stored_as(&mut self, base: Base) {
         self.clean.append(&mut self.written);
         self.base = Some(base);

@@ -52,8 +52,10 @@ impl Upload<'_> {
         bucket.call(async |store| self.attempt(store, &mut unfinished).await)
     }
 
-    /// Makes one attempt to upload the file. First aborts `unfinished`, the multipart upload of the last attempt, which
-    /// an outage may have kept from being aborted.
+    /// Makes one attempt to upload the file.
+    ///
+    /// `unfinished` holds the id and on-disk record of a multipart upload between attempts. An outage may have kept the
+    /// previous attempt from aborting its upload, so this attempt aborts it first.
     async fn attempt(
         &self,
         store: &Arc<Objects>,
@@ -67,6 +69,7 @@ impl Upload<'_> {
         }
         *unfinished = None;
         let mut uploader = Uploader::new(store.clone(), self.to.clone(), self.entry, Attributes::default());
+        // Record a multipart upload on disk, so that the next mount process can abort it after a crash.
         if self.entry.size > uploader.part_size() {
             let upload = uploader.begin().await?;
             let settings = &self.bucket.settings;
