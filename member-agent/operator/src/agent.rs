@@ -46,7 +46,8 @@ pub struct DatasetState {
     pub mounts: usize,
     /// Why the sources cannot be listed.
     pub problem: Option<Problem>,
-    /// Whether a `pvc://` source of the cache has no exporter that is connected.
+    /// Whether a `pvc://` source is unreadable because no exporter, the pod that serves the claim's files, is
+    /// connected.
     pub lacks_exporter: bool,
     /// The external engine that the hub assigned.
     pub engine: Option<EngineStatus>,
@@ -55,20 +56,20 @@ pub struct DatasetState {
 }
 
 impl DatasetState {
-    /// Whether the cluster caches the dataset without having registered it.
+    /// Whether the hub placed the dataset in this cluster, as opposed to the cluster having registered it.
     pub(crate) fn is_placed_by_hub(&self) -> bool {
         self.cache.as_ref().is_some_and(|cache| !cache.own)
     }
 }
 
-/// What the operator knows about the claims of one cache.
+/// What the operator knows about the PersistentVolumeClaims of one cached dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CacheClaims {
     pub states: ClaimStates,
     /// The versions that the hub no longer needs in this cluster, and that no pod uses.
     pub unused: ClaimedVersions,
-    /// The last request for a scan that a user made on a Dataset which the hub placed here. For a Dataset that was
-    /// created in the cluster, such a request travels with its registration instead.
+    /// The last rescan that a user requested on a Dataset that the hub placed in this cluster. For a Dataset that was
+    /// created in the cluster, the request is sent with its registration instead.
     pub rescan_requested: String,
 }
 
@@ -123,9 +124,10 @@ pub trait Agent: Send + Sync + 'static {
     /// Yields whenever [`Agent::dataset_states`] or [`Agent::engines`] may have changed.
     fn changes(&self) -> BoxStream<'static, ()>;
 
-    /// Records which scheduling rules each node fails, named by
-    /// [`WorkerNodes::rule`](fluvial_model::protocol::desired::WorkerNodes::rule). The node must not cache datasets
-    /// with those rules.
+    /// Records, for each node, the scheduling rules that it fails.
+    ///
+    /// The node must not cache datasets with those rules. Rules are named by
+    /// [`WorkerNodes::rule`](fluvial_model::protocol::desired::WorkerNodes::rule).
     fn record_unmet(&self, by_machine: HashMap<String, BTreeSet<String>>);
 
     /// The settings for sidecars, through which pods read on nodes without an agent. `None` if sidecars are not
@@ -136,7 +138,7 @@ pub trait Agent: Send + Sync + 'static {
 /// What a sidecar needs to join the cluster's agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sidecar {
-    /// The image with the program.
+    /// The container image that contains the `fluvial` program.
     pub image: String,
     /// Configuration files, by name.
     pub given: BTreeMap<&'static str, String>,

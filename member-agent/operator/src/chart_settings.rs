@@ -17,8 +17,8 @@ const ARCHITECTURE: &str = "kubernetes.io/arch";
 /// The architectures that Kubernetes is released for.
 const ARCHITECTURES: [&str; 4] = ["amd64", "arm64", "ppc64le", "s390x"];
 
-/// The chart's variable `FLUVIAL_POD_SETTINGS`. Every field may be missing or null, as in a release that reuses old
-/// values.
+/// The pod settings that the Helm chart passes as JSON in the environment variable `FLUVIAL_POD_SETTINGS`. Every field
+/// may be missing or null, as in a Helm release that reuses old values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ChartSettings {
@@ -26,7 +26,7 @@ pub struct ChartSettings {
     node_agents: Option<Value>,
     /// The architectures that the image is built for. If none are given, any architecture is allowed.
     architectures: Option<Vec<String>>,
-    /// The value `helperPods`.
+    /// The Helm value `helperPods`, which configures the pods and containers that the operator adds.
     helper_pods: Option<BTreeMap<String, Value>>,
 }
 
@@ -39,7 +39,8 @@ impl FromStr for ChartSettings {
 }
 
 impl ChartSettings {
-    /// The part of a pod's spec that selects the nodes which have an agent.
+    /// Returns the part of a pod's spec that selects the nodes with an agent: the chart's setting, or by default an
+    /// affinity that avoids the nodes labelled as in `WITHOUT_AGENT`.
     pub(crate) fn node_agents(&self) -> Value {
         self.node_agents.clone().unwrap_or_else(|| {
             let rules = WITHOUT_AGENT.map(|(key, value)| json!({ "key": key, "operator": "NotIn", "values": [value] }));
@@ -61,7 +62,7 @@ impl ChartSettings {
             .collect()
     }
 
-    /// Whether a node can run the image.
+    /// Whether a node with these labels has an operating system and architecture that can run Fluvial's image.
     pub(crate) fn runs_on(&self, node: &Labels) -> bool {
         !self
             .other_platforms()
@@ -75,7 +76,7 @@ impl ChartSettings {
         self.other_platforms().into_iter().map(rule).collect()
     }
 
-    /// A field of `helperPods`, unless it is empty.
+    /// Returns a field of the Helm value `helperPods`, or `None` if the field is missing, null or empty.
     pub(crate) fn helper(&self, field: &str) -> Option<&Value> {
         let is_set = |value: &&Value| ![json!(null), json!(""), json!([]), json!({})].contains(value);
         self.helper_pods.as_ref()?.get(field).filter(is_set)
@@ -93,13 +94,13 @@ impl ChartSettings {
         self.helper("env").and_then(Value::as_array).cloned().unwrap_or_default()
     }
 
-    /// Gives an added container its resources and variables.
+    /// Sets the resources and appends the environment variables of a container that the operator adds.
     pub(crate) fn configure_container(&self, container: &mut Value) {
         container["resources"] = self.resources();
         append(container, "env", self.helper("env"));
     }
 
-    /// Lets a pod pull the image.
+    /// Adds the chart's image pull secrets to a pod's spec, so that the pod can pull Fluvial's image.
     pub(crate) fn add_pull_secrets(&self, spec: &mut Value) {
         append(spec, "imagePullSecrets", self.helper("imagePullSecrets"));
     }

@@ -1,4 +1,5 @@
-//! ⑤ Decides whether, and on which node, an exporter may mount claims without keeping them from other pods.
+//! ⑤ Decides whether, and on which node, an exporter pod may mount PersistentVolumeClaims without blocking other pods
+//! that need them. An exporter serves a claim's files to the cluster's agents.
 
 use std::sync::Arc;
 
@@ -10,12 +11,12 @@ use crate::error::Error;
 
 /// The label of exporter pods. Its value is the name of their Dataset, or an id derived from their sync.
 pub(crate) const CLAIMS_OF: &str = "fluvial.io/claims-of";
-/// The additional label of the exporters that write, with the same value.
+/// The label that marks an exporter pod through which a sync writes to a claim. Its value equals that of `CLAIMS_OF`.
 pub(crate) const RECEIVER: &str = "fluvial.io/receiver";
 /// The annotation of an exporter that is pinned to the node on which its claims are used.
 pub(crate) const FOLLOWS_NODE: &str = "fluvial.io/follows-node";
 
-/// A pod that has claims, and has not ended.
+/// A pod that mounts PersistentVolumeClaims and has not ended.
 #[derive(Debug, Clone, Default)]
 pub struct ClaimUser {
     name: String,
@@ -26,7 +27,8 @@ pub struct ClaimUser {
     exporter: Option<String>,
     /// For an exporter: whether its spec pins it to its node.
     is_pinned: bool,
-    /// Whether it is the exporter of a source, which gives way to all other pods.
+    /// Whether the pod is an exporter that only reads. Such a pod is stopped or moved when any other pod needs its
+    /// claims.
     gives_way: bool,
 }
 
@@ -53,7 +55,8 @@ pub async fn users(client: &Client, namespace: &str) -> Result<ClaimUsers, Error
     Ok(pods.iter().filter_map(user).filter(|user| !user.claims.is_empty()).collect())
 }
 
-/// Looks up a claim. The inner error says that it is missing or being deleted.
+/// Fetches a PersistentVolumeClaim. The outer error is a failed request. The inner error is a message for the user,
+/// which says that the claim is missing or being deleted.
 pub(crate) async fn claim(
     client: &Client,
     namespace: &str,
@@ -76,8 +79,11 @@ pub fn applications_of<'a>(claim: &str, users: &'a [ClaimUser]) -> impl Iterator
     users.iter().filter(is_application).map(|user| user.name.as_str())
 }
 
-/// The node to which an exporter must be pinned, if any. `own` is the value of its label [`CLAIMS_OF`]. If
-/// `needs_them_alone` is set, the exporter may not share a claim with any other pod.
+/// Decides where an exporter pod may run, given the pods (`users`) that use its claims. Returns the node to which it
+/// must be pinned, or `None` if it may run anywhere.
+///
+/// `own` is the value of its label [`CLAIMS_OF`]. If `needs_them_alone` is set, the exporter may not share a claim with
+/// any other pod.
 ///
 /// # Errors
 /// Why the exporter must not run at present.
@@ -103,6 +109,7 @@ pub(crate) fn node_for(
                 // Let the user's pod be scheduled first, because the first pod may decide in which zone the volume is
                 // created.
                 None if !is_bound => "which is not bound yet",
+                // The first pod that uses a single-node claim decides the node. A pod on another node is a conflict.
                 Some(node) if has_one_node && !user.is_terminating && *needed.get_or_insert(node) != node => {
                     "which only one node can mount (ReadWriteOnce), and a pod on another node uses these claims too"
                 }
@@ -114,7 +121,13 @@ pub(crate) fn node_for(
     // Pinning or unpinning restarts the exporter, so one that is in the right place stays as it is.
     let placed = users.iter().filter(is_own).find(|own| own.node.is_some() && !own.is_terminating);
     Ok(match placed {
-        Some(own) if needed.is_none() || own.node.as_ref() == needed => own.node.clone().filter(|_| own.is_pinned),
+        Some(own) if needed.is_none() || own.node.as_ref() == needed => {
+            if own.is_pinned {
+                own.node.clone()
+            } else {
+                None
+            }
+        }
         _ => needed.cloned(),
     })
 }

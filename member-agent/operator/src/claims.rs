@@ -29,22 +29,22 @@ use crate::error::Error;
 use crate::pods::namespaces::security;
 
 /// The `pvc://` URIs among these mounts. Each names a claim and a folder in it.
-fn named(mounts: &[Mount]) -> BTreeSet<Uri> {
+fn pvc_uris(mounts: &[Mount]) -> BTreeSet<Uri> {
     mounts.iter().filter_map(|mount| Uri::parse(&mount.mount_point).ok()).filter(Uri::is_claim).collect()
 }
 
 /// Whether a Dataset has or had PVC sources.
 pub(crate) fn has_pvc_sources(object: &DynamicObject) -> bool {
-    read(object).is_ok_and(|dataset| !named(&dataset.spec.mounts).is_empty() || had_pvc_sources(&dataset))
+    read(object).is_ok_and(|dataset| !pvc_uris(&dataset.spec.mounts).is_empty() || had_pvc_sources(&dataset))
 }
 
-/// Whether a Dataset needs an exporter.
+/// Whether a Dataset needs an exporter pod to serve its `pvc://` sources. A Dataset that the hub placed never gets one.
 pub(crate) fn needs_exporter(dataset: &Dataset) -> bool {
-    !is_from_hub(dataset) && !named(&dataset.spec.mounts).is_empty()
+    !is_from_hub(dataset) && !pvc_uris(&dataset.spec.mounts).is_empty()
 }
 
 fn had_pvc_sources(dataset: &Dataset) -> bool {
-    dataset.status.as_ref().is_some_and(|status| !named(&status.mounts).is_empty())
+    dataset.status.as_ref().is_some_and(|status| !pvc_uris(&status.mounts).is_empty())
 }
 
 /// The exporter of these PVC directories for a Dataset. It runs as the Dataset's `owner`, or else as `default_user`.
@@ -65,34 +65,37 @@ fn exporter<'a>(dataset: &'a Dataset, folders: &'a BTreeSet<Uri>, default_user: 
 }
 
 impl Context {
-    /// Applies the exporter for a locally created Dataset's PVCs, or deletes it if there are none left. Datasets from
-    /// the hub get no exporter, since their authors may have no permissions in this cluster. Returns why the exporter
-    /// must not run at present.
+    /// Applies the exporter Deployment that serves a Dataset's `pvc://` sources, or deletes it if there are none left
+    /// or it must not run. Returns `Some` with the reason if it must not run at present.
+    ///
+    /// Datasets from the hub get no exporter, since their authors may have no permissions in this cluster.
     pub(crate) async fn reconcile_pvc_exporter(&self, dataset: &Dataset) -> Result<Option<Obstacle>, Error> {
         if is_from_hub(dataset) {
             return Ok(None);
         }
-        let folders = named(&dataset.spec.mounts);
+        let folders = pvc_uris(&dataset.spec.mounts);
         if folders.is_empty() {
             if had_pvc_sources(dataset) {
                 self.set_exporter(dataset, Value::Null).await?;
             }
             return Ok(None);
         }
-        let place = self.place_exporter(dataset, &folders).await?;
-        let Some(pod) = self.agent.sidecar() else { return Ok(place.err()) };
-        let desired = match place.clone() {
+        let placement = self.place_exporter(dataset, &folders).await?;
+        let Some(pod) = self.agent.sidecar() else { return Ok(placement.err()) };
+        let desired = match placement.clone() {
             Ok(node) => {
                 let default_user = security(&self.client, &dataset.metadata.namespace).await?.default_user;
                 Exporter { node, ..exporter(dataset, &folders, default_user) }.deployment(&pod)
             }
+            // Null makes `set_exporter` delete the Deployment.
             Err(_) => Value::Null,
         };
         self.set_exporter(dataset, desired).await?;
-        Ok(place.err())
+        Ok(placement.err())
     }
 
-    /// The node that a Dataset's exporter must run on, if any, or why it must not run.
+    /// Decides where a Dataset's exporter pod may run. The inner result is the node that it must run on (`None` for any
+    /// node), or the obstacle that forbids running it. The outer error is a failed request.
     async fn place_exporter(
         &self,
         dataset: &Dataset,
@@ -108,12 +111,15 @@ impl Context {
                 }
             }
         }
-        let node = claim_sharing::node_for(&meta.name, &claims, &self.claim_users(&meta.namespace).await?, false);
+        let needs_them_alone = false;
+        let node =
+            claim_sharing::node_for(&meta.name, &claims, &self.claim_users(&meta.namespace).await?, needs_them_alone);
         Ok(node
             .map_err(|why| Obstacle::new(SOURCE_CLAIM_IN_USE, format!("its pvc:// sources are not read while {why}"))))
     }
 
-    /// The pods that use claims. All Datasets of a namespace share one recent list.
+    /// Lists the pods of a namespace that use claims. The list is cached for half of `RETRY`, so that all Datasets of
+    /// the namespace share one request.
     async fn claim_users(&self, namespace: &str) -> Result<ClaimUsers, Error> {
         let cached = || self.claim_users.locked();
         cached().retain(|_, (_, at)| at.elapsed() < RETRY / 2);
@@ -125,7 +131,8 @@ impl Context {
         Ok(users)
     }
 
-    /// Applies a Dataset's Deployment, or deletes it if `desired` is null, unless that was done recently.
+    /// Applies a Dataset's exporter Deployment, or deletes it if `desired` is null. Does nothing if the same was done
+    /// within `REREGISTER_INTERVAL`.
     async fn set_exporter(&self, dataset: &Dataset, desired: Value) -> Result<(), Error> {
         let meta = &dataset.metadata;
         let key = (meta.namespace.clone(), meta.name.clone());
@@ -146,7 +153,8 @@ impl Context {
         Ok(())
     }
 
-    /// Why the pod of a Dataset's exporter does not work, if the cause is known.
+    /// Finds out why a Dataset's exporter pod does not work, or returns `None` if no cause is known. `is_unreachable`
+    /// says that the agents cannot connect to it.
     pub(crate) async fn exporter_obstacle(
         &self,
         dataset: &Dataset,
@@ -157,6 +165,7 @@ impl Context {
         let applied = self.exporters.locked().get(&key).cloned();
         let cause = match (deployment::pod(&self.client, &meta.namespace, &meta.name).await?, applied) {
             (Some(pod), _) => deployment::why_unusable(&self.client, &pod, is_unreachable).await?,
+            // There is no pod. Apply the Deployment again, because the response says why it cannot create one.
             (None, Some((desired, _))) if !desired.is_null() => {
                 deployment::apply(&self.client, &meta.namespace, &meta.name, &desired).await?
             }
@@ -190,7 +199,7 @@ mod tests {
         let mounts = ["pvc://models/a", "pvc://models/b", "s3://bucket/x", "pvc://images"].map(mount).to_vec();
         let owner = Some(RunAs { uid: Some(1000), gid: Some(100), ..RunAs::default() });
         let dataset = Dataset::new("team", "set", DatasetSpec { mounts, owner, ..DatasetSpec::default() });
-        let folders = named(&dataset.spec.mounts);
+        let folders = pvc_uris(&dataset.spec.mounts);
         let helper = json!({ "nodeSelector": { "pool": "a" }, "imagePullSecrets": [{ "name": "r" }], "env": [{ "name": "A", "value": "b" }] });
         let settings = Arc::new(json!({ "helperPods": helper }).to_string().parse().unwrap());
         let pod =
@@ -221,7 +230,7 @@ mod tests {
         let mounts = vec![Mount { mount_point: "pvc://disk".to_owned(), ..Mount::default() }];
         let owner = Some(RunAs { uid: Some(0), ..RunAs::default() });
         let dataset = Dataset::new("team", "set", DatasetSpec { mounts, owner, ..DatasetSpec::default() });
-        let folders = named(&dataset.spec.mounts);
+        let folders = pvc_uris(&dataset.spec.mounts);
         let made = exporter(&dataset, &folders, Some(65532)).deployment(&Sidecar::default());
         let pod = &made["spec"]["template"]["spec"];
         assert_eq!(pod["securityContext"]["runAsUser"], 0);

@@ -26,7 +26,7 @@ use crate::error::Error;
 use crate::informer::Informer;
 use crate::service::Service;
 
-/// Datasets reconciled concurrently.
+/// The maximum number of Datasets that are reconciled concurrently.
 pub(crate) const CONCURRENCY: u16 = 16;
 /// Interval for re-registering an unchanged dataset.
 pub(crate) const REREGISTER_INTERVAL: Duration = Duration::from_secs(600);
@@ -36,11 +36,11 @@ pub(crate) const RETRY: Duration = Duration::from_secs(5);
 /// hub has lost.
 pub(crate) const RECHECK: Duration = Duration::from_secs(15);
 
-/// How long after its start the operator may still be waiting for the hub's assignments, and for exporters to
-/// reconnect.
+/// The grace period after the operator's start, in which missing assignments from the hub and disconnected exporter
+/// pods are not yet treated as problems.
 pub(crate) const SETTLING: Duration = Duration::from_secs(60);
 
-/// The last registration and its result.
+/// A Dataset's last successful registration with the hub: what was sent, the name that the hub returned, and the time.
 pub(crate) struct LastRegistration {
     pub(crate) offer: DatasetRegistration,
     pub(crate) name: String,
@@ -68,9 +68,9 @@ pub(crate) struct Context {
     pub(crate) exporters: Mutex<HashMap<NamespacedName, (Value, Instant)>>,
     /// By namespace, the pods that use claims, and when they were listed.
     pub(crate) claim_users: Mutex<HashMap<String, (ClaimUsers, Instant)>>,
-    /// Datasets that reference others, with their targets.
+    /// For each reference Dataset, the Dataset that it refers to.
     pub(crate) references: Mutex<BTreeMap<NamespacedName, DatasetReference>>,
-    /// Why the Datasets of some placed datasets could not be created.
+    /// For each dataset that the hub placed here but whose Dataset object could not be created, the reason.
     pub(crate) uncreated: Mutex<HashMap<NamespacedName, Problem>>,
     /// Triggers a new check of which claims pods can mount.
     pub(crate) claims_changed: Notify,
@@ -83,8 +83,8 @@ pub(crate) struct Context {
     /// Read-locked during a registration and write-locked while sending the full list, so that the hub does not
     /// deregister something in flight.
     pub(crate) registration_lock: tokio::sync::RwLock<()>,
-    /// The rules for host directories that have been evaluated for the agent: each rule's name, with the hash of its
-    /// node requirements.
+    /// The node rules for host directories that were already evaluated and reported to the agent. Maps each rule's name
+    /// to the hash of its node requirements.
     pub(crate) folder_rules: Mutex<BTreeMap<String, String>>,
     /// Triggers a new evaluation of the rules for host directories.
     pub(crate) folders_changed: Notify,
@@ -127,7 +127,8 @@ pub(crate) fn claimed_by(volume: &PersistentVolume) -> Option<(&String, &String)
     claim.namespace.as_ref().zip(claim.name.as_ref())
 }
 
-/// The error policy: logs the error and requeues the object.
+/// Builds a controller's error policy, which logs the error and requeues the object: soon after a transient API error,
+/// and later after any other error.
 pub(crate) fn waits(kind: &'static str) -> impl Fn(Arc<DynamicObject>, &Error, Arc<Context>) -> Action {
     move |object, error, _| {
         let namespace = object.namespace().unwrap_or_default();
@@ -161,13 +162,14 @@ impl Operations {
         self.0.values()
     }
 
-    /// The kinds that the hub runs: all except processes, which run in the cluster.
+    /// The informer caches of the operation kinds that are registered with the hub. That is every kind except
+    /// DataProcess, which runs in the cluster.
     pub(crate) fn offered(&self) -> impl Iterator<Item = &Informer<DynamicObject>> {
         self.0.iter().filter(|(kind, _)| **kind != OperationKind::DataProcess).map(|(_, operations)| operations)
     }
 }
 
-/// A reference's target, and whether it is served.
+/// The Dataset that a reference Dataset refers to, and whether the reference is being served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DatasetReference {
     pub(crate) of: NamespacedName,

@@ -47,7 +47,7 @@ pub fn hub_kinds() -> impl Iterator<Item = &'static Kind> {
     KINDS.iter().filter(|kind| kind.info.group == FLUVIAL_GROUP && kind.info.kind != NodeCacheRuntime::INFO.kind)
 }
 
-/// Every definition, one file for each.
+/// Renders the CustomResourceDefinition of every kind as a YAML file.
 ///
 /// # Errors
 /// If one cannot be written as YAML.
@@ -60,7 +60,7 @@ pub fn files() -> Result<Vec<File>, NoYaml> {
     kinds().map(file).collect()
 }
 
-/// The definition of one kind.
+/// Builds the CustomResourceDefinition of one kind as JSON.
 pub fn definition(kind: &Kind) -> Value {
     let info = &kind.info;
     let mut names = json!({
@@ -124,7 +124,8 @@ fn subresources(kind: &Kind) -> Option<Value> {
     (!parts.is_empty()).then_some(Value::Object(parts))
 }
 
-/// A JSON pointer as Kubernetes writes it: `/status/conditions/0/status` is `.status.conditions[0].status`.
+/// Converts a JSON pointer to a Kubernetes JSONPath: `/status/conditions/0/status` becomes
+/// `.status.conditions[0].status`. A segment `a|b` selects both fields.
 fn json_path(pointer: &str) -> String {
     let step = |part: &str| {
         if part.bytes().all(|byte| byte.is_ascii_digit()) {

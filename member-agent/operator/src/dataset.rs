@@ -105,14 +105,14 @@ impl Readiness {
     }
 }
 
-/// What the cluster's other objects say about a Dataset.
+/// The problems of related objects that a Dataset's status reports.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
     /// Why the Dataset's `pvc://` sources are not exported.
     pub exporter: Option<Obstacle>,
     /// Whether the Dataset's claim is read-only because it was created before the Dataset allowed writing.
     pub has_read_only_claim: bool,
-    /// Whether the hub has placed a dataset here that has this Dataset's name, and that the cluster has not registered.
+    /// Whether the hub has placed a dataset of the same name in this cluster, one that the cluster did not register.
     pub is_name_placed: bool,
 }
 
@@ -165,8 +165,10 @@ pub(crate) fn reason(status: &DatasetStatus) -> &str {
     ready_condition(status).map_or("", |condition| &condition.reason)
 }
 
-/// Whether the cluster's cache serves a version of the dataset, whatever the state of its own claim and of its last
-/// scan.
+/// Whether a Dataset's status shows that the cluster's cache serves a version of it.
+///
+/// That is so if it is `Bound`, or if it has a version and is unready only for a reason that leaves the cache in place,
+/// such as a claim or scan problem.
 pub(crate) fn has_cache(status: &DatasetStatus) -> bool {
     let reasons = [
         CLAIM_PENDING,
@@ -221,7 +223,8 @@ impl Inputs<'_> {
         (self.runtime.is_some() || self.is_from_hub()) && self.known_as.is_ok()
     }
 
-    /// When a Dataset without a status last made progress: its creation, or now if its claim is bound.
+    /// When a new Dataset last made progress: now if its claim is bound, and otherwise its creation time. `None` if it
+    /// already has a status.
     pub fn progress_time(&self) -> Option<Timestamp> {
         if self.dataset.status.is_some() {
             return None;
@@ -230,14 +233,17 @@ impl Inputs<'_> {
         Some(if *self.binding == Binding::Bound { self.now } else { created.min(self.now) })
     }
 
-    /// How long to defer the first status of a Dataset that is on its way to being served. `last_progress` is the
-    /// latest [`Self::progress_time`] of all Datasets. Without the delay, most status writes and events of a burst of
-    /// new Datasets would only say that they are waiting, and would slow down what they wait for.
+    /// How long to defer a new Dataset's first status, or `None` to write it now.
+    ///
+    /// A status that would only say "waiting" is deferred until no new Dataset has made progress for `STATUS_DEBOUNCE`,
+    /// and at most for `MAX_STATUS_DELAY`. In a burst of new Datasets, such writes would slow down the work that they
+    /// wait for. `last_progress` is the latest [`Self::progress_time`] of all Datasets.
     pub fn status_delay(&self, last_progress: Timestamp) -> Option<Duration> {
         let is_healthy = self.known_as.is_ok()
             && self.surroundings.exporter.is_none()
             && self.dataset_state.is_none_or(|dataset_state| dataset_state.problem.is_none());
-        if self.dataset.status.is_some() || (self.is_served() && *self.binding != Binding::Pending) || !is_healthy {
+        let is_settled = self.is_served() && *self.binding != Binding::Pending;
+        if self.dataset.status.is_some() || is_settled || !is_healthy {
             return None;
         }
         let age = self.now.duration_since(self.dataset.metadata.creation_timestamp?);
@@ -255,8 +261,11 @@ pub fn is_from_hub(dataset: &Dataset) -> bool {
 /// Whether a user has applied a manifest with sources over a Dataset that was created for a Placement. `kubectl apply`
 /// merges the two without a conflict, and pods would silently get the placed dataset instead of those sources.
 pub(crate) fn is_applied_over_placed(dataset: &Dataset) -> bool {
+    if !is_from_hub(dataset) {
+        return false;
+    }
     let applied = dataset.metadata.annotations.get("kubectl.kubernetes.io/last-applied-configuration");
-    let applied = applied.filter(|_| is_from_hub(dataset)).and_then(|json| serde_json::from_str::<Value>(json).ok());
+    let applied = applied.and_then(|json| serde_json::from_str::<Value>(json).ok());
     applied.is_some_and(|applied| {
         applied["spec"]["mounts"].is_array() && applied["metadata"]["labels"][FROM_HUB].is_null()
     })
@@ -271,7 +280,8 @@ pub(crate) fn is_left_over(object: &ObjectMeta, uid: &str) -> bool {
     object.owner_references.iter().flatten().any(|owner| is_dataset(owner) && owner.uid != uid)
 }
 
-/// Candidate PV names, preferred first. The first can collide, as for `a-b/c` and `a/b-c`.
+/// Two candidate names for a Dataset's PersistentVolume. The preferred `NAMESPACE-NAME` can collide, as for `a-b/c` and
+/// `a/b-c`, so the second appends part of the uid.
 pub fn volume_names(dataset: &Dataset) -> [String; 2] {
     let meta = &dataset.metadata;
     let name = format!("{}-{}", meta.namespace, meta.name);
@@ -342,11 +352,13 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     let readiness = readiness(inputs, engine.as_ref());
     status.phase = readiness.phase;
     set_condition(&mut status.conditions, readiness.into_condition(meta.generation, now));
+    // Once the cache has a version, report its size and the cache's state.
     if let Some(report) = report.filter(|report| !report.root.is_empty()) {
         status.root = Some(report.root.clone());
         status.total_bytes = report.total_bytes;
         status.files = report.total_files;
         status.cache_states = cache_states([&cache_status(report, now)].into_iter());
+        // An engine that stores objects instead of files reports their number and size instead.
         if let Some(objects) = engine.as_ref().and_then(|engine| engine.objects) {
             status.total_bytes = report.cached_bytes;
             status.files = objects;
@@ -366,6 +378,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
             status.cache_states.insert("cacheCapacity".to_owned(), fluid_bytes(quota.saturating_mul(nodes)));
         }
     }
+    // Fill in the fields that describe the Dataset's mounts, references, runtime and engine.
     derive_size_texts(&mut status);
     status.mounts.clone_from(&dataset.spec.mounts);
     status.dataset_ref = referencing_datasets.to_vec();
@@ -381,8 +394,8 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     status
 }
 
-/// The condition that says that this Dataset has taken the name of a dataset which the hub placed here, so that the
-/// placed one gets no claim.
+/// Builds the condition `NameConflict` if the hub has placed a different dataset here under this Dataset's name. The
+/// placed dataset then gets no claim.
 fn name_conflict(inputs: &Inputs<'_>) -> Option<Condition> {
     let name = &inputs.dataset.metadata.name;
     let on_hub = inputs.known_as.ok().filter(|on_hub| on_hub != name && inputs.surroundings.is_name_placed)?;
@@ -459,7 +472,10 @@ fn without_cache(inputs: &Inputs<'_>, has_engine: bool) -> Readiness {
     Readiness::new(NotBound, LISTING, "waiting until its sources are listed".to_owned())
 }
 
-/// The readiness of a Dataset that has a cache and a bound claim. Its last scan or its cache may still have a problem.
+/// The readiness of a Dataset that has a cache and a bound claim.
+///
+/// It reports the first of these problems: a failed scan, an outdated version, an unreachable source, a failed read, a
+/// notice from the hub, or a failing cache.
 fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
     let state = inputs.dataset_state;
     // A failed scan does not count for a dataset that the hub placed here, because another cluster may scan it.
@@ -470,6 +486,7 @@ fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
         let message = format!("{}; pods see the last version that was listed", describe(problem));
         return Readiness::new(phase, SOURCE_UNREADABLE, message);
     }
+    // With `only_pinned`, the cache has pinned versions but no current one, so the claim is not usable.
     if let Some(cache) = state.and_then(|state| state.cache.as_ref()).filter(|cache| !cache.outdated.is_empty()) {
         let (phase, reason) = if cache.only_pinned {
             (DatasetPhase::NotBound, NO_ROUTE)
@@ -478,12 +495,13 @@ fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
         };
         return Readiness::new(phase, reason, cache.outdated.clone());
     }
-    if let Some(readiness) = state.and_then(awaited_route) {
+    if let Some(readiness) = state.and_then(unreachable_source) {
         return readiness;
     }
     if let Some(read) = state.and_then(|state| state.cache_report.as_ref()?.failed_read.as_deref()) {
         return Readiness::new(DatasetPhase::Bound, READS_FAILING, describe_failed_read(read));
     }
+    // The notice with the empty key concerns the current version.
     if let Some(cache) = state.and_then(|state| state.cache.as_ref())
         && let Some(notice) = cache.notices.get("")
     {
@@ -502,8 +520,9 @@ fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
     }
 }
 
-/// The readiness of a Dataset that lacks files, and whose source or relay is not known to answer.
-fn awaited_route(state: &DatasetState) -> Option<Readiness> {
+/// The readiness of a partly cached Dataset whose source, or the relay to it, has failed or has not answered yet.
+/// `None` if the source is reachable or every file is cached.
+fn unreachable_source(state: &DatasetState) -> Option<Readiness> {
     let cache = state.cache.as_ref()?;
     let report = state.cache_report.as_ref().filter(|report| report.cached_files < report.total_files)?;
     let key = cache.relayed.as_ref().map_or_else(|| place_id(&cache.sources), |relayed| relayed.operation.clone());
@@ -517,6 +536,9 @@ fn awaited_route(state: &DatasetState) -> Option<Readiness> {
 }
 
 /// The readiness of a Dataset whose cache and claim work.
+///
+/// The message mentions a read-only claim, a different name on the hub and unreadable source files. The Dataset fails
+/// only if no file is readable.
 fn served(inputs: &Inputs<'_>) -> Readiness {
     let dataset = inputs.dataset;
     let state = inputs.dataset_state;

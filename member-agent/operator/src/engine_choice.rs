@@ -51,7 +51,8 @@ impl Choice {
         }))
     }
 
-    /// The status of the external engine that serves, or is about to.
+    /// The status of the external engine that serves the Dataset, or is about to. A running engine counts as not ready
+    /// until it has the desired settings.
     pub(crate) fn engine(&self, state: Option<&DatasetState>) -> Option<EngineStatus> {
         let running = state.and_then(|state| state.engine.clone());
         let Self::External(desired) = self else { return running };
@@ -86,11 +87,14 @@ impl Choice {
     }
 }
 
-/// If the native cache serves in place of a ThinRuntime, gives the Dataset's only source the path `/`, where the
-/// runtime's profile would mount it. A Dataset that an earlier release already serves below the mount's name is left
-/// unchanged, because pods depend on those paths.
+/// Moves a Dataset's only source to the path `/` if the native cache serves it in place of a ThinRuntime, because the
+/// runtime's profile would mount it there.
+///
+/// A Dataset that an earlier release already serves below the mount's name is left unchanged, because pods depend on
+/// those paths.
 pub(crate) fn show_as_profile_would(dataset: &mut Dataset, runtime_kind: Option<&str>, choice: &Choice) {
     let thin = Some(ThinRuntime::INFO.kind);
+    // The last status, if it shows that the native cache serves the Dataset.
     let served = dataset.status.as_ref().filter(|status| status.root.is_some() && status.engines.is_empty());
     let was_at_root = served.is_some_and(|status| status.mounts.first().is_some_and(|mount| mount.path == "/"));
     let had_thin = served.and_then(|status| status.runtimes.first()?.kind.as_deref()) == thin;

@@ -80,6 +80,7 @@ impl EnginePods {
                 templates.push((prefix, kind, informer));
             }
         }
+        // Take the cluster's Service domain from this pod's DNS search path.
         let resolver = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
         let service_domain = resolver.split_whitespace().rfind(|word| word.starts_with("svc."));
         let service_domain = service_domain.unwrap_or("svc.cluster.local").to_owned();
@@ -123,12 +124,13 @@ impl EnginePods {
         template.or_else(|| self.config.images.get(engine).cloned().map(Source::Images))
     }
 
-    /// What the nodes need to know of an engine's profile or class.
+    /// The description of an engine's profile or class that is sent to the nodes. `None` for a built-in or unknown
+    /// engine.
     pub fn template(&self, engine: &str) -> Option<Template> {
         self.source(engine)?.template()
     }
 
-    /// The uids of the datasets that have pods.
+    /// The uids of the datasets that have engine pods, not counting pods that are being deleted.
     pub fn datasets(&self) -> BTreeSet<String> {
         let live = self.pods.state().into_iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
         live.filter_map(|pod| pod.labels().get(DATASET_UID).cloned()).collect()
@@ -161,6 +163,7 @@ impl EnginePods {
             Renderer { work, source: &source, service_domain: &self.service_domain, settings: &self.config.pods };
         let pods = self.pods_of(&work.dataset.uid);
         let changes = plan::plan(&renderer, &pods, report, secrets, jiff::Timestamp::now());
+        // After a failed write, wait for `RETRY_DELAY` before the next attempt.
         if history.failure.as_ref().is_none_or(|(at, _)| at.elapsed() > RETRY_DELAY) {
             history.failure = self.apply(&renderer, changes).boxed().await.err().map(|error| match error {
                 kube::Error::Api(status) => (Instant::now(), status.message),
@@ -218,7 +221,7 @@ impl EnginePods {
     }
 }
 
-/// The kinds of objects that a CacheRuntimeClass needs in addition to its pods.
+/// The kinds of objects that a CacheRuntimeClass needs in addition to its pods: Services and ConfigMaps, in that order.
 fn companion_kinds() -> [ApiResource; 2] {
     [ApiResource::erase::<Service>(&()), ApiResource::erase::<ConfigMap>(&())]
 }

@@ -23,7 +23,8 @@ impl Error {
         move |source| Self::Api { op, source: Box::new(source) }
     }
 
-    /// [`ignore_stale`], with the operation named in the error.
+    /// Checks the result of a write to the API server. A conflict or a missing object counts as success; any other
+    /// error is labelled with the operation `op`.
     pub(crate) fn unless_stale<T>(written: kube::Result<T>, op: &'static str) -> Result<(), Self> {
         ignore_stale(written).map_err(Self::api(op))
     }

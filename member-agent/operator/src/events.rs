@@ -22,7 +22,7 @@ use crate::dataset::{CLAIM_PENDING, LISTING, MANAGER, SERVED};
 use crate::error::Error;
 use crate::informer::reference;
 
-/// Longer messages are truncated. The object's status has the full text.
+/// The maximum length of an event's message. Longer ones are truncated; the object's status has the full text.
 const MESSAGE_CHARS: usize = 1000;
 
 /// The event that describes a status.

@@ -30,13 +30,14 @@ const PAUSE_FACTOR: u32 = 10;
 /// longer pause would save little CPU time.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// The debounce delay after a full pass that started at `started`; at least `gather`.
-pub(crate) fn debounce(started: Instant, gather: Duration) -> Duration {
-    gather.max(MAX_PAUSE.min(started.elapsed() * PAUSE_FACTOR))
+/// How long a loop should pause after a pass that began at `started`: `PAUSE_FACTOR` times the duration of the pass,
+/// capped at `MAX_PAUSE`, but at least `minimum`.
+pub(crate) fn debounce(started: Instant, minimum: Duration) -> Duration {
+    minimum.max(MAX_PAUSE.min(started.elapsed() * PAUSE_FACTOR))
 }
 
-/// A stream of changed and deleted objects. It carries no errors: a controller backs off all its triggers after each,
-/// so a one-second API outage would stall it for minutes.
+/// A stream of changed and deleted objects. It never yields errors, because a controller backs off all its triggers
+/// after each error, so a one-second API outage would stall it for minutes.
 pub(crate) type ChangeStream<K> = BoxStream<'static, watcher::Result<K>>;
 
 /// The informer cache of one kind.
@@ -131,7 +132,8 @@ fn with_backoff<K>(
     held.default_backoff()
 }
 
-/// Feeds watch events into a cache.
+/// Feeds watch events into a new informer cache. Returns the cache and the stream of changed and deleted objects, which
+/// must be polled for the cache to fill.
 fn remember<K>(
     kind: K::DynamicType,
     events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send + 'static,
@@ -195,7 +197,7 @@ pub(crate) fn volumes(client: &Client) -> (Informer<PersistentVolume>, ChangeStr
     follow(Api::all(client.clone()), (), managed_selector())
 }
 
-/// All nodes: their names, labels and taints.
+/// Watches all nodes. Their statuses and annotations are dropped to save memory; names, labels and taints stay.
 pub(crate) fn nodes(client: &Client) -> (Informer<Node>, ChangeStream<Node>) {
     follow_part(Api::all(client.clone()), (), watcher::Config::default(), |node: &mut Node| {
         node.status = None;
@@ -207,7 +209,7 @@ pub(crate) fn claims(client: &Client) -> (Informer<PersistentVolumeClaim>, Chang
     follow(Api::all(client.clone()), (), managed_selector())
 }
 
-/// An object of one of our kinds, by namespace and name.
+/// Builds the informer cache's key for the object of this kind, namespace and name.
 pub(crate) fn reference(kind: &ApiResource, namespace: &str, name: &str) -> ObjectRef<DynamicObject> {
     ObjectRef::new_with(name, kind.clone()).within(namespace)
 }

@@ -69,8 +69,8 @@ pub use self::informer::resource;
 pub use self::service::Service;
 
 /// Capacity of the queue of Datasets to reconcile after agent updates.
-const WAITING: usize = 1000;
-/// The webhook's restart delay, and the interval of kind discovery.
+const RECONCILE_QUEUE_CAPACITY: usize = 1000;
+/// The delay before a failed webhook is restarted, and the interval between checks for newly installed kinds.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Why the operator cannot work.
@@ -109,7 +109,7 @@ pub fn run<'a>(
     .boxed()
 }
 
-/// The kinds that the API server has in our groups.
+/// Lists the kinds that the API server serves in Fluid's API group and in Fluvial's. A missing group has none.
 async fn served_kinds(client: &Client) -> Result<BTreeSet<String>, Error> {
     let mut served = BTreeSet::new();
     for group in [&Dataset::INFO, RUNTIMES[0]] {
@@ -122,7 +122,8 @@ async fn served_kinds(client: &Client) -> Result<BTreeSet<String>, Error> {
     Ok(served)
 }
 
-/// Waits for kinds not in `known`. Removed kinds are ignored: their watches retry until they return.
+/// Polls until the API server serves kinds that are not in `known`, and returns them. Removed kinds are ignored,
+/// because their watches keep retrying until the kinds are installed again.
 async fn new_kinds(client: &Client, known: &BTreeSet<String>) -> Vec<String> {
     loop {
         tokio::time::sleep(RETRY_DELAY).await;
@@ -134,7 +135,8 @@ async fn new_kinds(client: &Client, known: &BTreeSet<String>) -> Vec<String> {
     }
 }
 
-/// Runs the controllers for the `served` kinds.
+/// Starts the watches, builds the shared context and runs all controllers. `served` names the kinds that the API server
+/// has; other kinds are not watched.
 async fn run_controllers(
     client: Client,
     agent: Arc<dyn Agent>,
@@ -157,7 +159,7 @@ async fn run_controllers(
     let (stores, changed) = runtimes.map(|(kind, store, touched)| ((kind.clone(), store), (kind, touched))).unzip();
     let (volumes, of_volumes) = informer::volumes(&client);
     let (claims, of_claims) = informer::claims(&client);
-    let (reconcile_trigger, waiting) = mpsc::channel(WAITING);
+    let (reconcile_trigger, waiting) = mpsc::channel(RECONCILE_QUEUE_CAPACITY);
     let mut operations = Operations::default();
     // Operations are watched only if the cluster has their kind and Fluid does not run them.
     let mut watch_operations = |kind: OperationKind, info: &'static KindInfo| {
@@ -205,7 +207,8 @@ async fn run_controllers(
         work::hub_operations::run::<DataBackup>(context.clone(), of_backups),
         work::processes::run(context.clone(), of_processes),
         async {
-            // Where Fluid serves the Datasets, nodes, claims and pods are left to it.
+            // These controllers run only if Fluvial serves the Datasets. Otherwise Fluid manages nodes, claims and
+            // pods.
             if service == Service::Ours {
                 let (nodes, of_nodes) = informer::nodes(&client);
                 tokio::join!(
@@ -215,7 +218,7 @@ async fn run_controllers(
                     kueue::check::run(context.clone()).boxed(),
                     controllers::owners::report_unused_runtimes(context.clone()),
                     controllers::fluid::release_finalizers(context.clone()),
-                    place_pods(context, nodes, webhook)
+                    run_webhook(context, nodes, webhook)
                 );
             }
         },
@@ -223,7 +226,7 @@ async fn run_controllers(
 }
 
 /// Runs the webhook, restarting it when it ends. Without a config, deregisters it.
-async fn place_pods(context: Arc<Context>, nodes: Informer<Node>, config: Option<&webhook::Config>) {
+async fn run_webhook(context: Arc<Context>, nodes: Informer<Node>, config: Option<&webhook::Config>) {
     loop {
         let error: Box<dyn std::error::Error + Send + Sync> = match config {
             Some(config) => match webhook::run(context.clone(), nodes.clone(), config).await {

@@ -8,8 +8,8 @@ use crate::crd::PART_OF;
 
 /// The name of the agent's ClusterRole and its binding. They allow reading no Secret and no log.
 pub const CLUSTER_ROLE: &str = "fluvial-operator";
-/// The name of the ClusterRole and binding that let the agent read all Secrets and logs. Earlier releases had all
-/// permissions under this name, so an upgrade leaves them in place.
+/// The name of the ClusterRole and binding that let the agent read all Secrets and logs. Earlier releases gave the
+/// agent all its permissions under this name, so an upgraded agent keeps that access.
 pub const BROAD_ROLE: &str = "fluvial-member";
 /// The agent's namespace unless another was chosen.
 pub const DEFAULT_NAMESPACE: &str = "fluvial-system";
@@ -43,7 +43,7 @@ pub fn objects(namespace: &str, agent_namespace: &str, secrets: &BTreeSet<String
     const GROUP: &str = "rbac.authorization.k8s.io";
     let named = json!({ "apiGroups": [""], "resources": ["secrets"], "resourceNames": secrets, "verbs": ["get"] });
     let logs = json!({ "apiGroups": [""], "resources": ["pods/log"], "verbs": ["get"] });
-    // A rule without names would grant every Secret.
+    // Create no Role for Secrets if none is named, because a rule without names would grant every Secret.
     let roles = [(!secrets.is_empty()).then_some(("fluvial-secrets", named)), jobs.then_some(("fluvial-jobs", logs))];
     let render = |(name, rule): (&str, Value)| {
         let version = format!("{GROUP}/v1");

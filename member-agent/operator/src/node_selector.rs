@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// The field of a selector with its terms.
+/// The name of the field that holds a node selector's terms.
 pub(crate) const TERMS: &str = "nodeSelectorTerms";
 
 /// Whether any node selector term matches the node; true without a selector.
 pub(crate) fn selects(terms: Option<&Value>, machine: &str, labels: &Labels) -> bool {
-    terms.and_then(Value::as_array).is_none_or(|terms| terms.iter().any(|term| holds(term, machine, labels)))
+    terms.and_then(Value::as_array).is_none_or(|terms| terms.iter().any(|term| term_matches(term, machine, labels)))
 }
 
-/// Whether a term matches. An empty term matches nothing.
-fn holds(term: &Value, machine: &str, labels: &Labels) -> bool {
+/// Whether a node, given by its name (`machine`) and labels, meets all requirements of one node selector term. An empty
+/// term matches no node.
+fn term_matches(term: &Value, machine: &str, labels: &Labels) -> bool {
     let rules = |field| term.get(field).and_then(Value::as_array).into_iter().flatten();
     let by_label = rules("matchExpressions").map(|rule| {
         let label = rule["key"].as_str().and_then(|key| labels.get(key));

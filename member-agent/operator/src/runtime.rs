@@ -22,7 +22,8 @@ use serde_json::Value;
 
 use crate::agent::{DatasetState, FluidStatus};
 
-/// Fluid's conditions, which mirror the dataset's readiness unless it lacks workers.
+/// The condition types that Fluid has for the parts of a runtime. Each repeats the Dataset's readiness, except that
+/// `WorkersReady` is false if no node can be a worker.
 const PARTS: [&str; 3] = ["MasterReady", WORKERS_READY, "FusesReady"];
 const WORKERS_READY: &str = "WorkersReady";
 
@@ -76,7 +77,7 @@ pub fn fluid_status(dataset: &Dataset, kind: &str) -> FluidStatus {
     }
 }
 
-/// The object that a status is for.
+/// The fields of a runtime object that are needed to compute its status.
 #[derive(Debug, Clone, Copy)]
 pub struct Runtime<'a> {
     pub kind: &'a str,
@@ -93,6 +94,7 @@ pub fn status(
     dataset_state: Option<&DatasetState>,
     now: Timestamp,
 ) -> Result<Option<Value>, serde_json::Error> {
+    // A CacheRuntime's status has its own format, so compute the common status and convert it.
     if runtime.kind == CacheRuntime::INFO.kind {
         let before: CacheRuntimeStatus = runtime.status.map_or_else(|| Ok(Default::default()), parsed)?;
         let own = RuntimeStatus {
@@ -101,12 +103,13 @@ pub fn status(
             mount_time: before.mount_time,
             ..RuntimeStatus::default()
         };
-        let next = of_cache_runtime(&before, next(runtime, own, dataset, dataset_state, now));
+        let next = to_cache_runtime_status(&before, next_status(runtime, own, dataset, dataset_state, now));
         let next = with_engine_counts(next, runtime.kind, dataset)?;
         return (next != before).then(|| serde_json::to_value(next)).transpose();
     }
     let before: RuntimeStatus = runtime.status.map_or_else(|| Ok(Default::default()), parsed)?;
-    let next = with_engine_counts(next(runtime, before.clone(), dataset, dataset_state, now), runtime.kind, dataset)?;
+    let next =
+        with_engine_counts(next_status(runtime, before.clone(), dataset, dataset_state, now), runtime.kind, dataset)?;
     (next != before).then(|| serde_json::to_value(next)).transpose()
 }
 
@@ -119,7 +122,7 @@ where
     let mut status = serde_json::to_value(status)?;
     let mut counts = engines::runtime_status(kind, &[engine]);
     counts.insert("workerNumberAvailable".to_owned(), engine.ready_workers.into());
-    // If the native cache is in front of the engine, keep the native cache's worker counts.
+    // If pods read the engine through the native cache, the workers are the native cache's, so keep their counts.
     if engines::definition(&engine.name).is_some_and(|engine| engine.access == engines::Access::Cached) {
         counts.retain(|field, _| !field.to_ascii_lowercase().contains("worker"));
     }
@@ -132,7 +135,7 @@ fn parsed<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T, serde_json
 }
 
 /// Derives a runtime's status, in Fluid's terms, from the status of its Dataset.
-fn next(
+fn next_status(
     runtime: &Runtime<'_>,
     before: RuntimeStatus,
     dataset: &DatasetStatus,
@@ -171,6 +174,7 @@ fn next(
             set_condition(&mut conditions, own);
         }
     }
+    // Copy the Dataset's condition that names the serving engine, if it has one.
     match dataset.conditions.iter().find(|condition| condition.kind == engines::CONDITION) {
         Some(engine) => {
             set_condition(&mut conditions, Condition { observed_generation: runtime.generation, ..engine.clone() });
@@ -209,12 +213,17 @@ fn next(
 /// Whether the native cache should keep the dataset on some node, but no node is eligible.
 pub(crate) fn lacks_workers(state: &DatasetState) -> bool {
     let wants_workers = |cache: &CacheWork| {
-        cache.external.is_none() && cache.replicas.map_or(cache.worker_nodes.is_some(), |replicas| replicas > 0)
+        let asks_for_workers = match cache.replicas {
+            Some(replicas) => replicas > 0,
+            None => cache.worker_nodes.is_some(),
+        };
+        cache.external.is_none() && asks_for_workers
     };
     state.workers == 0 && state.cache.as_ref().is_some_and(wants_workers)
 }
 
-/// The desired and present worker counts.
+/// The desired and the present number of worker nodes. Without configured replicas, both are the number of nodes that
+/// the cache reports.
 fn workers(dataset_state: Option<&DatasetState>) -> [i32; 2] {
     let Some(dataset_state) = dataset_state else { return [0; 2] };
     let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
@@ -226,7 +235,7 @@ fn workers(dataset_state: Option<&DatasetState>) -> [i32; 2] {
 }
 
 /// Converts a runtime status to CacheRuntime's format.
-fn of_cache_runtime(before: &CacheRuntimeStatus, reported: RuntimeStatus) -> CacheRuntimeStatus {
+fn to_cache_runtime_status(before: &CacheRuntimeStatus, reported: RuntimeStatus) -> CacheRuntimeStatus {
     let part = |phase: Option<RuntimePhase>, [desired, existing]: [Option<i32>; 2]| {
         Some(CacheComponentStatus {
             phase: phase.unwrap_or_default(),

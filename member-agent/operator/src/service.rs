@@ -3,7 +3,7 @@
 /// Who serves the Datasets of a cluster to its pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Service {
-    /// The agent.
+    /// Fluvial's agent serves them.
     #[default]
     Ours,
     /// An existing Fluid installation. Its Datasets are registered with the hub but not modified.

@@ -51,9 +51,10 @@ use crate::node_selector::Labels;
 /// The name of the MutatingWebhookConfiguration.
 pub const CONFIGURATION: &str = "fluvial-pods";
 const PATH: &str = "/pods";
-/// The key of the ConfigMap with the profile.
+/// The key under which the ConfigMap holds the locality profile.
 const PROFILE: &str = "pluginsProfile";
-/// Fluid's pod label that makes data locality mandatory: `fluid.io/dataset.NAME.sched: required`.
+/// The prefix, suffix and value of Fluid's pod label `fluid.io/dataset.NAME.sched: required`, which makes a pod run
+/// only near its cached data.
 const REQUIRED: (&str, &str, &str) = ("fluid.io/dataset.", ".sched", "required");
 /// Fluid's annotation of a pod with the datasets that it reads.
 const IN_USE: &str = "fluid.io/datasets-in-use";
@@ -70,9 +71,9 @@ const RETRY: Duration = Duration::from_secs(5);
 /// How the webhook is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// Where it listens.
+    /// The address on which the webhook listens.
     pub listen: SocketAddr,
-    /// How API servers reach it; defaults to the listen address.
+    /// How API servers reach the webhook. `None` means at the listen address.
     pub way: Option<WebhookEndpoint>,
     /// Namespace and name of the ConfigMap with the profile, in Fluid's format. Fluid's defaults apply if it is absent.
     pub profile: NamespacedName,
@@ -144,7 +145,7 @@ struct Webhook {
     profile: RwLock<Profile>,
 }
 
-/// The claims of a pod.
+/// The names of the PersistentVolumeClaims that a pod uses as volumes.
 fn claims(pod: &Value) -> BTreeSet<&str> {
     let volumes = pod.pointer("/spec/volumes").and_then(Value::as_array).into_iter().flatten();
     volumes.filter_map(|volume| volume.pointer("/persistentVolumeClaim/claimName")?.as_str()).collect()
@@ -156,7 +157,7 @@ impl Webhook {
     }
 
     /// For each of a pod's datasets that is cached in this cluster, the cached bytes on each node.
-    fn data(&self, namespace: &str, pod: &Value, datasets: &BTreeSet<&str>) -> Vec<Data> {
+    fn cached_data(&self, namespace: &str, pod: &Value, datasets: &BTreeSet<&str>) -> Vec<Data> {
         let dataset_states = self.context.dataset_states();
         let read = |name: &str| {
             let (namespace, dataset) =
@@ -186,10 +187,12 @@ impl Webhook {
         if datasets.is_empty() {
             return Answer { uid, allowed: true, ..Answer::default() };
         }
-        let data = self.data(&namespace, &pod, &datasets);
+        let data = self.cached_data(&namespace, &pod, &datasets);
+        // Prefer or require the nodes near the cached data.
         let profile = self.profile.read().ignore_poison().clone();
         let affinity::Placed { pod: mut desired, warnings } =
             affinity::place(&pod, &data, &profile, |node| self.labels(node));
+        // Deliver the files by a download if the pod asks for one, and otherwise by a node agent or a sidecar.
         let mounted = sidecar::mounted(&pod, &datasets);
         if !mounted.is_empty()
             && let Some(sidecar) = self.context.agent.sidecar()
@@ -226,7 +229,7 @@ async fn answer(State(webhook): State<Arc<Webhook>>, Json(review): Json<Review>)
     Json(json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response }))
 }
 
-/// Serves the webhook.
+/// Serves the webhook over TLS, keeps it registered with the API server, and follows changes of its profile.
 pub(crate) async fn run(context: Arc<Context>, nodes: Informer<Node>, config: &Config) -> io::Result<()> {
     let listener = TcpListener::bind(config.listen)?;
     listener.set_nonblocking(true)?;
@@ -248,7 +251,8 @@ pub(crate) async fn run(context: Arc<Context>, nodes: Informer<Node>, config: &C
     }
 }
 
-/// Passes each version of the profile in a ConfigMap to `changed`; `None` if there is none.
+/// Watches a ConfigMap, and calls `changed` with the locality profile's text after each change, or with `None` if the
+/// ConfigMap or its key is missing.
 async fn follow_profile(client: &Client, (namespace, name): &NamespacedName, changed: impl Fn(Option<&str>)) {
     let versions = watch_object(Api::<ConfigMap>::namespaced(client.clone(), namespace), name);
     let mut versions = versions.default_backoff().boxed();
@@ -260,7 +264,9 @@ async fn follow_profile(client: &Client, (namespace, name): &NamespacedName, cha
     }
 }
 
-/// Keeps the webhook registered, and adds each new certificate to the CA bundle before serving it.
+/// Periodically registers the webhook again, and renews its certificate when that is due.
+///
+/// A new certificate is first added to the CA bundle, and is served only after API servers have had time to trust it.
 async fn keep_registered(client: &Client, way: &WebhookEndpoint, mut current: Certificate, tls: &RustlsConfig) {
     let mut next = None;
     loop {

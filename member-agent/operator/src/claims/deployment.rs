@@ -36,8 +36,9 @@ pub(super) enum Rights {
 }
 
 impl Rights {
-    /// The capabilities that root needs for the files of all users. Pod Security `baseline` admits them, unlike
-    /// `DAC_READ_SEARCH`.
+    /// The Linux capabilities that an exporter running as root needs to access all users' files with these rights.
+    ///
+    /// The Pod Security level `baseline` admits them; it would refuse the narrower `DAC_READ_SEARCH`.
     const fn capabilities(self) -> &'static [&'static str] {
         match self {
             Self::Read => &["DAC_OVERRIDE"],
@@ -53,7 +54,7 @@ pub(super) struct Exporter<'a> {
     pub id: &'a str,
     /// The reference to the object that owns the Deployment.
     pub owner: Value,
-    /// The claims, by the names under which they are mounted.
+    /// Maps each folder name below `/claims` in the pod to the name of the claim that is mounted there.
     pub claims: BTreeMap<&'a str, &'a str>,
     /// The exported directories, as `NAME/DIR`.
     pub exports: Vec<String>,
@@ -71,11 +72,13 @@ impl Exporter<'_> {
         let mut labels = json!({ CLAIMS_OF: self.id });
         let (volumes, mounts) = self.volumes_and_mounts(pod);
         let annotations: Value = pod.annotations().map(|(name, value)| (name, Value::from(value))).collect();
+        // Build the command line. Each `--give` names one exported directory.
         let command =
             ["node", "claims", "--folder=/claims", "--pod-identity=/given", "--data-dir=/work"].map(str::to_owned);
         let addresses = [format!("--listen=[::]:{PORT}"), format!("--advertise=$(ADDRESS):{PORT}")];
         let give = self.exports.iter().map(|export| format!("--give={export}"));
         let mut arguments: Vec<String> = command.into_iter().chain(addresses).chain(give).collect();
+        // Drop all capabilities. Only root gets back those that it needs for other users' files.
         let mut security =
             json!({ "runAsNonRoot": self.user != Some(0), "seccompProfile": { "type": "RuntimeDefault" } });
         let mut capabilities = json!({ "drop": ["ALL"] });
@@ -87,7 +90,7 @@ impl Exporter<'_> {
             arguments.push("--writable".to_owned());
         }
         // A pod that does not run as root can write to a new volume only if the volume is given to the pod's group.
-        let volume_group = self.group.filter(|_| !only_reads && self.user != Some(0));
+        let volume_group = if !only_reads && self.user != Some(0) { self.group } else { None };
         if volume_group.is_some() {
             security["fsGroupChangePolicy"] = "OnRootMismatch".into();
         }
@@ -169,7 +172,8 @@ fn configure(spec: &mut Value, settings: &ChartSettings) {
     settings.configure_container(&mut spec["containers"][0]);
 }
 
-/// Makes a pod that has a required node affinity run on one node.
+/// Pins a pod template to `node`, by adding the node's name to each term of its required node affinity, which must
+/// already exist. Also records the node in an annotation.
 fn pin(template: &mut Value, node: &str) {
     template["metadata"]["annotations"][FOLLOWS_NODE] = node.into();
     let terms = &mut template["spec"]["affinity"]["nodeAffinity"][REQUIRED]["nodeSelectorTerms"];
@@ -179,8 +183,10 @@ fn pin(template: &mut Value, node: &str) {
     }
 }
 
-/// Applies a Deployment, and returns why it cannot create its pod. This is the only way to learn that, since the agent
-/// may not read Deployments.
+/// Applies an exporter's Deployment.
+///
+/// Returns the message of its `ReplicaFailure` condition, if it cannot create its pod. Applying is the only way to
+/// learn that, since the agent is not permitted to read Deployments.
 pub(super) async fn apply(
     client: &Client,
     namespace: &str,
@@ -205,7 +211,10 @@ pub(super) async fn pod(client: &Client, namespace: &str, id: &str) -> Result<Op
     Ok(pods.map_err(Error::api("look up the exporter's pod"))?.items.into_iter().find(is_active))
 }
 
-/// Why an exporter's pod does not work, if the cause is known.
+/// Returns why an exporter's pod does not work, if the cause is known.
+///
+/// `is_unreachable` says that the agents cannot connect to it; once the pod has run for `CONNECT_TIME`, that is blamed
+/// on a NetworkPolicy.
 pub(super) async fn why_unusable(client: &Client, pod: &Pod, is_unreachable: bool) -> Result<Option<String>, Error> {
     if is_unreachable && has_run_for(pod, CONNECT_TIME) {
         return Ok(Some(format!(

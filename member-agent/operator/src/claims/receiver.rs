@@ -41,13 +41,17 @@ fn id(operation: &str) -> String {
     format!("sync-{}", short_hash(operation, 16))
 }
 
-/// The name under which the exporter announces the target. It differs from `CLAIM/DIR`, so that no reader of a source
-/// and no other sync uses this pod.
+/// The name under which a sync's exporter offers the target directory to the agents: the exporter's id, followed by the
+/// directory.
+///
+/// It differs from a source's `CLAIM/DIR`, so that neither readers nor other syncs use this pod.
 pub fn export(work: &MigrateWork) -> String {
     format!("{}{}", id(&work.operation), work.target.uri.path())
 }
 
-/// Why this cluster does not let a sync write to the claim, as a message for the user. `None` if the sync is allowed.
+/// Returns a message for the user if this cluster does not let a sync write to the claim, and `None` if it does.
+///
+/// `is_asked_here` says that a DataMigrate in this cluster requested the sync, which counts as consent.
 fn refusal(
     work: &MigrateWork,
     claim: &PersistentVolumeClaim,
@@ -78,8 +82,11 @@ fn refusal(
     }
 }
 
-/// Starts, moves or stops the exporter of a sync. `is_asked_here` says that a DataMigrate of this cluster asks for the
-/// sync, and `is_connected` that the exporter has connected to the agent.
+/// Starts, moves or stops the exporter pod through which a sync writes to its claim. Whenever the sync must wait for
+/// the claim or may not use it, the exporter is deleted.
+///
+/// `is_asked_here` says that a DataMigrate of this cluster requested the sync, and `is_connected` that the exporter has
+/// connected to the agent.
 pub async fn reconcile(
     client: &Client,
     pod: &Sidecar,
@@ -103,14 +110,18 @@ pub async fn reconcile(
     // Do not sync into a claim that an application uses. If the sync replaced a file that the application has open, the
     // application's later writes to it would be lost.
     let application = claim_sharing::applications_of(work.target.uri.authority(), &users).next();
-    if let Some(application) = application.filter(|_| !work.is_dry_run()) {
+    if let Some(application) = application
+        && !work.is_dry_run()
+    {
         let why = format!(
             "pod {application} uses the claim \"{}\", and a sync would replace its files: stop the pod, or cancel the sync",
             claim.name_any()
         );
         return remove(client, work).await.map(|()| State::Waiting(why));
     }
-    let node = match claim_sharing::node_for(&id, std::slice::from_ref(&claim), &users, !is_root) {
+    // A pod that is not root changes the group of the claim's files, so it must not share the claim.
+    let needs_claim_alone = !is_root;
+    let node = match claim_sharing::node_for(&id, std::slice::from_ref(&claim), &users, needs_claim_alone) {
         Ok(node) => node,
         Err(why) => return remove(client, work).await.map(|()| State::Waiting(why)),
     };
@@ -126,6 +137,7 @@ pub async fn reconcile(
         rights: if work.keeps_owners() { Rights::SetOwners } else { Rights::Write },
         node,
     };
+    // Apply the Deployment. Unless the exporter has connected already, look for the reason why it has not.
     let cause = match deployment::apply(client, namespace, &id, &exporter.deployment(pod)).await {
         Err(error) => return error.refusal().map(State::Refused).ok_or(error),
         Ok(_) if is_connected => None,

@@ -29,7 +29,8 @@ pub(crate) fn dataset_of(handle: &str) -> &str {
 }
 
 impl Context {
-    /// Takes the next step towards a bound claim for the volume handle `handle`.
+    /// Takes the next step towards a bound claim for the volume handle `handle`. If the API server refuses the step,
+    /// returns `Binding::Refused` with a message for the user instead of an error.
     pub(crate) async fn serve(&self, dataset: &Dataset, handle: &str) -> Result<Binding, Error> {
         let refusal = match self.bind(dataset, handle).await {
             Ok(binding) => return Ok(binding),
@@ -63,7 +64,7 @@ impl Context {
         self.claim_for(dataset).is_some_and(|claim| claim.metadata.deletion_timestamp.is_none())
     }
 
-    /// Whether a Dataset allows writing, and its claim does not.
+    /// Whether a Dataset allows writing although its existing claim is read-only.
     pub(crate) fn has_read_only_claim(&self, dataset: &Dataset) -> bool {
         let writes = |modes: &[String]| modes.iter().any(|mode| mode == "ReadWriteMany");
         let of_claim = self.claim_for(dataset).and_then(|claim| claim.spec.as_ref()?.access_modes.clone());
@@ -77,8 +78,10 @@ impl Context {
         Some((namespace.to_owned(), split_reference(name).0.to_owned()))
     }
 
-    /// Takes one step towards a bound claim: creates the volume, then the claim, or deletes either if it cannot serve
-    /// `handle`. Returns the state of the binding.
+    /// Takes one step towards a bound claim, and returns the state of the binding.
+    ///
+    /// It first creates the volume and then the claim. It deletes a claim or volume that is left over, or that shows
+    /// another dataset than `handle`.
     async fn bind(&self, dataset: &Dataset, handle: &str) -> Result<Binding, Error> {
         let meta = &dataset.metadata;
         let claim = self.claim_for(dataset);
@@ -113,6 +116,7 @@ impl Context {
         if claim_phase == Some("Bound") {
             return Ok(Binding::Bound);
         }
+        // The volume is the right one, but not bound. Delete it if it can never bind or has outdated access modes.
         match (volume.status.as_ref().and_then(|status| status.phase.as_deref()), &claim) {
             _ if volume.metadata.deletion_timestamp.is_some() => {}
             (Some("Released" | "Failed"), _) => self.delete_volume(&volume).await?,

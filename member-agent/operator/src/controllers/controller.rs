@@ -62,7 +62,7 @@ impl Context {
     }
 
     /// Registers a Dataset with the hub, unless it was recently registered unchanged. Returns its name on the hub.
-    async fn offer(&self, dataset: &Dataset, runtime: Option<&BoundRuntime>) -> Result<String, Refusal> {
+    async fn register_with_hub(&self, dataset: &Dataset, runtime: Option<&BoundRuntime>) -> Result<String, Refusal> {
         let meta = &dataset.metadata;
         let named = (meta.namespace.clone(), meta.name.clone());
         let mut spec = dataset.spec.clone();
@@ -124,8 +124,10 @@ impl Context {
         offered.or_else(placed_by_hub)
     }
 
-    /// Whether the PVC of this name belongs, or will belong, to a Dataset. An unrelated PVC may share the name of an
-    /// unserved Dataset.
+    /// Whether the PVC of this name belongs, or will belong, to a Dataset.
+    ///
+    /// That requires a Dataset of the same name that the hub placed, that has a runtime, or that refers to another.
+    /// Otherwise the PVC may be unrelated.
     pub(crate) fn has_claim(&self, namespace: &str, name: &str) -> bool {
         let is_served = |object: Arc<DynamicObject>| {
             object.labels().contains_key(FROM_HUB)
@@ -135,7 +137,8 @@ impl Context {
         self.datasets.get(&reference(&self.kind, namespace, name)).is_some_and(is_served)
     }
 
-    /// Waits for the informer caches to sync, so that unlisted objects are not mistaken for deleted ones.
+    /// Waits for the informer caches to sync, so that unlisted objects are not mistaken for deleted ones. Returns false
+    /// if an informer has stopped.
     pub(crate) async fn wait_for_sync(&self) -> bool {
         for (_, runtimes) in &self.runtimes {
             if !runtimes.wait_for_sync().await {
@@ -166,9 +169,11 @@ impl Context {
             None if self.service == Service::Fluids => return Ok(self.register_fluid_dataset(&dataset).await),
             None => {}
         }
+        // Wait until the nodes that have the Dataset's host directories are known.
         if !self.are_folders_located(&dataset) {
             return Ok(Action::requeue(INFORMER_LAG / 10));
         }
+        // Make the Dataset the owner of its runtimes. Its files' owner defaults to the runtime's `runAs`.
         for (kind, runtime) in self.runtimes_named(&meta.namespace, &meta.name) {
             self.set_owner(kind, &runtime, &meta.name).await;
         }
@@ -179,6 +184,7 @@ impl Context {
         }
         // A failure here is returned only at the end, so that the claim and the statuses are still updated.
         let exporter = self.reconcile_pvc_exporter(&dataset).await;
+        // Choose the cache engine, and add it to the runtime that is registered with the hub.
         let Some(choice) = &self.choose_engine(&dataset, served_by.as_ref()) else { return Ok(Action::requeue(RETRY)) };
         show_as_profile_would(&mut dataset, served_by.as_ref().map(|(kind, _)| kind.kind.as_str()), choice);
         let meta = &dataset.metadata;
@@ -189,13 +195,16 @@ impl Context {
         }
         let runtime = bound.as_ref();
         // A Dataset that the hub placed here is already known there, under the same name.
-        let known_as = if is_from_hub(&dataset) { Ok(meta.name.clone()) } else { self.offer(&dataset, runtime).await };
+        let known_as =
+            if is_from_hub(&dataset) { Ok(meta.name.clone()) } else { self.register_with_hub(&dataset, runtime).await };
         let dataset_states = self.dataset_states();
         let dataset_state =
             known_as.as_ref().ok().and_then(|name| dataset_states.get(&(meta.namespace.clone(), name.clone())));
+        // While the true state is unknown, leave a bound Dataset's claim and status as they are.
         if (runtime.is_some() || is_from_hub(&dataset)) && self.stays_bound(&dataset, &known_as, dataset_state) {
             return exporter.map(|_| Action::requeue(RETRY));
         }
+        // Gather the inputs of the pure planning functions, and reconcile the claim.
         let obstacle = exporter.as_ref().ok().cloned().flatten();
         let surroundings =
             self.surroundings(&dataset, dataset_state, &dataset_states, runtime.is_some(), obstacle).await?;
@@ -221,6 +230,7 @@ impl Context {
         if claims::needs_exporter(&dataset) {
             again = again.min(RETRY);
         }
+        // Write the statuses. A new Dataset's first status is deferred while it would only say "waiting".
         let inputs = Inputs { binding: &binding, ..inputs };
         if let Some(pause) = inputs.status_delay(self.record_progress(&inputs)) {
             return Ok(Action::requeue(pause.min(again)));
@@ -234,8 +244,10 @@ impl Context {
         Ok(Action::requeue(again))
     }
 
-    /// Gathers what the cluster's other objects say about a Dataset. `obstacle` is why its exporter must not run, if
-    /// that is known already.
+    /// Gathers the problems around a Dataset that its status reports: a failing exporter pod, a read-only claim, and a
+    /// dataset of the same name that the hub placed.
+    ///
+    /// `obstacle` is why the exporter must not run, if that is known already.
     async fn surroundings(
         &self,
         dataset: &Dataset,
@@ -245,10 +257,12 @@ impl Context {
         obstacle: Option<Obstacle>,
     ) -> Result<Surroundings, Error> {
         // Look for a problem with the exporter's pod only while the dataset is not being served normally.
-        let is_in_trouble = dataset_state
-            .map_or(has_runtime, |state| state.problem.is_some() || state.lacks_exporter || state.cache.is_none());
+        let is_in_trouble = match dataset_state {
+            Some(state) => state.problem.is_some() || state.lacks_exporter || state.cache.is_none(),
+            None => has_runtime,
+        };
         let exporter = if obstacle.is_none() && claims::needs_exporter(dataset) && is_in_trouble {
-            self.exporter_obstacle(dataset, self.is_cut_off(dataset_state)).await?
+            self.exporter_obstacle(dataset, self.is_exporter_unreachable(dataset_state)).await?
         } else {
             obstacle
         };
@@ -260,7 +274,8 @@ impl Context {
         })
     }
 
-    /// Turns a Dataset that was created for a Placement into one of the cluster's own.
+    /// Makes a Dataset that the hub placed here a user's own, after the user has applied a manifest over it. This
+    /// removes the labels that mark it as managed by Fluvial.
     async fn hand_over_to_user(&self, dataset: &Dataset) -> Result<(), Error> {
         let meta = &dataset.metadata;
         let datasets = Api::<DynamicObject>::namespaced_with(self.client.clone(), &meta.namespace, &self.kind);
@@ -279,7 +294,7 @@ impl Context {
             let again = check_again(&binding);
             return Ok((binding, again));
         }
-        let again = inputs.known_as.err().map_or(REREGISTER_INTERVAL, reregister);
+        let again = inputs.known_as.err().map_or(REREGISTER_INTERVAL, registration_retry_delay);
         if inputs.runtime.is_some() || is_from_hub(dataset) || self.is_claim_in_use(dataset).await? {
             // Even without a runtime, keep a claim that pods use. Deleting it would leave it terminating, and no new
             // pod could start under the next runtime.
@@ -308,9 +323,11 @@ impl Context {
         Ok(())
     }
 
-    /// Whether a bound Dataset keeps its current status, because the agent does not know its true state yet, as during
-    /// a hub outage. The nodes keep serving the Dataset without a hub.
+    /// Whether a bound Dataset should keep its current status because the agent does not know its true state yet, as
+    /// during a hub outage. The nodes keep serving the Dataset without a hub.
     fn stays_bound(&self, dataset: &Dataset, known_as: &Result<String, Refusal>, state: Option<&DatasetState>) -> bool {
+        // The state is unknown after a temporary refusal, before the first contact with a hub, and shortly after the
+        // operator's start while the cache has not reported.
         let is_unknown = match known_as {
             Err(refusal) => !matches!(refusal, Refusal::Final(_)),
             Ok(_) if self.dataset_states.borrow().is_none() => true,
@@ -323,8 +340,9 @@ impl Context {
         is_unknown && status.is_some_and(|status| status.phase == DatasetPhase::Bound) && self.has_live_claim(dataset)
     }
 
-    /// Whether the agents fail to reach a dataset's exporter.
-    fn is_cut_off(&self, state: Option<&DatasetState>) -> bool {
+    /// Whether the agents cannot reach a dataset's exporter pod. An exporter that has not connected counts only once
+    /// the operator has run for `SETTLING`.
+    fn is_exporter_unreachable(&self, state: Option<&DatasetState>) -> bool {
         let is_unreachable =
             |state: &DatasetState| state.problem.as_ref().is_some_and(|problem| problem.reason == Reason::Unreachable);
         state.is_some_and(|state| is_unreachable(state) || (state.lacks_exporter && self.started.elapsed() > SETTLING))
@@ -338,8 +356,10 @@ impl Context {
         *last
     }
 
-    /// Chooses the engine for a Dataset. `None` while the profiles and classes are not listed yet: falling back to the
-    /// native cache then would stop a running engine.
+    /// Chooses the cache engine for a Dataset.
+    ///
+    /// Returns `None`, so that the caller retries, if the runtime names a profile or class and those are not listed
+    /// yet. Falling back to the native cache then would stop a running engine.
     fn choose_engine(&self, dataset: &Dataset, runtime: Option<&(&ApiResource, Arc<DynamicObject>)>) -> Option<Choice> {
         if is_from_hub(dataset) {
             return Some(Choice::Native);
@@ -348,10 +368,10 @@ impl Context {
         let runtime = engines::Runtime::new(&kind.kind, &dataset.metadata.name, &object.data["spec"]);
         let enabled = self.agent.engines();
         let is_template = runtime.engine.as_ref().is_some_and(|name| name.contains('/'));
-        (!is_template || !enabled.incomplete).then(|| Choice::new(dataset, runtime, &enabled))
+        if is_template && enabled.incomplete { None } else { Some(Choice::new(dataset, runtime, &enabled)) }
     }
 
-    /// Writes the status of a runtime whose Dataset has this status.
+    /// Derives a runtime's status from its Dataset's `status`, and writes it if it has changed.
     pub(crate) async fn update_runtime(
         &self,
         kind: &ApiResource,
@@ -376,7 +396,7 @@ impl Context {
         let meta = &dataset.metadata;
         let served_by = self.runtime(&meta.namespace, &meta.name).map(|(kind, _)| kind.kind.as_str());
         let runtime = served_by.map(runtime::bound_to_fluid);
-        let refusal = match self.offer(dataset, runtime.as_ref()).await {
+        let refusal = match self.register_with_hub(dataset, runtime.as_ref()).await {
             Ok(known_as) => {
                 let status = served_by.map(|kind| runtime::fluid_status(dataset, kind));
                 self.agent.record_fluid_status((meta.namespace.clone(), known_as), status);
@@ -385,7 +405,7 @@ impl Context {
             Err(refusal) => refusal,
         };
         tracing::warn!(meta.namespace, meta.name, %refusal, "a Dataset in the cluster is not registered with the hub");
-        Action::requeue(reregister(&refusal))
+        Action::requeue(registration_retry_delay(&refusal))
     }
 
     /// The status that was just written to an object, which the informer cache may not show yet.
@@ -440,11 +460,11 @@ impl Context {
         // Fluid's own CRDs lack some fields of Fluvial's statuses. A server-side apply fails on such fields, whereas a
         // merge patch drops them.
         if matches!(&written, Err(kube::Error::Api(status)) if status.message.contains("not declared in schema")) {
-            let merge = Patch::Merge(json!({ "status": replacing(&object.data["status"], &status) }));
+            let merge = Patch::Merge(json!({ "status": merge_patch(&object.data["status"], &status) }));
             written = objects.patch_status(&name, &PatchParams::default(), &merge).await;
         }
         match written {
-            // The object was deleted meanwhile.
+            // The object was deleted meanwhile, so there is no status to write.
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
             result => result.map_err(Error::api("write the status"))?,
         };
@@ -462,14 +482,14 @@ pub(crate) fn with_readiness(kind: &str, object: &DynamicObject, status: Value) 
     whole["status"].take()
 }
 
-/// The merge patch that turns `old` into `new`.
-fn replacing(old: &Value, new: &Value) -> Value {
+/// The JSON merge patch that turns `old` into `new`. A field that only `old` has becomes null, which deletes it.
+fn merge_patch(old: &Value, new: &Value) -> Value {
     let (Some(old_fields), Some(new_fields)) = (old.as_object(), new.as_object()) else { return new.clone() };
-    old_fields.keys().chain(new_fields.keys()).map(|key| (key.clone(), replacing(&old[key], &new[key]))).collect()
+    old_fields.keys().chain(new_fields.keys()).map(|key| (key.clone(), merge_patch(&old[key], &new[key]))).collect()
 }
 
 /// The retry delay after a failed registration.
-fn reregister(refusal: &Refusal) -> Duration {
+fn registration_retry_delay(refusal: &Refusal) -> Duration {
     if matches!(refusal, Refusal::Final(_)) { RECHECK * 2 } else { RETRY }
 }
 
@@ -481,7 +501,8 @@ pub(crate) struct Triggers {
     pub(crate) claims: ChangeStream<PersistentVolumeClaim>,
 }
 
-/// Runs the Dataset controller.
+/// Runs the Dataset controller. A Dataset is reconciled when it changes, when `changes` names it, and when its runtime,
+/// volume or claim changes.
 pub(crate) async fn run(
     context: Arc<Context>,
     triggers: Triggers,

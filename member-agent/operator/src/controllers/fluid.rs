@@ -44,7 +44,8 @@ pub async fn release(objects: &Api<DynamicObject>, object: &DynamicObject) -> ku
     objects.patch(&object.name_any(), &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)
 }
 
-/// Releases Fluid's finalizers from Datasets, runtimes and operations, for as long as it is polled.
+/// Periodically removes Fluid's finalizers from all Datasets, runtimes and operations, so that they can be deleted
+/// without Fluid's controllers. A failure is recorded as an event on the object.
 pub(crate) async fn release_finalizers(context: Arc<Context>) {
     while context.datasets.wait_for_sync().await {
         let runtimes = context.runtimes.iter().map(|(_, runtimes)| runtimes);

@@ -29,16 +29,17 @@ use crate::service::Service;
 /// The cluster's Datasets, and the names that its operations have on the hub.
 type Inventory = (Vec<NamespacedName>, Vec<NamespacedName>);
 
-/// Debounce delay.
+/// The minimum pause between passes, which lets a burst of changes be handled together.
 const DEBOUNCE: Duration = Duration::from_millis(200);
-/// Resync interval.
+/// How often hub and cluster are compared even if nothing has changed.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// Retry delay after a failed hub call.
 const RETRY: Duration = Duration::from_secs(2);
 /// Retry delay for a Dataset that could not be created. Namespaces and quotas are not watched.
 const CREATE_RETRY: Duration = Duration::from_secs(5);
 
-/// Watches the agent's dataset status and enqueues the Datasets that changed.
+/// Copies the agent's dataset states into the context whenever they change, and enqueues the affected Datasets for
+/// reconciliation. A change of the enabled engines enqueues all Datasets.
 pub(crate) async fn follow(context: Arc<Context>) {
     let mut changes = context.agent.changes();
     let mut engines = context.agent.engines();
@@ -47,19 +48,19 @@ pub(crate) async fn follow(context: Arc<Context>) {
         let before = context.dataset_states();
         let now = context.agent.dataset_states().map(Arc::new);
         // The first contact with a hub is a change even if nothing is assigned.
-        let is_delivered = now.is_some() != context.dataset_states.borrow().is_some();
+        let is_first_contact = now.is_some() != context.dataset_states.borrow().is_some();
         let current = now.clone().unwrap_or_default();
         let changed = current.keys().chain(before.keys()).filter(|name| current.get(*name) != before.get(*name));
         let changed: BTreeSet<&NamespacedName> = changed.collect();
-        if is_delivered || !changed.is_empty() {
+        if is_first_contact || !changed.is_empty() {
             context.dataset_states.send_replace(now);
             context.claims_changed.notify_one();
         }
         let pause = debounce(started, DEBOUNCE);
         if !changed.is_empty() {
-            let called = context.called();
+            let local_names = context.called();
             for name in changed {
-                context.wake(called.get(name).unwrap_or(name)).await;
+                context.wake(local_names.get(name).unwrap_or(name)).await;
             }
         }
         if std::mem::replace(&mut engines, context.agent.engines()) != engines {
@@ -85,18 +86,20 @@ pub(crate) async fn keep(context: Arc<Context>) {
             return;
         }
     }
+    // The inventory that the hub is known to have. `None` makes the next pass send the full list again.
     let mut reported = None;
     let mut dataset_states = context.dataset_states.subscribe();
     loop {
         let started = Instant::now();
         dataset_states.borrow_and_update();
-        if let Err(error) = compare(&context, &mut reported).await {
+        if let Err(error) = sync_once(&context, &mut reported).await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "failed to compare hub and cluster; trying again soon"
             );
         }
         let pause = debounce(started, DEBOUNCE);
+        // Check again sooner if the hub was not reached, or if a Dataset could not be created.
         let recheck = if reported.is_some() { RESYNC_INTERVAL } else { RETRY };
         let has_uncreated = !context.uncreated.locked().is_empty();
         let recheck = if has_uncreated { recheck.min(CREATE_RETRY.max(pause)) } else { recheck };
@@ -104,13 +107,13 @@ pub(crate) async fn keep(context: Arc<Context>) {
             // The context owns the sender, so the channel cannot close.
             Ok(()) = dataset_states.changed() => tokio::time::sleep(pause).await,
             () = tokio::time::sleep(recheck) => reported = None,
-            () = lost(&context) => {}
+            () = wait_for_deletion(&context) => {}
         }
     }
 }
 
 /// Waits until a current Dataset or operation is deleted or replaced.
-async fn lost(context: &Context) {
+async fn wait_for_deletion(context: &Context) {
     let uids = || {
         let all = context.datasets.state().into_iter().chain(operations_of(context));
         all.filter_map(|object| object.uid()).collect::<BTreeSet<_>>()
@@ -135,7 +138,7 @@ fn named(object: &DynamicObject) -> NamespacedName {
 
 /// Runs one pass: reports deletions to the hub, deletes orphaned volumes, and creates or deletes the Datasets that the
 /// hub places. `reported` is the inventory that the hub is known to have.
-async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<(), Error> {
+async fn sync_once(context: &Context, reported: &mut Option<Inventory>) -> Result<(), Error> {
     send_inventory(context, reported).await;
     if context.service == Service::Fluids {
         return Ok(());
@@ -146,6 +149,7 @@ async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<
         let all = context.datasets.state();
         all.into_iter().map(|object| (named(&object), object)).collect()
     };
+    // Create a Dataset for each dataset that the hub has placed here and that has none yet.
     let mut uncreated = HashMap::new();
     for (name, dataset_state) in &*dataset_states {
         if let Some(cache) = dataset_state.cache.as_ref().filter(|cache| !cache.own && !cache.is_all_released())
@@ -156,6 +160,7 @@ async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<
         }
     }
     record_uncreated(context, uncreated);
+    // Delete the Datasets that the hub no longer places here.
     for (name, object) in existing {
         let placed = dataset_states.get(&name).is_some_and(DatasetState::is_placed_by_hub);
         if object.labels().contains_key(FROM_HUB) && !placed {
@@ -171,7 +176,10 @@ async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<
     Ok(())
 }
 
-/// Creates the Dataset for a placed dataset, or returns what a user must change first.
+/// Creates the Dataset object for a dataset that the hub placed here.
+///
+/// Returns `Ok(None)` on success, and `Ok(Some(problem))` if a user must act first, because the namespace is missing or
+/// the API server refuses.
 async fn try_to_create(context: &Context, name: &NamespacedName, cache: &CacheWork) -> Result<Option<Problem>, Error> {
     let namespace = &name.0;
     let existing = Api::<Namespace>::all(context.client.clone()).get_opt(namespace).await;
@@ -196,14 +204,18 @@ fn record_uncreated(context: &Context, uncreated: HashMap<NamespacedName, Proble
     context.claims_changed.notify_one();
 }
 
-/// Logs a refusal by a quota, a policy or a terminating namespace, so that it does not hold up the other datasets.
+/// Logs a refusal by a quota, a policy or a terminating namespace and turns it into `Ok`, so that it does not hold up
+/// the other datasets. Other errors are passed on.
 fn skip_refusal(outcome: Result<(), Error>, namespace: &str, name: &str) -> Result<(), Error> {
     let Some(refusal) = outcome.as_ref().err().and_then(Error::refusal) else { return outcome };
     tracing::warn!(namespace, name, "{refusal}");
     Ok(())
 }
 
-/// Sends the hub the full list if something was deleted. Additions are registered individually.
+/// Sends the hub the full list of Datasets and operations, unless none was deleted since `reported`; additions are
+/// registered individually.
+///
+/// Updates `reported`, and sets it to `None` after a failure so that the next pass retries.
 async fn send_inventory(context: &Context, reported: &mut Option<Inventory>) {
     if let Some((datasets_before, operations_before)) = reported {
         let (datasets, operations) = inventory_of(context);
@@ -258,11 +270,14 @@ async fn create_local_dataset(
     (namespace, name): &NamespacedName,
     cache: &CacheWork,
 ) -> Result<(), Error> {
-    let mount = |source: &fluvial_model::protocol::desired::Endpoint| json!({ "mountPoint": source.uri.to_string(), "name": name, "path": format!("/{}", source.path) });
+    let mount = |source: &fluvial_model::protocol::desired::Endpoint| {
+        let path = format!("/{}", source.path);
+        json!({ "mountPoint": source.uri.to_string(), "name": name, "path": path })
+    };
     let mounts: Vec<Value> = cache.sources.iter().map(mount).collect();
     let access = if cache.write_targets.is_empty() { "ReadOnlyMany" } else { "ReadWriteMany" };
-    // Omit `mounts` if there are no sources. That is the case for a dataset that is read through a relay, because its
-    // sources' addresses would name other claims and stores in this cluster.
+    // Omit `mounts` if there are no sources. The hub sends none for a dataset that is read through a relay, because
+    // their addresses would name the wrong claims and stores in this cluster.
     let mut spec = json!({ "accessModes": [access] });
     if !mounts.is_empty() {
         spec["mounts"] = mounts.into();

@@ -30,18 +30,21 @@ pub struct RemainingObjects {
     pub in_use: usize,
 }
 
-/// Runs one cleanup pass. Call it after the operator has stopped, until nothing remains.
+/// Runs one pass of removing what the operator created, when the cluster leaves its hub. Call it after the operator has
+/// stopped, and repeat it until no claims or volumes remain.
 pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<RemainingObjects, Error>> {
     async move {
+        let (keep_status, clear_status) = (false, true);
+        // Pass an empty list of running syncs, so that the exporters of all syncs are deleted.
         claims::receiver::sweep(client, Vec::new).await?;
         if service == Service::Fluids {
             // Remove only the loads that the hub created. Fluid owns the status of the other objects.
-            forget_kind(client, &DataLoad::INFO, false).await?;
+            forget_kind(client, &DataLoad::INFO, keep_status).await?;
             return Ok(RemainingObjects::default());
         }
         webhook::forget(client).await?;
-        // Delete all Jobs explicitly. Those of processes that users created would survive the deletion of the hub's
-        // objects.
+        // Delete all of Fluvial's Jobs explicitly. A Job of a user's own DataProcess would otherwise stay, because that
+        // DataProcess is not deleted.
         let all_jobs = Api::<Job>::all(client.clone());
         let ours = ListParams::default().labels(&format!("{MANAGED_BY}={MANAGER}"));
         for job in all_jobs.list(&ours).await.map_err(Error::api("list Jobs"))?.items {
@@ -51,6 +54,7 @@ pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<Remainin
                 gone => drop(gone.map_err(Error::api("delete the Job of a DataProcess"))?),
             }
         }
+        // Remove the owner references with which the operator tied operations and runtimes to their Datasets.
         for info in
             [&DataLoad::INFO, &DataMigrate::INFO, &DataBackup::INFO, &DataProcess::INFO].into_iter().chain(RUNTIMES)
         {
@@ -60,10 +64,11 @@ pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<Remainin
             }
         }
         // Keep the status of processes, or finished ones would run again.
-        forget_kind(client, &DataProcess::INFO, false).await?;
+        forget_kind(client, &DataProcess::INFO, keep_status).await?;
         for info in [&Dataset::INFO].into_iter().chain(RUNTIMES) {
-            forget_kind(client, info, true).await?;
+            forget_kind(client, info, clear_status).await?;
         }
+        // Delete the claims and volumes. Those that pods use stay until the pods exit, and are counted.
         let all_claims = Api::<PersistentVolumeClaim>::all(client.clone());
         let claims = all_claims.list(&ours).await.map_err(Error::api("list claims"))?.items;
         for claim in claims.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none()) {
@@ -81,7 +86,8 @@ pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<Remainin
     .boxed()
 }
 
-/// Deletes the hub-created objects of a kind and, if `clear_status`, clears the status of the others.
+/// Deletes the objects of a kind that Fluvial created and, if `clear_status` is set, clears the status of the others.
+/// Also deletes the exporter Deployment of each Dataset with `pvc://` sources.
 async fn forget_kind(client: &Client, info: &KindInfo, clear_status: bool) -> Result<(), Error> {
     let kind = resource(info);
     for object in list(client, &kind).await? {

@@ -16,7 +16,8 @@ use crate::dataset::{FROM_HUB, Readiness, is_dataset};
 use crate::error::Error;
 use crate::informer::reference;
 
-/// Replaces the Dataset among the owners of an object, unless the object has changed since it was read.
+/// Sets `dataset` as an object's owner in place of any other Dataset; `None` only removes that owner. Does nothing if
+/// the object has changed since it was read.
 pub(crate) async fn set_owner(
     client: &Client,
     kind: &ApiResource,
@@ -64,7 +65,8 @@ impl Context {
         }
     }
 
-    /// Whether the API server still has this Dataset. The agent may list Datasets, but not get them.
+    /// Whether the API server still has this Dataset. It uses a list request, because the agent is permitted to list
+    /// Datasets but not to get them.
     async fn still_exists(&self, dataset: &DynamicObject) -> Result<bool, Error> {
         let namespace = dataset.namespace().unwrap_or_default();
         let datasets = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, &self.kind);

@@ -33,7 +33,8 @@ use crate::informer::{debounce, reference};
 /// The shortest pause between two checks of all claims.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
-/// Keeps the agent informed of which claims pods can mount.
+/// Keeps reporting to the agent, for each cached dataset, which of its claims pods can mount, which versions are no
+/// longer used, and whether a user has requested a rescan.
 pub(crate) async fn report(context: Arc<Context>) {
     if !context.datasets.wait_for_sync().await || !context.wait_for_sync().await {
         return;
@@ -47,6 +48,7 @@ pub(crate) async fn report(context: Arc<Context>) {
         let mut awaits_pods = false;
         for cache in states.values().filter_map(|state| state.cache.as_ref()) {
             let unused = used.unused(&context, cache).await;
+            // Pods are not watched, so poll while they still use a version that the hub has released.
             awaits_pods |= unused != cache.released_claims();
             let rescan_requested = finder.rescan_requested(cache).unwrap_or_default();
             by_cache.insert(
@@ -86,8 +88,10 @@ impl<'a> ClaimFinder<'a> {
         Self { context, local_names: of_volumes.chain(context.called()).collect() }
     }
 
-    /// The problem, if any, of each of a cache's claims. The key is empty for the current version; a pinned version
-    /// appears under each of its references, with and without its number.
+    /// Maps each claim of a cached dataset to the problem that keeps pods from using it, if any.
+    ///
+    /// The current version has the empty key. A pinned version has two keys for each of its references: with and
+    /// without its number.
     fn states(&self, cache: &CacheWork) -> ClaimStates {
         let mut states = ClaimStates::from([(String::new(), self.problem(cache, None))]);
         for version in &cache.versions {
@@ -100,7 +104,8 @@ impl<'a> ClaimFinder<'a> {
         states
     }
 
-    /// A digest of the request for a scan on a placed Dataset. The request itself may be of any length.
+    /// Returns a short hash of the rescan annotation on a Dataset that the hub placed here, if it has one. The
+    /// annotation is hashed because it may be of any length.
     fn rescan_requested(&self, cache: &CacheWork) -> Option<String> {
         let key = &cache.dataset;
         let object = self.context.datasets.get(&reference(&self.context.kind, &key.namespace, &key.name))?;
@@ -123,15 +128,17 @@ impl<'a> ClaimFinder<'a> {
         read(&object).ok().as_ref().map(from_status)
     }
 
-    /// The name of the bound claim that shows a cache's dataset, or one of its pinned versions.
+    /// Finds the bound claim through which pods get a cache's dataset, or its pinned `version`. Returns the claim's
+    /// name, or the problem that explains why there is none.
     pub(crate) fn find(&self, cache: &CacheWork, version: Option<&str>) -> Result<String, Problem> {
         let namespace = &cache.dataset.namespace;
         let name = self.local_name(cache)?;
         let Some(version) = version else {
-            return if self.shows(name, cache, None) { Ok(name.clone()) } else { Err(self.cause(cache, name)) };
+            return if self.shows(name, cache, None) { Ok(name.clone()) } else { Err(self.why_no_claim(cache, name)) };
         };
         let awaited = || pending(format!("waiting for the claim of {name}@{version}"));
         let number = cache.version(version).ok_or_else(awaited)?.number;
+        // A version's claim is named after the reference, or after the number if that would be an invalid name.
         let mut claim = claim_name(name, version);
         if NameRule::Dns1123Subdomain.problem(&claim).is_some() {
             claim = claim_name(name, &number.to_string());
@@ -139,14 +146,15 @@ impl<'a> ClaimFinder<'a> {
         if self.shows(&claim, cache, Some(number)) {
             return Ok(claim);
         }
-        // A version's claim depends on the main Dataset object, but not on that Dataset's own claim. So a refusal of
-        // the main claim is ignored as long as the Dataset exists.
+        // The version has no claim. If the main Dataset has a permanent problem, report that as the cause. A refusal of
+        // the main claim does not count while the Dataset exists, because a version's claim does not depend on it.
         if let Err(problem) = self.find(cache, None)
             && !problem.retrying
             && (problem.reason != Reason::ClaimRefused || self.dataset(namespace, name).is_none())
         {
             return Err(problem);
         }
+        // Otherwise the cause is in the version's own Dataset, or a user's Dataset has taken its name.
         let owner = self.dataset(namespace, &claim).ok_or_else(awaited)?;
         if owner.metadata.labels.contains_key(VERSION_CLAIM) {
             Err(from_status(&owner))
@@ -155,7 +163,8 @@ impl<'a> ClaimFinder<'a> {
         }
     }
 
-    /// The name that a cache's Dataset has in the cluster, or should have.
+    /// The name of a cache's Dataset in this cluster. One that the hub placed has the hub's name. The cluster's own may
+    /// have another name, which is unknown until it is registered.
     fn local_name<'b>(&'b self, cache: &'b CacheWork) -> Result<&'b String, Problem> {
         if !cache.own {
             return Ok(&cache.dataset.name);
@@ -166,7 +175,7 @@ impl<'a> ClaimFinder<'a> {
 
     /// Whether a new pod that mounts `claim` gets the cache's dataset, at the version `number` if there is one.
     fn shows(&self, claim: &str, cache: &CacheWork, number: Option<u64>) -> bool {
-        let Some(handle) = self.handle(&cache.dataset.namespace, claim) else { return false };
+        let Some(handle) = self.volume_handle(&cache.dataset.namespace, claim) else { return false };
         let (dataset, version) = split_reference(dataset_of(&handle));
         let has_version = match version {
             Some(version) => cache.version(version).is_some_and(|pinned| Some(pinned.number) == number),
@@ -175,8 +184,9 @@ impl<'a> ClaimFinder<'a> {
         has_version && dataset == format!("{}/{}", cache.dataset.namespace, cache.dataset.name)
     }
 
-    /// The handle of the volume that a claim is bound to, unless the claim is being deleted.
-    fn handle(&self, namespace: &str, claim: &str) -> Option<String> {
+    /// The CSI handle of the volume that a claim is bound to. `None` if the claim is unbound, is being deleted, or does
+    /// not belong to the current Dataset of its name.
+    fn volume_handle(&self, namespace: &str, claim: &str) -> Option<String> {
         let claim = self.context.claims.get(&ObjectRef::new(claim).within(namespace))?;
         if claim.metadata.deletion_timestamp.is_some() || claim.status.as_ref()?.phase.as_deref() != Some("Bound") {
             return None;
@@ -194,8 +204,9 @@ impl<'a> ClaimFinder<'a> {
         read(&object).ok()
     }
 
-    /// Why the claim `name` does not show a cache's dataset.
-    fn cause(&self, cache: &CacheWork, name: &str) -> Problem {
+    /// Explains why there is no bound claim `name` for a cache's dataset: its Dataset is missing, is not ready, or is a
+    /// different dataset with the same name.
+    fn why_no_claim(&self, cache: &CacheWork, name: &str) -> Problem {
         let namespace = &cache.dataset.namespace;
         let Some(dataset) = self.dataset(namespace, name) else {
             let uncreated = self.context.uncreated.locked();
@@ -205,6 +216,7 @@ impl<'a> ClaimFinder<'a> {
         if cache.own || is_from_hub(&dataset) {
             return from_status(&dataset);
         }
+        // The hub placed the dataset here, but a user's Dataset has its name. Decide whether that is a conflict.
         let has_failed = dataset.status.as_ref().is_some_and(|status| status.phase == DatasetPhase::Failed);
         match self.context.hub_name_of(namespace, name) {
             Some(on_hub) if on_hub != cache.dataset.name => name_taken(&dataset),

@@ -1,6 +1,6 @@
 //! ⑤ Finds out when no pod uses a *released* version any more, that is, one which the hub no longer needs here.
 //!
-//! Pods are listed only while something is released.
+//! Pods are listed only while there is such a version.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -18,7 +18,8 @@ use crate::pods::named_claims::{self, Pods};
 pub(crate) struct UsedClaims(HashMap<String, Option<BTreeSet<String>>>);
 
 impl UsedClaims {
-    /// The released versions of a cache that no pod uses. If the pods cannot be listed, their claims count as used.
+    /// Of the versions that the hub no longer needs in this cache, returns those that no pod uses. If the pods cannot
+    /// be listed, their claims count as used.
     pub(crate) async fn unused(&mut self, context: &Context, cache: &CacheWork) -> ClaimedVersions {
         let mut unused = cache.released_claims();
         if unused.is_empty() {
@@ -28,8 +29,8 @@ impl UsedClaims {
         for volume in context.volumes.state() {
             let Some(csi) = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref()) else { continue };
             let (shown, reference) = split_reference(dataset_of(&csi.volume_handle));
-            let Some((namespace, claim)) = claimed_by(&volume).filter(|_| shown == dataset) else { continue };
-            if !self.may_be_used(context, namespace, claim).await {
+            let Some((namespace, claim)) = claimed_by(&volume) else { continue };
+            if shown != dataset || !self.may_be_used(context, namespace, claim).await {
                 continue;
             }
             match reference.map(str::parse::<u64>) {

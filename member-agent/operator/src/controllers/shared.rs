@@ -43,7 +43,8 @@ pub(crate) struct Referrer {
     pub is_served: bool,
 }
 
-/// The Dataset that this one references, if any.
+/// Parses a Dataset's `dataset://NAMESPACE/NAME` mount. Returns `None` if it has none, the referenced Dataset if the
+/// mount is valid, and otherwise the reason why it is invalid.
 pub fn refers_to(dataset: &Dataset) -> Option<Result<NamespacedName, Refused>> {
     let mounts = &dataset.spec.mounts;
     let point = mounts.iter().find_map(|mount| mount.mount_point.strip_prefix(SCHEME))?;
@@ -76,7 +77,10 @@ fn is_shared(source: &Dataset, namespace: &str) -> bool {
     source.metadata.namespace == namespace || is_shared_with(&source.metadata, namespace)
 }
 
-/// The source's status, if a reference from `namespace` can be served.
+/// Returns the status of the referenced Dataset `source`, whose name is `of`, if a reference from `namespace` may use
+/// it.
+///
+/// It must be shared with that namespace, have a cache, and not be a reference itself.
 fn source_status<'a>(
     source: Option<&'a Dataset>,
     of: &NamespacedName,
@@ -102,7 +106,7 @@ fn source_status<'a>(
     status.ok_or_else(|| not_bound(of))
 }
 
-/// Whether a reference has a claim for the source that its spec names now.
+/// Whether a reference Dataset's status is up to date with its spec, and says that a cache serves it.
 fn is_served(dataset: &Dataset) -> bool {
     let current = dataset.status.as_ref().filter(|status| status.observed_generation == dataset.metadata.generation);
     current.is_some_and(dataset::has_cache)
@@ -126,6 +130,9 @@ fn not_bound((namespace, name): &NamespacedName) -> Refused {
 }
 
 /// Computes the status of a reference Dataset.
+///
+/// `shown` is the status of the dataset or version that it refers to, which is copied, or the reason why the reference
+/// is not served. `notice` is a warning about the referenced version.
 fn status(
     dataset: &Dataset,
     shown: Result<&DatasetStatus, Refused>,
@@ -161,7 +168,10 @@ fn status(
         Err((reason, message)) => {
             let phase = if reason == "InvalidReference" { DatasetPhase::Failed } else { DatasetPhase::NotBound };
             let status = DatasetStatus { phase, ..DatasetStatus::default() };
-            let message = notice.filter(|_| reason == VERSION_NOT_PLACED).map_or(message, |notice| notice.message);
+            let message = match notice {
+                Some(notice) if reason == VERSION_NOT_PLACED => notice.message,
+                _ => message,
+            };
             (status, Readiness::new(phase, reason, message).into_condition(generation, now))
         }
     };
@@ -199,6 +209,8 @@ impl Context {
             self.record_reference((meta.namespace.clone(), meta.name.clone()), reference).await;
             return Ok(Action::requeue(RETRY));
         }
+        // Find the status to copy and the volume handle. An outer error means that the reference gets no claim. An
+        // inner error means that the version is not in the cluster, and the claim is kept.
         let shown = of.as_ref().map_err(Clone::clone).and_then(|of| {
             let (source_namespace, source_name) = of;
             let status = source_status(source.as_ref(), of, &meta.namespace)?;
@@ -214,6 +226,7 @@ impl Context {
             // a pod with both would never start.
             Ok((status, format!("{source_namespace}/{known_as}#{}/{}", meta.namespace, meta.name)))
         });
+        // Bind, keep or remove the claim, and then write the status.
         let is_served = shown.is_ok();
         let binding = match (&shown, &source) {
             (Ok((_, handle)), _) => self.serve(dataset, handle).await?,
@@ -247,8 +260,8 @@ impl Context {
         {
             return Some(Notice { reason: Reason::ReadsFailing, message: dataset::describe_failed_read(read) });
         }
-        // The Dataset that was created for a tag refers to the version by number, so take the tag from that Dataset's
-        // name.
+        // The Dataset that Fluvial creates for a tag is named `NAME.TAG`, but its mount names the version by number. So
+        // take the tag from the name.
         let of_claim = dataset.metadata.name.strip_prefix(name.as_str()).and_then(|rest| rest.strip_prefix('.'));
         let reference = of_claim.filter(|_| dataset.metadata.labels.contains_key(VERSION_CLAIM)).unwrap_or(version);
         if let Some(notice) = cache.notices.get(reference) {
@@ -264,8 +277,10 @@ impl Context {
         })
     }
 
-    /// Whether a reference names a version, and the agent has not learnt since its start which versions of the Dataset
-    /// `of` are placed. The nodes still know them.
+    /// Whether a reference Dataset names a version while the restarted agent does not know yet which versions of the
+    /// referenced Dataset are placed here.
+    ///
+    /// The nodes still know them, so the claim keeps working.
     fn awaits_versions(&self, dataset: &Dataset, (namespace, name): &NamespacedName) -> bool {
         if version_of(dataset).is_none() {
             return false;
@@ -335,7 +350,7 @@ impl Context {
         dataset.and_then(|dataset| refers_to(&dataset)).is_some_and(|shown| shown.as_ref() == Ok(of))
     }
 
-    /// The source of a served reference Dataset.
+    /// If the Dataset of this name is a reference that is being served, returns the Dataset that it refers to.
     pub(crate) fn source_of(&self, namespace: &str, name: &str) -> Option<NamespacedName> {
         let by = (namespace.to_owned(), name.to_owned());
         let showing = self.references().get(&by).filter(|showing| showing.is_served).cloned()?;
@@ -352,9 +367,9 @@ impl Context {
         referrers.map(|(by, showing)| Referrer { name: by.clone(), is_served: showing.is_served }).collect()
     }
 
-    /// Enqueues a Dataset.
+    /// Enqueues a Dataset for reconciliation.
     pub(crate) async fn wake(&self, (namespace, name): &NamespacedName) {
-        // The receiver is gone during shutdown.
+        // Sending fails only during shutdown, when the receiver is gone.
         let _ = self.reconcile_trigger.send(reference(&self.kind, namespace, name)).await;
     }
 }

@@ -45,7 +45,7 @@ pub(crate) async fn keep(context: Arc<Context>) {
         for (name, mount_point) in wanted(&context) {
             log_failure(create(&context, &name, &mount_point).await);
         }
-        // Before the first contact with a hub, every reference would look unwanted.
+        // Delete nothing before the first contact with a hub, because every reference would look unwanted then.
         if is_known && swept.elapsed() >= SWEEP_INTERVAL {
             log_failure(sweep(&context).await);
             swept = Instant::now();
@@ -63,15 +63,17 @@ fn log_failure(outcome: Result<(), Error>) {
     }
 }
 
-/// The mount point of each reference that should exist.
+/// Lists the reference Datasets that should exist for the versions placed in this cluster. Maps each one's namespace
+/// and name to its mount point, `dataset://NAMESPACE/NAME@NUMBER`.
 fn wanted(context: &Context) -> BTreeMap<NamespacedName, String> {
     let mut wanted = BTreeMap::new();
-    let mut called = None;
+    let mut local_names = None;
     for (on_hub, state) in &*context.dataset_states() {
         for version in state.cache.iter().flat_map(|cache| &cache.versions).filter(|version| !version.released) {
-            let (namespace, name) = called.get_or_insert_with(|| context.called()).get(on_hub).unwrap_or(on_hub);
-            // In this cluster the name may belong to a different dataset, whose version of the same number has other
-            // files.
+            let (namespace, name) = local_names.get_or_insert_with(|| context.called()).get(on_hub).unwrap_or(on_hub);
+            // Skip the version if its Dataset's name belongs to a different dataset in this cluster, whose version of
+            // the same number has other files. If the name is not resolved yet, skip it only if the hub placed the
+            // dataset.
             let is_same = context.hub_name_of(namespace, name).map(|known_as| known_as == on_hub.1);
             if !is_same.unwrap_or(!state.is_placed_by_hub()) {
                 continue;

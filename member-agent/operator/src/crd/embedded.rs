@@ -10,8 +10,8 @@ use fluvial_model::kinds::embedded::QUANTITY;
 use fluvial_model::schema::children;
 use serde_json::{Map, Value, json};
 
-/// The model's marker for server-side defaults. A schemars `default` is only Rust's fallback for a missing field and
-/// must not be applied.
+/// The schema key with which the model marks a default that the API server should apply. The ordinary key `default`
+/// holds only Rust's fallback for a missing field, and is removed from CRDs.
 pub(super) const DEFAULT: &str = "x-fluvial-default";
 
 /// The schemas that `k8s-openapi` generates, without descriptions. Generating them is most of that library's compile
@@ -63,10 +63,10 @@ static TYPES: LazyLock<BTreeMap<String, Value>> = LazyLock::new(|| {
     }
     // Kubernetes had the field `source` until 1.30, and Fluid's definitions still have it.
     if let Some(claim) = types.get_mut("io.k8s.api.core.v1.PodResourceClaim") {
-        claim["properties"]["source"] = open();
+        claim["properties"]["source"] = free_form_object();
     }
-    // The API server prunes undeclared fields, and pod labels must survive.
-    types.insert(METADATA.to_owned(), open());
+    // Make embedded metadata free-form: the API server prunes undeclared fields, and pod labels must survive.
+    types.insert(METADATA.to_owned(), free_form_object());
     if let Some(mut source) = types.get(VOLUME).cloned() {
         source.as_object_mut().map(|fields| fields.remove("required"));
         source["properties"].as_object_mut().map(|fields| fields.remove("name"));
@@ -76,15 +76,16 @@ static TYPES: LazyLock<BTreeMap<String, Value>> = LazyLock::new(|| {
 });
 
 /// A schema that preserves unknown fields.
-fn open() -> Value {
+fn free_form_object() -> Value {
     json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true })
 }
 
-/// Replaces placeholders with the schemas of the types they name.
+/// Recursively replaces each placeholder, a schema whose title names a Kubernetes type, with that type's real schema.
+/// The placeholder's description is kept.
 pub(super) fn expand(schema: &mut Value) {
-    if let Some(found) = named(schema) {
+    if let Some(found) = placeholder_target(schema) {
         let description = schema.get("description").cloned();
-        *schema = resolved(found);
+        *schema = inline_references(found);
         if let (Some(description), Some(fields)) = (description, schema.as_object_mut()) {
             fields.insert("description".into(), description);
         }
@@ -96,21 +97,21 @@ pub(super) fn expand(schema: &mut Value) {
 }
 
 /// The schema of the Kubernetes type that a placeholder names in its title, if it is a placeholder.
-fn named(schema: &Value) -> Option<&'static Value> {
+fn placeholder_target(schema: &Value) -> Option<&'static Value> {
     let title = schema.get("title")?.as_str()?;
     title.starts_with(PREFIX).then(|| TYPES.get(title))?
 }
 
-/// Inlines references.
-fn resolved(schema: &Value) -> Value {
+/// Returns a copy of a schema in which each `$ref` to a Kubernetes type is replaced by that type's schema, recursively.
+fn inline_references(schema: &Value) -> Value {
     match schema {
         Value::Object(fields) => {
             if let Some(found) = reference(fields) {
-                return resolved(found);
+                return inline_references(found);
             }
-            fields.iter().map(|(key, value)| (key.clone(), resolved(value))).collect::<Map<_, _>>().into()
+            fields.iter().map(|(key, value)| (key.clone(), inline_references(value))).collect::<Map<_, _>>().into()
         }
-        Value::Array(items) => items.iter().map(resolved).collect(),
+        Value::Array(items) => items.iter().map(inline_references).collect(),
         other => other.clone(),
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::embedded::{self, DEFAULT};
 
-/// The schema of a kind.
+/// Builds the OpenAPI schema for a kind's CRD, with the embedded Kubernetes types expanded.
 pub(super) fn of(kind: &Kind) -> Value {
     let mut schema = readiness::schema(kind);
     embedded::expand(&mut schema);
@@ -23,7 +23,7 @@ pub(super) fn of(kind: &Kind) -> Value {
     {
         preserve_unknown_status(status);
     }
-    // Only these kinds get a default status, because no controller writes the status of the others.
+    // Only namespaced kinds get a default status, because no controller writes the status of the others.
     if kind.info.status && kind.info.scope == Scope::Namespaced {
         schema["properties"]["status"]["default"] = json!({ "observedGeneration": UNOBSERVED });
     }
@@ -34,7 +34,7 @@ pub(super) fn of(kind: &Kind) -> Value {
 fn structural(schema: &mut Value) {
     let Value::Object(fields) = schema else { return };
     fields.remove("default");
-    // Clients use `null` for "absent", and the API server drops it unless the field is nullable.
+    // Make no field nullable. Clients use `null` for "absent", and the API server then drops the field.
     fields.remove("nullable");
     if let Some(default) = fields.remove(DEFAULT) {
         fields.insert("default".into(), default);
@@ -45,7 +45,7 @@ fn structural(schema: &mut Value) {
     if fields.get("required").is_some_and(|required| *required == json!([])) {
         fields.remove("required");
     }
-    // Kubernetes has only signed integers.
+    // Kubernetes has only signed integers, so use `int64`, with a maximum for `uint32`.
     let unsigned = fields.get("format").and_then(Value::as_str).filter(|format| format.starts_with("uint"));
     if let Some(format) = unsigned {
         let max = (format == "uint32").then_some(u32::MAX);

@@ -1,4 +1,4 @@
-//! The chart's value `engines`.
+//! The Helm value `engines`, which says which external cache engines may run as pods, and with which images.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ pub struct Config {
     /// Whether ThinRuntimeProfiles and CacheRuntimeClasses are run.
     #[serde(default)]
     pub profiles: bool,
-    /// What all pods get from the chart's other values.
+    /// The settings for all engine pods. They come from Helm values other than `engines`.
     #[serde(skip)]
     pub pods: PodSettings,
     /// The built-in engines, by name.
@@ -43,7 +43,7 @@ pub struct Images {
 impl FromStr for Config {
     type Err = String;
 
-    /// Parses and validates JSON.
+    /// Parses the Helm value `engines` from JSON. Rejects unknown engines and empty image names.
     fn from_str(json: &str) -> Result<Self, String> {
         let config: Self = serde_json::from_str(json).map_err(|error| format!("invalid engines {json}: {error}"))?;
         let built_in = ENGINES.iter().filter(|engine| engine.template_field.is_none());

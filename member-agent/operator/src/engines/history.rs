@@ -28,7 +28,8 @@ pub struct PodHistory {
     pub(super) failure: Option<(Instant, String)>,
     /// The last known restart count of each node.
     restarts: HashMap<String, u32>,
-    /// For each unready node: when its pod's log was last read, or the node became unready, and the quoted line.
+    /// For each unready node, the last log line of its pod and when it was read. Before the first read, the time is
+    /// when the node became unready.
     quotes: HashMap<String, (Instant, Option<String>)>,
 }
 
@@ -50,8 +51,8 @@ impl PodHistory {
         total
     }
 
-    /// Adds the last log line to the problem of each node that stays unready while its pods run. Each call reads at
-    /// most one log.
+    /// Appends the last log line of a node's pod to the node's problem, if the node stays unready while its pods run.
+    /// Lines are remembered between calls, and each call reads at most one log.
     pub(super) async fn quote_logs(
         &mut self,
         api: &Api<Pod>,
@@ -59,6 +60,7 @@ impl PodHistory {
         report: &mut EngineReport,
         secrets: &[&str],
     ) {
+        // A problem that starts with "pod " already says what is wrong with a pod.
         let is_unexplained =
             |node: &NodeReport| node.problem.as_ref().is_some_and(|problem| !problem.starts_with("pod "));
         self.quotes.retain(|name, _| report.nodes.iter().any(|node| node.node == *name && is_unexplained(node)));
@@ -99,5 +101,6 @@ async fn last_log_line(api: &Api<Pod>, pod: &Pod) -> Option<String> {
     if bytes.len() as u64 >= LOG_BYTES.unsigned_abs() {
         return None;
     }
-    last_line(&String::from_utf8_lossy(&bytes), false).map(str::to_owned)
+    let is_cut = false;
+    last_line(&String::from_utf8_lossy(&bytes), is_cut).map(str::to_owned)
 }

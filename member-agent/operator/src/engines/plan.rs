@@ -16,9 +16,9 @@ use super::render::{REVISION, ROLE, Renderer};
 
 /// The age at which a pod that the kubelet rejected or evicted is replaced.
 const FAILED_POD_SECONDS: i64 = 30;
-/// The length of a pod's problem in a report.
+/// The maximum length, in characters, of a pod's problem in a report.
 pub(super) const MAX_PROBLEM_CHARS: usize = 600;
-/// The most that the kubelet keeps of a failed container's log.
+/// The most bytes of a failed container's log that the kubelet keeps in its termination message.
 const LOG_TAIL_BYTES: usize = 2048;
 
 #[derive(Debug, Default)]
@@ -51,12 +51,14 @@ pub(super) fn plan(
     for node in &mut report.nodes {
         node.exits = exits(pods.iter().filter(|pod| node_of(pod) == node.node), secrets);
     }
+    // Change no pod until the nodes have been assigned the engine's current template.
     let Some(topology) = &mut report.topology else { return changes };
     topology.template = renderer.source.template();
     if renderer.work.topology.as_ref().is_none_or(|assigned| assigned.template != topology.template) {
         report.problem.get_or_insert_with(|| "the nodes are being configured".to_owned());
         return changes;
     }
+    // Delete the pods that no node asks for any more.
     let revision = renderer.work.revision();
     let is_unwanted = |pod: &&Arc<Pod>| match report.nodes.iter().find(|node| node.node == node_of(pod)) {
         Some(node) => {
@@ -66,6 +68,7 @@ pub(super) fn plan(
         None => !has_role(pod, Role::Client) && !topology.workers.iter().any(|worker| worker == node_of(pod)),
     };
     changes.delete.extend(pods.iter().filter(is_unwanted).cloned());
+    // Create or replace the pods of each up-to-date node, and report its first problem.
     for node in report.nodes.iter_mut().filter(|node| node.revision == revision) {
         let mut problems = Vec::new();
         for index in 0..node.components.len() {
@@ -109,9 +112,12 @@ impl Changes {
                 "is being replaced".to_owned()
             }
             Some(pod) => {
-                let is_due =
+                let is_old_enough =
                     pod.creation_timestamp().is_none_or(|at| now.as_second() - at.0.as_second() > FAILED_POD_SECONDS);
-                self.delete.extend((has_ended(pod) && is_due).then(|| pod.clone()));
+                if has_ended(pod) && is_old_enough {
+                    self.delete.push(pod.clone());
+                }
+                // A ready pod has no problem, so `?` returns `None`.
                 pod_problem(pod)?
             }
         };
@@ -119,7 +125,8 @@ impl Changes {
     }
 }
 
-/// The restarts of the containers of a node's pods.
+/// Sums the restarts of the containers in a node's pods, and describes the most recent exit, with `secrets` redacted.
+/// `None` if no container has exited.
 fn exits<'a>(pods: impl Iterator<Item = &'a Arc<Pod>>, secrets: &[&str]) -> Option<Exits> {
     let mut count = 0;
     let mut latest = None::<Exits>;

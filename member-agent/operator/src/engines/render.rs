@@ -36,7 +36,7 @@ const CONTAINER_FIELDS: [&str; 9] = [
     "lifecycle",
 ];
 
-/// What an administrator supplied for an engine.
+/// What defines an engine's pods: the images of a built-in engine, or an administrator's profile or class.
 pub(super) enum Source {
     Images(Images),
     /// A ThinRuntimeProfile or CacheRuntimeClass.
@@ -104,7 +104,8 @@ pub(super) struct Renderer<'a> {
 }
 
 impl Renderer<'_> {
-    /// A class's definition of a component; null for other engines.
+    /// The definition of the component with this role in the engine's CacheRuntimeClass. Null if the engine has no
+    /// class.
     fn class_component(&self, role: Role) -> &Value {
         &self.source.object()["topology"][role.as_str()]
     }
@@ -163,7 +164,8 @@ impl Renderer<'_> {
         format!("{}-{suffix}", self.work.component_name(role.as_str()))
     }
 
-    /// The pod's spec as the administrator gave it.
+    /// The initial pod spec for a role, built from what defines the engine: a built-in engine's image, a
+    /// ThinRuntimeProfile's `fuse` section, or a CacheRuntimeClass's pod template.
     fn base_spec(&self, role: Role) -> Value {
         let profile = match self.source {
             Source::Images(Images { image, master_image }) => {
@@ -218,13 +220,15 @@ impl Renderer<'_> {
         }
     }
 
-    /// Completes the component's own container, whose first mount is the engine's directory.
+    /// Adds the launch script, security context, variables and resources to a component's main container. The
+    /// container's first volume mount must be the engine's directory.
     fn complete_container(&self, container: &mut Value, role: Role, directory: &str) {
         if matches!(self.source, Source::Images(_)) || items(&container["command"]).next().is_some() {
             let script = script_path(directory, role);
             prepend(&mut container["command"], [SHELL.into(), script.into()]);
         }
         let has_files = engines::definition(&self.work.engine).is_some_and(|engine| engine.access != Access::Socket);
+        // A FUSE client must be privileged, and its mount must propagate to the host.
         if role == Role::Client && has_files {
             container["securityContext"]["privileged"] = true.into();
             container["volumeMounts"][0]["mountPropagation"] = "Bidirectional".into();
@@ -241,7 +245,7 @@ impl Renderer<'_> {
         }
     }
 
-    /// What the runtime sets for a component, such as `("limits", "memory", "2Gi")`.
+    /// The resource requests and limits that the runtime sets for a component, such as `("limits", "memory", "2Gi")`.
     fn resources(&self, role: Role) -> impl Iterator<Item = (&str, &str, &str)> {
         self.work.settings.0.iter().filter_map(move |(field, quantity)| {
             let [part, "resources", bound, resource] = field.split('.').collect::<Vec<_>>()[..] else { return None };
@@ -252,7 +256,7 @@ impl Renderer<'_> {
 
     /// Whether the runtime's requests are small enough for a system priority class. If there is no request, the limit
     /// counts.
-    fn is_modest(&self, role: Role) -> bool {
+    fn fits_system_priority(&self, role: Role) -> bool {
         let requested = |resource: &str| {
             let setting = |bound: &str| self.resources(role).find(|&(kind, name, _)| (kind, name) == (bound, resource));
             setting("requests").or_else(|| setting("limits")).map(|(_, _, quantity)| quantity)
@@ -266,11 +270,13 @@ impl Renderer<'_> {
             && requested("memory").is_none_or(|text| bytes(text).is_some_and(|bytes| bytes <= MAX_CRITICAL_MEMORY))
     }
 
-    /// Adds the defaults that are not part of the pod's revision. A change to them replaces no running pod, so an
+    /// Adds the default priority class, resource requests and shell.
+    ///
+    /// They are not part of the pod's revision hash, so a change of these defaults replaces no running pod, and an
     /// upgrade loses no open files or objects.
     fn add_defaults(&self, spec: &mut Value, role: Role, directory: &str) {
         let class = &self.settings.priority_class;
-        let is_class_allowed = !class.starts_with("system-") || self.is_modest(role);
+        let is_class_allowed = !class.starts_with("system-") || self.fits_system_priority(role);
         if spec["priorityClassName"].is_null() && !class.is_empty() && is_class_allowed {
             spec["priorityClassName"] = class.as_str().into();
         }
@@ -280,7 +286,7 @@ impl Renderer<'_> {
                 container["resources"]["requests"][resource] = quantity.into();
             }
         }
-        // Find the shell through `PATH`, because images without a distribution do not have it at `/bin/sh`.
+        // Find the shell through `PATH`, because minimal images may not have it at `/bin/sh`.
         let runs_script =
             items(&container["command"]).nth(1).is_some_and(|argument| *argument == script_path(directory, role));
         if runs_script && items(&container["env"]).all(|variable| variable["name"] != "PATH") {
@@ -288,7 +294,7 @@ impl Renderer<'_> {
         }
     }
 
-    /// The pod of a component, or why the profile or class cannot run it.
+    /// Renders the pod for one component on one node. The error says why the engine's profile or class cannot run it.
     pub(super) fn pod(&self, node: &NodeReport, component: &ComponentReport) -> Result<Value, String> {
         let role = component.role;
         let directory = &node.directory;
@@ -308,6 +314,7 @@ impl Renderer<'_> {
             }
             self.add_contract(&mut spec, &template, role, directory);
         }
+        // Add what every engine pod needs: the engine's directory, its node, pull secrets and a DNS name.
         let mount = json!({ "mountPath": directory, "mountPropagation": "HostToContainer" });
         add_volume(&mut spec, "fluvial-engine", host_path(directory, "Directory"), mount);
         self.complete_container(&mut spec["containers"][0], role, directory);
@@ -331,6 +338,7 @@ impl Renderer<'_> {
         let revision = json!([component.revision, name, spec, self.config_maps()]).to_string();
         metadata["annotations"] = json!({ REVISION: short_hash(&revision, 16) });
         self.add_defaults(&mut spec, role, directory);
+        // Mount the node's folders. Sources are read-only and must exist; other folders are created if missing.
         let is_source = engines::definition(engine).is_some_and(|engine| matches!(engine.sources, Sources::Native(_)));
         let folders: std::collections::BTreeSet<_> =
             node.folders.iter().map(|folder| folder.trim_end_matches('/')).collect();

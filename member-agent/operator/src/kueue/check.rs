@@ -39,8 +39,8 @@ struct Wait {
     /// The value of [`admission::progress`], and when it last changed.
     progress: (u64, Instant),
     joined: Joined,
-    /// Whether each of the Workload's datasets has been loaded once, and all are now loaded again to check that none
-    /// has been evicted meanwhile.
+    /// Whether the second round of loads is running. After each of the Workload's datasets has been loaded once, all
+    /// are loaded again to check that none was evicted meanwhile.
     is_confirming: bool,
     written: Option<Instant>,
     /// After an error, the Workload is not reconciled again before this time.
@@ -69,7 +69,8 @@ async fn is_enabled(client: &Client) -> Result<bool, Error> {
     Ok(review.status.is_some_and(|status| status.allowed))
 }
 
-/// Runs the controller, once it is enabled.
+/// Runs the controller of Kueue's admission check. It first waits until Kueue is installed and the agent may update
+/// Workloads.
 pub(crate) async fn run(context: Arc<Context>) {
     loop {
         match is_enabled(&context.client).await {
@@ -146,13 +147,17 @@ impl Controller {
         Ok(())
     }
 
-    /// The state of each claim that belongs to a dataset. This starts the loads that are needed and can succeed.
+    /// Determines, for each of a Workload's claims that belongs to a dataset, whether its files are cached, still
+    /// loading or unavailable.
+    ///
+    /// Starts the loads that are needed. An error becomes that claim's finding, and delays the next attempt.
     async fn findings<'a>(&mut self, waiting: &'a Waiting, wait: &mut Wait) -> Vec<(&'a str, Finding)> {
         let mut needs = Vec::new();
         for (name, claim) in Vec::from_iter(waiting.workload.claims_to_load()) {
             let need = self.claims.need(&self.context, (waiting.namespace().to_owned(), name.clone()), claim).await;
             needs.push((name.as_str(), need));
         }
+        // If the datasets cannot all fit in the cache, start no load, and report one failure under the first claim.
         let demands = needs.iter().filter_map(|(name, need)| match need {
             Ok(Need::Files(files)) => Some((*name, files.demand.clone()?)),
             _ => None,
@@ -174,9 +179,10 @@ impl Controller {
             };
             let finding = found.unwrap_or_else(|error| {
                 wait.resume = Instant::now() + RETRY;
-                error
-                    .refusal()
-                    .map_or_else(|| Finding::Waiting(format!("cannot {}", chain(&error)), 0), Finding::Missing)
+                match error.refusal() {
+                    Some(refusal) => Finding::Missing(refusal),
+                    None => Finding::Waiting(format!("cannot {}", chain(&error)), 0),
+                }
             });
             findings.push((name, finding));
         }
@@ -196,6 +202,7 @@ impl Controller {
             wait.joined.clear();
             findings = self.findings(waiting, wait).await;
         }
+        // Decide the check's state from the findings, and from how long the Workload has waited.
         let progress = admission::progress(&findings);
         if progress != wait.progress.0 {
             wait.progress = (progress, Instant::now());
@@ -205,11 +212,12 @@ impl Controller {
         let (state, mut message) =
             admission::decide(&findings, Waited { in_all, without_progress, retries: waiting.check.retries });
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES));
+        // While the check stays pending, skip a message that is unchanged or follows the last one too soon.
         let is_recent = wait.written.is_some_and(|at| at.elapsed() < MESSAGE_INTERVAL);
         if state == State::Pending && (message == waiting.check.message || is_recent) {
             return Ok(());
         }
-        if !self.write(waiting, state, &message).await? {
+        if !self.write_check_state(waiting, state, &message).await? {
             return Ok(());
         }
         wait.written = Some(Instant::now());
@@ -221,7 +229,7 @@ impl Controller {
     }
 
     /// Sets the state of a Workload's check. False if the Workload has changed since it was read.
-    async fn write(&self, waiting: &Waiting, state: State, message: &str) -> Result<bool, Error> {
+    async fn write_check_state(&self, waiting: &Waiting, state: State, message: &str) -> Result<bool, Error> {
         let mut checks = waiting.object.data["status"]["admissionChecks"].as_array().cloned().unwrap_or_default();
         let ours = checks.iter_mut().filter(|check| check["name"] == waiting.check.name);
         for check in ours.filter_map(|check| check.as_object_mut()) {

@@ -38,9 +38,9 @@ pub(super) enum Need {
 /// Files that must be in the cache.
 pub(super) struct Files {
     pub load: DataLoadSpec,
-    /// The last report shows that the load would fetch nothing.
+    /// Whether the cache's last report shows that the load would fetch nothing.
     pub are_cached: bool,
-    /// The room that they need, if that is known.
+    /// The cache space that the files need, if that is known.
     pub demand: Option<Demand>,
 }
 
@@ -53,7 +53,7 @@ enum Volume {
     Dataset(String, Vec<String>),
 }
 
-/// The recent lookups of claims that no Dataset owns.
+/// A short-lived cache of what each claim is bound to, for claims that no Dataset owns.
 #[derive(Default)]
 pub(super) struct Claims(HashMap<NamespacedName, (Volume, Instant)>);
 
@@ -80,6 +80,7 @@ fn obstacle(dataset: &Dataset) -> Option<Finding> {
 fn need_of(context: &Context, source: NamespacedName, version: Option<&str>, claim: &Claim, modes: &[String]) -> Need {
     let (namespace, name) = source;
     let states = context.dataset_states();
+    // Find the dataset's cache, and the requested version in it.
     let on_hub = context.hub_name_of(&namespace, &name).map(|known_as| (namespace.clone(), known_as));
     let assigned = on_hub.as_ref().and_then(|on_hub| {
         let state = states.get(on_hub)?;
@@ -92,6 +93,7 @@ fn need_of(context: &Context, source: NamespacedName, version: Option<&str>, cla
         Ok(version) => version,
         Err((_, message)) => return Need::Known(Finding::Missing(message)),
     };
+    // Nothing must be loaded for a writable mount, or for an engine that stores objects instead of files.
     let done = |why: &str| Need::Known(Finding::Done(why.to_owned()));
     let is_writable =
         writes::access(modes) != WriteAccess::None && !cache.write_targets.is_empty() && version.is_none();
@@ -159,10 +161,13 @@ impl Claims {
     pub(super) async fn need(&mut self, context: &Context, name: NamespacedName, claim: &Claim) -> Result<Need, Error> {
         let missing = |message: String| Ok(Need::Known(Finding::Missing(message)));
         let own = local_dataset(context, &name)?;
+        // If no Dataset serves this claim, its volume decides whether it belongs to a dataset.
         if !context.has_claim(&name.0, &name.1) {
             match self.volume(context, &name).await? {
                 Volume::Other => return Ok(Need::Nothing),
                 Volume::Dataset(handle, modes) if own.is_none() => {
+                    // This is a static volume, whose handle is `NAMESPACE/NAME[@VERSION][#...]` with the hub's name.
+                    // Find the cluster's Dataset for that name.
                     let dataset = handle.split('#').next().unwrap_or_default();
                     let (dataset, version) = split_reference(dataset);
                     let (namespace, known_as) = dataset.split_once('/').unwrap_or_default();

@@ -28,7 +28,7 @@ const TTL_SECONDS: i64 = 600;
 /// How long the informer cache may take to show a new load.
 const INFORMER_LAG: Duration = Duration::from_secs(30);
 
-/// The loads that one Workload has joined, by the digest of their spec: each load's name and its last known state.
+/// The DataLoads that one Workload waits for, by the digest of their spec: each load's name and its last known state.
 pub(super) type Joined = HashMap<String, (String, Finding)>;
 
 struct Load {
@@ -48,6 +48,7 @@ impl Loads {
         let Some(informer) = context.operations.of(OperationKind::DataLoad).filter(|loads| loads.is_synced()) else {
             return false;
         };
+        // Keep only the loads that were just created, which the informer cache may not show yet.
         for loads in self.0.values_mut() {
             loads.retain(|load| load.created.is_some_and(|at| at.elapsed() < INFORMER_LAG));
         }
@@ -63,8 +64,10 @@ impl Loads {
         true
     }
 
-    /// Returns the state of a Workload's load of `spec`. A path that the last scan has not seen may have been uploaded
-    /// since, so its load is repeated once after a new scan.
+    /// Returns the state of the DataLoad of `spec` that a Workload waits for, and starts one if necessary.
+    ///
+    /// If the load fails because a path is missing from the current version, the path may have been uploaded since the
+    /// last scan. The load is then repeated once with a new scan.
     pub(super) async fn follow(
         &mut self,
         context: &Context,
@@ -78,8 +81,8 @@ impl Loads {
         Ok(self.join(context, DataLoadSpec { load_metadata: true, ..spec }, joined).await?.0)
     }
 
-    /// Returns the state and the reason of a load. A Workload without one joins an unfinished load, or else starts a new
-    /// one.
+    /// Finds the DataLoad of `spec` that a Workload waits for, and returns its state and status reason. A Workload that
+    /// has none yet joins an unfinished load with the same spec, or else starts a new one.
     async fn join(
         &mut self,
         context: &Context,
@@ -110,7 +113,7 @@ impl Loads {
     }
 }
 
-/// Creates a load beside its Dataset, and returns its name.
+/// Creates a DataLoad in its Dataset's namespace, and returns its generated name.
 async fn create(context: &Context, spec: DataLoadSpec, digest: &str) -> Result<String, Error> {
     let kind = resource(&DataLoad::INFO);
     let loads = Api::<DynamicObject>::namespaced_with(context.client.clone(), &spec.dataset.namespace, &kind);

@@ -20,7 +20,7 @@ use crate::informer::{Informer, follow, follow_part};
 /// The API server's limit for an event's message.
 const EVENT_BYTES: usize = 1024;
 
-/// One of Kueue's kinds.
+/// Returns the API resource of the Kueue kind with this name, such as `Workload`.
 pub fn kind(name: &str) -> ApiResource {
     ApiResource::from_gvk(&GroupVersionKind::gvk("kueue.x-k8s.io", "v1beta2", name))
 }
@@ -128,7 +128,7 @@ impl Workloads {
         }
     }
 
-    /// Records an event of a Workload. A failure is only logged.
+    /// Records a Kubernetes event on a Workload and on its first owner. A failure is only logged.
     pub async fn record(&self, waiting: &Waiting, type_: EventType, reason: &str, message: &str) {
         let note = Some(message[..message.floor_char_boundary(EVENT_BYTES)].to_owned());
         let event = Event { type_, reason: reason.to_owned(), note, action: "Admit".to_owned(), secondary: None };

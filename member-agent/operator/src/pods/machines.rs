@@ -25,7 +25,7 @@ use crate::context::{Context, read};
 use crate::informer::{ChangeStream, Informer, debounce};
 use crate::node_selector::{Labels, TERMS, selects};
 
-/// Debounce delay.
+/// The minimum pause between evaluations of the rules, which lets a burst of changes be handled together.
 const DEBOUNCE: Duration = Duration::from_millis(500);
 /// The prefix of transient taints, such as a drain. They are ignored because the node's cache is still valid when it
 /// returns.
@@ -41,8 +41,11 @@ pub fn folder_rule(namespace: &str, dataset: &str, folder: &Uri) -> String {
 }
 
 impl Context {
-    /// The node rules for a Dataset's host directories. They must apply before the hub has named the dataset, so until
-    /// then there are rules for both names that it may get.
+    /// Returns a named rule for each of a Dataset's host directories, which says that the directory is on the nodes
+    /// that the Dataset's `nodeAffinity` requires.
+    ///
+    /// A rule's name includes the dataset's name on the hub. Until that is known, there are rules for both names that
+    /// the hub may choose.
     fn folder_rules_of(&self, dataset: &Dataset) -> Vec<(String, WorkerNodes)> {
         let meta = &dataset.metadata;
         let spec = &dataset.spec;
@@ -61,8 +64,8 @@ impl Context {
         rules.map(|rule| (rule, nodes.clone())).collect()
     }
 
-    /// Whether the agent knows which nodes have a Dataset's host directories. If not, this triggers an evaluation of
-    /// the rules.
+    /// Whether the agent knows which nodes have a Dataset's host directories. If it does not, or if old rules may have
+    /// become obsolete, this triggers a new evaluation of the rules.
     pub(crate) fn are_folders_located(&self, dataset: &Dataset) -> bool {
         let rules = self.folder_rules_of(dataset);
         let evaluated = self.folder_rules.locked();
@@ -90,6 +93,8 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
         loop {
             let started = Instant::now();
             let dataset_states = updates.borrow_and_update().clone().unwrap_or_default();
+            // Collect the rules: those for the workers of caches and engines, those for host directories, and the rule
+            // for untainted nodes.
             let caches = dataset_states.values().filter_map(|dataset_state| dataset_state.cache.as_ref());
             let engines = dataset_states.values().filter_map(|dataset_state| dataset_state.engine_nodes.as_ref());
             let rules = caches
@@ -107,12 +112,13 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
                 folders.iter().map(|(rule, nodes)| (rule.clone(), nodes)).chain([(UNTAINTED.to_owned(), &untainted)]);
             let rules: BTreeMap<String, &WorkerNodes> = rules.chain(others).collect();
             let all_nodes = machines.state();
-            // Every machine has an entry, so that the agent can tell a deleted node from one that is cut off.
+            // Report every node, even one that fails no rule, so that the agent can tell a deleted node from a
+            // disconnected one.
             let eligible = all_nodes.iter().map(|machine| (machine.name_any(), BTreeSet::new()));
             context.agent.record_unmet(eligible.chain(unmet(&rules, &all_nodes)).collect());
             let located = folders.iter().map(|(rule, nodes)| (rule.clone(), nodes.rule())).collect();
             *context.folder_rules.locked() = located;
-            // Debounce: ten thousand nodes each update their status every few minutes.
+            // Pause between passes, because in a large cluster some node's status changes all the time.
             tokio::time::sleep(debounce(started, DEBOUNCE)).await;
             tokio::select! {
                 () = changed.notified() => {}

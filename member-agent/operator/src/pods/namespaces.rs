@@ -20,7 +20,7 @@ pub(crate) const KEEP_OWNERS: &str = "fluvial.io/keep-owners";
 pub(crate) struct Security {
     /// Whether it enforces Pod Security `restricted`.
     pub is_restricted: bool,
-    /// The user for pods that name none; `None` if the platform assigns one.
+    /// The user id for pods that specify none, or `None` if the platform assigns one, as OpenShift does.
     pub default_user: Option<i64>,
     /// Whether syncs may set the owners of files in its claims.
     pub may_keep_owners: bool,

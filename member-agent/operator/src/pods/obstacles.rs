@@ -13,7 +13,7 @@ const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 pub(crate) const CRASH_LOOP: &str = "CrashLoopBackOff";
 
 /// Why a pod does not run, as far as its own status says.
-fn in_status(pod: &Pod) -> Option<Obstacle> {
+fn obstacle_in_status(pod: &Pod) -> Option<Obstacle> {
     let status = pod.status.as_ref()?;
     let name = pod.name_any();
     let mut conditions = status.conditions.iter().flatten();
@@ -53,7 +53,7 @@ pub(crate) fn is_active(pod: &Pod) -> bool {
 /// Why a pod does not run. `None` if it is merely slow to start. The pod's events are read too, because only they
 /// show that a volume cannot be mounted.
 pub(crate) async fn pod_obstacle(client: &Client, pod: &Pod) -> Result<Option<Obstacle>, Error> {
-    let found = in_status(pod);
+    let found = obstacle_in_status(pod);
     if found.is_some() || !is_unstarted(pod) {
         return Ok(found);
     }
@@ -66,7 +66,8 @@ pub(crate) async fn pod_obstacle(client: &Client, pod: &Pod) -> Result<Option<Ob
     }))
 }
 
-/// The newest warning about the object with this uid. `None` also if the agent's role is too old to list events.
+/// The newest warning event about the object with this uid. `None` if there is none, or if the agent is not permitted
+/// to list events, as with the role of an earlier release.
 pub(crate) async fn last_warning(client: &Client, namespace: &str, uid: &str) -> Result<Option<Obstacle>, Error> {
     let about = ListParams::default().fields(&format!("involvedObject.uid={uid},type=Warning"));
     let events = match Api::<Event>::namespaced(client.clone(), namespace).list(&about).await {
@@ -101,7 +102,7 @@ mod tests {
             (json!({ "containerStatuses": waiting("CreateContainerConfigError") }), Some("CreateContainerConfigError")),
         ] {
             let pod: Value = json!({ "metadata": { "name": "p" }, "status": status });
-            let found = in_status(&serde_json::from_value(pod).unwrap());
+            let found = obstacle_in_status(&serde_json::from_value(pod).unwrap());
             assert_eq!(found.as_ref().map(|obstacle| obstacle.reason.as_str()), expected, "{status}");
             assert!(found.is_none_or(|obstacle| obstacle.message.ends_with(": why")));
         }

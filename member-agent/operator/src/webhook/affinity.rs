@@ -16,9 +16,10 @@ use crate::node_selector::Labels;
 
 /// The label that tells machines apart.
 const HOSTNAME: &str = "kubernetes.io/hostname";
-/// The number of weight buckets.
+/// The number of distinct weights into which nodes are grouped by their share of a pod's data.
 const STEPS: i64 = 4;
-/// Maximum label values per rule, keeping those with the most bytes: about 20 KiB of pod spec.
+/// The maximum number of label values in a rule, which take about 20 KiB of a pod's spec. The values with the most
+/// cached bytes are kept.
 const MAX_VALUES: usize = 500;
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 pub(crate) const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -45,7 +46,8 @@ pub struct Placed {
 pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str) -> Option<Labels>) -> Placed {
     let mut placed = Placed { pod: pod.clone(), warnings: Vec::new() };
     let keys: Vec<&str> = profile.preferred.iter().map(|tier| tier.name.as_str()).collect();
-    if keys.iter().copied().chain(profile.required.iter().map(String::as_str)).any(|name| names(pod, key(name))) {
+    let mut levels = keys.iter().copied().chain(profile.required.iter().map(String::as_str));
+    if levels.any(|name| constrains_label(pod, key(name))) {
         // Leave alone a pod that sets its own locality constraints.
         return placed;
     }
@@ -64,6 +66,7 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
         bytes_by_value
     };
 
+    // Add preferred affinity for each locality level of the profile, such as node or zone.
     let total: u64 = data.iter().map(|data| data.bytes).sum();
     let mut rules = Vec::new();
     for tier in &profile.preferred {
@@ -87,6 +90,7 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
         extend(&mut placed.pod["spec"]["affinity"]["nodeAffinity"][PREFERRED], rules);
     }
 
+    // Add required affinity for the datasets for which the pod demands it.
     let mut required = Vec::new();
     for data in data.iter().filter(|data| data.required) {
         for name in &profile.required {
@@ -107,7 +111,8 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
     placed
 }
 
-/// The node label for a name in the profile.
+/// The node label that a locality level in the profile stands for. The name is the label itself, except that the node
+/// level uses the hostname label.
 fn key(name: &str) -> &str {
     if name == NODE { HOSTNAME } else { name }
 }
@@ -127,7 +132,7 @@ fn largest(bytes: BTreeMap<String, u64>) -> Vec<(String, u64)> {
 }
 
 /// Whether the pod's node selector or affinity uses this label.
-fn names(pod: &Value, key: &str) -> bool {
+fn constrains_label(pod: &Value, key: &str) -> bool {
     let selects = pod.pointer("/spec/nodeSelector").is_some_and(|selector| selector.get(key).is_some());
     fn mentions(value: &Value, key: &str) -> bool {
         match value {
@@ -155,13 +160,14 @@ fn take_array(list: &mut Value) -> Vec<Value> {
     }
 }
 
-/// Adds requirements to a selector of nodes.
+/// Adds requirements to a node selector, so that a node must meet them in addition to the existing ones. The terms are
+/// alternatives, so each non-empty term gets all of them.
 pub(crate) fn require(selector: &mut Value, rules: &[Value]) {
     let mut terms = take_array(&mut selector["nodeSelectorTerms"]);
     if terms.is_empty() {
         terms.push(json!({ "matchExpressions": rules }));
     } else {
-        // An empty term matches nothing; adding a requirement would make it match.
+        // Skip empty terms: they match no node, and adding a requirement would make them match some.
         let has_requirements = |term: &Value| {
             let has = |field| term.get(field).and_then(Value::as_array).is_some_and(|rules| !rules.is_empty());
             has("matchExpressions") || has("matchFields")

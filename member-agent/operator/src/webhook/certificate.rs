@@ -9,9 +9,9 @@ use rustls::pki_types::PrivateKeyDer;
 use thiserror::Error;
 use time::OffsetDateTime;
 
-/// Certificate lifetime. Renewed at half of it.
+/// How long a certificate is valid. It is renewed after half of this time.
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Tolerated clock skew.
+/// How far a certificate's validity is backdated, to tolerate an API server whose clock is behind.
 const SKEW: Duration = Duration::from_secs(3600);
 
 /// Why a certificate could not be created or used.

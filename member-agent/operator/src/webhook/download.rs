@@ -18,12 +18,12 @@ pub(super) fn is_requested(pod: &Value) -> bool {
     pod["metadata"]["annotations"][ANNOTATION].as_str().is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-/// Replaces each volume that [`sidecar::mounted`] has returned with an `emptyDir`, and adds an init container that
-/// downloads its dataset.
-pub(super) fn add(pod: &mut Value, read: &[ClaimVolume], sidecar: &Sidecar) {
+/// Makes a pod download its datasets instead of mounting them. Each dataset volume in `volumes` becomes an `emptyDir`,
+/// and an init container is added that fills it.
+pub(super) fn add(pod: &mut Value, volumes: &[ClaimVolume], sidecar: &Sidecar) {
     let user = user_of(pod);
     let mut containers = Vec::new();
-    for (index, (volume, claim)) in read.iter().enumerate() {
+    for (index, (volume, claim)) in volumes.iter().enumerate() {
         // If every mount of the volume has a `subPath`, only those paths are downloaded. `None` means the whole
         // dataset.
         let mut paths = Some(BTreeSet::new());

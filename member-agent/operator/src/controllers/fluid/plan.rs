@@ -31,7 +31,8 @@ pub const WORKLOADS: [(&str, &str); 7] = [
     ("v1", "Service"),
     ("v1", "ConfigMap"),
 ];
-/// The other kinds that a plan reads, beside Fluid's own.
+/// The further kinds that the takeover plan reads, as API version and kind, apart from `WORKLOADS` and Fluid's own
+/// kinds.
 pub const OTHERS: [(&str, &str); 7] = [
     ("apps/v1", DEPLOYMENT),
     ("admissionregistration.k8s.io/v1", WEBHOOK),
@@ -90,7 +91,7 @@ pub enum Obstacle {
 pub struct Step<'a> {
     pub kind: &'static str,
     pub object: &'a DynamicObject,
-    /// The outcome, in words.
+    /// Sentences for the user that describe what happens to the object.
     pub notes: Vec<String>,
     pub actions: Vec<Action>,
     pub obstacle: Option<Obstacle>,
@@ -154,7 +155,7 @@ pub fn is_relevant(kind: &str, object: &DynamicObject) -> bool {
     }
 }
 
-/// The steps for a cluster, in the order in which to take them.
+/// Plans the takeover of a cluster from Fluid. Returns one step for each affected object, in the order of execution.
 pub fn plan(inventory: &Inventory) -> Vec<Step<'_>> {
     let planner = Planner::new(inventory);
     let mut steps = planner.installation();
@@ -185,7 +186,7 @@ impl<'a> Planner<'a> {
     }
 
     /// An empty step for each object of a kind.
-    fn all(&self, kind: &'static str) -> impl Iterator<Item = Step<'a>> + use<'a> {
+    fn steps_for(&self, kind: &'static str) -> impl Iterator<Item = Step<'a>> + use<'a> {
         self.inventory.get(kind).into_iter().flatten().map(move |object| Step::new(kind, object))
     }
 
@@ -201,9 +202,9 @@ impl<'a> Planner<'a> {
     /// The steps for Fluid's installation: a running controller blocks the takeover, the webhook is deleted, and
     /// Fluid's CRDs are replaced.
     fn installation(&self) -> Vec<Step<'a>> {
-        let controllers = self.all(DEPLOYMENT).filter(|step| step.object.name_any() == CONTROLLER);
+        let controllers = self.steps_for(DEPLOYMENT).filter(|step| step.object.name_any() == CONTROLLER);
         let controllers = controllers.map(|step| step.block(Obstacle::InUse, "Fluid still runs: uninstall it last"));
-        let webhooks = self.all(WEBHOOK).filter(|step| step.object.name_any() == "fluid-pod-admission-webhook");
+        let webhooks = self.steps_for(WEBHOOK).filter(|step| step.object.name_any() == "fluid-pod-admission-webhook");
         let webhooks = webhooks.map(|step| step.act(Action::Delete, "deleted: without Fluid it would refuse pods"));
         let definitions = crd::kinds().filter_map(|kind| {
             let installed = self.get(DEFINITION, "", &format!("{}.{}", kind.info.plural, kind.info.group))?;
@@ -244,19 +245,20 @@ impl<'a> Planner<'a> {
             };
             Some(step.block(Obstacle::InUse, format!("it uses {uses}: stop it while Fluid can still unmount")))
         };
-        self.all(POD).filter_map(check).collect()
+        self.steps_for(POD).filter_map(check).collect()
     }
 
-    /// Deletes Fluid's claims and volumes, except those for which there is no Dataset to get new ones.
+    /// Plans the deletion of Fluid's claims and volumes. Those without a Dataset of the claim's name stay, because
+    /// nothing would replace them.
     fn claims(&self) -> Vec<Step<'a>> {
         const STAYS: &str = "it stays, but no pod can mount it: no Dataset has the claim's name";
-        let claims = self.all(CLAIM).filter(|step| self.is_fluids_claim(step.object)).map(|step| {
+        let claims = self.steps_for(CLAIM).filter(|step| self.is_fluids_claim(step.object)).map(|step| {
             if self.namesake(DATASET, step.object).is_none() {
                 return step.note(STAYS);
             }
             step.act(Action::Delete, "deleted; its Dataset gets a new claim of this name")
         });
-        let volumes = self.all(VOLUME).filter(|step| Self::is_fluids_volume(step.object)).map(|step| {
+        let volumes = self.steps_for(VOLUME).filter(|step| Self::is_fluids_volume(step.object)).map(|step| {
             let [namespace, name] = ["namespace", "name"]
                 .map(|field| step.object.data["spec"]["claimRef"][field].as_str().unwrap_or_default());
             if self.get(DATASET, namespace, name).is_none() {
@@ -267,8 +269,8 @@ impl<'a> Planner<'a> {
         claims.chain(volumes).collect()
     }
 
-    /// Deletes the workloads that Fluid created for Datasets, for runtimes, and for the operations that Fluvial will
-    /// run again.
+    /// Plans the deletion of the workloads that Fluid created for Datasets, for runtimes, and for the operations that
+    /// Fluvial will run again. `owners` are the steps for those objects.
     fn workloads(&self, owners: &[Step<'a>]) -> Vec<Step<'a>> {
         let is_reset =
             |step: &&Step<'_>| !OPERATIONS.contains(&step.kind) || step.actions.contains(&Action::ClearStatus);
@@ -279,7 +281,7 @@ impl<'a> Planner<'a> {
             let note = format!("deleted: it belongs to {} {}", owner.kind, owner.object.name_any());
             (!has_label(step.object, (MANAGED_BY, MANAGER))).then(|| step.act(Action::Delete, note))
         };
-        WORKLOADS.into_iter().flat_map(|(_, kind)| self.all(kind)).filter_map(delete).collect()
+        WORKLOADS.into_iter().flat_map(|(_, kind)| self.steps_for(kind)).filter_map(delete).collect()
     }
 
     /// Decides for each operation whether Fluvial runs it again, and releases Fluid's finalizer. A DataProcess that is
@@ -304,7 +306,7 @@ impl<'a> Planner<'a> {
             };
             step.release()
         };
-        OPERATIONS.into_iter().flat_map(|kind| self.all(kind)).map(decide).collect()
+        OPERATIONS.into_iter().flat_map(|kind| self.steps_for(kind)).map(decide).collect()
     }
 
     /// Keeps each runtime, but clears Fluid's status and finalizer. A ThinRuntime that Fluid created for a reference
@@ -322,13 +324,14 @@ impl<'a> Planner<'a> {
             let kept = if loses_objects { "kept, but its objects are lost" } else { "kept" };
             step.note(kept.to_owned() + &engines::ignored(&verdict::ignored_fields(&runtime))).clear_status().release()
         };
-        RUNTIMES.into_iter().flat_map(|info| self.all(info.kind)).map(decide).collect()
+        RUNTIMES.into_iter().flat_map(|info| self.steps_for(info.kind)).map(decide).collect()
     }
 
-    /// For each Dataset, the other namespaces that have a reference to it which Fluid serves.
+    /// Maps each Dataset to the other namespaces that read it through a reference Dataset. Only references that Fluid
+    /// has bound count.
     fn readers(&self) -> BTreeMap<NamespacedName, BTreeSet<String>> {
         let mut readers: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
-        for Step { object, .. } in self.all(DATASET) {
+        for Step { object, .. } in self.steps_for(DATASET) {
             let Some(Ok(source)) = read(object).ok().and_then(|dataset| shared::refers_to(&dataset)) else { continue };
             let is_served = has_fluids_status(object) && object.data["status"]["phase"] == "Bound";
             if let Some(namespace) = object.namespace().filter(|namespace| is_served && *namespace != source.0) {
@@ -341,21 +344,24 @@ impl<'a> Planner<'a> {
     /// The steps for the Datasets that the hub did not place. Each loses Fluid's status and finalizer.
     fn datasets(&self) -> Vec<Step<'a>> {
         let readers = self.readers();
-        let own = self.all(DATASET).filter(|step| !step.object.labels().contains_key(FROM_HUB));
+        let own = self.steps_for(DATASET).filter(|step| !step.object.labels().contains_key(FROM_HUB));
         let mut steps: Vec<_> = own.map(|step| self.dataset(step, &readers).clear_status().release()).collect();
-        // Share the referenced Datasets first. A reference's status is the evidence that its source must be shared, and
-        // a later step clears that status.
+        // Put first the steps that share a Dataset with other namespaces. The need to share is derived from the
+        // references' statuses, which their own steps clear, so an interrupted run could otherwise not find it again.
         steps.sort_by_key(|step| !step.actions.iter().any(|action| matches!(action, Action::Patch(_))));
         steps
     }
 
-    /// Notes how Fluvial will serve a Dataset and what it still needs, or blocks the takeover if nothing can serve it.
-    /// Also shares it with its `readers`.
+    /// Completes the takeover step for one Dataset: notes how Fluvial will serve it and what it still needs, or marks
+    /// it as an obstacle if nothing can serve it.
+    ///
+    /// Also shares it with the namespaces that read it (`readers`).
     fn dataset(&self, step: Step<'a>, readers: &BTreeMap<NamespacedName, BTreeSet<String>>) -> Step<'a> {
         let object = step.object;
         if object.metadata.deletion_timestamp.is_some() {
             return step.note("its deletion completes");
         }
+        // Parse only the spec, because Fluid's status is going to be cleared.
         let mut without_status = object.clone();
         without_status.data = json!({ "spec": object.data["spec"] });
         let dataset = match read(&without_status) {
@@ -375,6 +381,7 @@ impl<'a> Planner<'a> {
             Ok(service) => step.note(service),
             Err(why) => step.block(Obstacle::Unserved, why),
         };
+        // Note the permissions that an administrator must still give to the agent.
         let secrets: Vec<String> = namespace_roles::secrets_of(&object.data["spec"]).into_iter().collect();
         if !secrets.is_empty() {
             step = step.note(format!("the agent needs a grant for Secret {}", secrets.join(", ")));
@@ -395,7 +402,7 @@ impl<'a> Planner<'a> {
             let patch = (!labels.is_empty()).then(|| json!({ "metadata": { "labels": labels } }))?;
             Some(step.act(Action::Patch(patch), "Fluid's labels are removed"))
         };
-        self.all(NODE).filter_map(unlabel).collect()
+        self.steps_for(NODE).filter_map(unlabel).collect()
     }
 }
 

@@ -14,6 +14,7 @@ pub(super) fn service(dataset: &Dataset, runtime: Option<&Runtime>) -> Result<St
         return Err(format!("the hub will refuse it: {error}"));
     }
     let Some(runtime) = runtime else { return Ok("it has no runtime, so it is only listed on the hub".to_owned()) };
+    // `unreadable` is the reason why the native cache cannot serve the Dataset, if there is one.
     let unreadable = match dataset.spec.unsupported_mount() {
         Some(unsupported) => Some(unsupported.to_string()),
         None => dataset.spec.mounts.is_empty().then(|| "it has no mounts".to_owned()),
@@ -31,12 +32,15 @@ pub(super) fn service(dataset: &Dataset, runtime: Option<&Runtime>) -> Result<St
     }
 }
 
-/// The fields of a runtime that have no effect even with its engine.
+/// Lists the fields of a runtime that Fluvial ignores even if the runtime's engine is enabled.
 pub(super) fn ignored_fields(runtime: &Runtime) -> Vec<String> {
     let engine = runtime.engine.as_deref().and_then(engines::definition);
     runtime.settings.ignored(|field| {
         let is_native = Settings::matches(NATIVE_FIELDS, field);
-        engine
-            .map_or(is_native, |engine| engine.honours_in_pods(field) || (engine.access == Access::Cached && is_native))
+        // A field has an effect if the engine uses it, or if the native cache is in use and uses it.
+        match engine {
+            Some(engine) => engine.honours_in_pods(field) || (engine.access == Access::Cached && is_native),
+            None => is_native,
+        }
     })
 }
