@@ -12,7 +12,7 @@ const PLUGIN: &str = "NodeAffinityWithCache";
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Tier {
     pub name: String,
-    /// From 1 to 100.
+    /// How strongly the scheduler prefers nodes that are near at this level, from 1 to 100.
     pub weight: i32,
 }
 
@@ -77,7 +77,7 @@ impl Profile {
     pub fn parse(text: &str) -> Result<Self, Error> {
         let file: File = serde_yaml_ng::from_str(text).map_err(Error::Yaml)?;
         let is_on = |plugins: &Plugins| plugins.serverful.with_dataset.iter().any(|name| name == PLUGIN);
-        if !file.plugins.as_ref().is_none_or(is_on) {
+        if file.plugins.as_ref().is_some_and(|plugins| !is_on(plugins)) {
             return Ok(Self { preferred: Vec::new(), required: Vec::new() });
         }
         let Some(config) = file.plugin_config.iter().find(|config| config.name == PLUGIN) else {

@@ -24,8 +24,9 @@ const SERVED_BY: &str = "fluvial.io/served-by";
 pub const AUDIENCE: &str = "fluvial.io";
 /// The binary's path in the image.
 const PROGRAM: &str = "/fluvial";
-/// Names of the injected volumes.
+/// The name of the injected volume that holds a sidecar's configuration files and token.
 pub(crate) const INJECTED_VOLUMES: &str = "fluvial-given";
+/// The name of the injected `emptyDir` volume that holds a sidecar's data directory and cache.
 pub(super) const WORK: &str = "fluvial-work";
 /// The prefix of the pod annotations that are projected as configuration files.
 const FILES: &str = "agent.fluvial.io/";
@@ -63,8 +64,10 @@ pub enum ServedBy {
     Sidecar(&'static str),
 }
 
-/// Volume and claim names of the `datasets` that a container mounts. Empty for a copy of a pod that already has
-/// sidecars.
+/// Returns the pod's volumes that a container mounts and whose PVC is one of `datasets`.
+///
+/// The result is empty for a copy of a pod that already has sidecars, because its containers mount the sidecars'
+/// volumes instead.
 pub fn mounted(pod: &Value, datasets: &BTreeSet<&str>) -> Vec<ClaimVolume> {
     fn all<'a>(object: &'a Value, path: &'static str) -> impl Iterator<Item = &'a Value> {
         object.pointer(path).and_then(Value::as_array).into_iter().flatten()
@@ -79,7 +82,10 @@ pub fn mounted(pod: &Value, datasets: &BTreeSet<&str>) -> Vec<ClaimVolume> {
     read.map(|(volume, claim)| (volume.to_owned(), claim.to_owned())).collect()
 }
 
-/// Chooses agent or sidecar from the nodes whose labels match the pod.
+/// Chooses whether a pod gets its datasets from the node agent or from a sidecar.
+///
+/// It gets a sidecar if its label requests one, or if only nodes without an agent fit the pod. If no node fits at all,
+/// the node agent is chosen.
 pub fn choose<'a>(
     pod: &Value,
     machines: impl Iterator<Item = (&'a str, &'a Labels)>,
@@ -129,6 +135,7 @@ pub fn require_agent_node(pod: &mut Value, chart: &ChartSettings) {
 /// but no container mounts them, so the node does not either.
 pub fn add(pod: &mut Value, why: &str, read: &[ClaimVolume], sidecar: &Sidecar) {
     let volume_name = |index: usize| format!("fluvial-{index}");
+    // Point each mount of a dataset's PVC at the `DATA` subdirectory of the sidecar's volume.
     for mount in volume_mounts(pod) {
         if let Some(index) = read.iter().position(|(volume, _)| mount["name"] == volume.as_str()) {
             mount["name"] = volume_name(index).into();
@@ -137,6 +144,8 @@ pub fn add(pod: &mut Value, why: &str, read: &[ClaimVolume], sidecar: &Sidecar) 
             mount[field] = below.map_or_else(|| DATA.to_owned(), |path| format!("{DATA}/{path}")).into();
         }
     }
+
+    // Add one sidecar and one `emptyDir` volume for each dataset.
     let fs_group = pod.pointer("/spec/securityContext/fsGroup").and_then(Value::as_i64);
     let containers = read
         .iter()

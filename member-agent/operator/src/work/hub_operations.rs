@@ -31,7 +31,13 @@ use crate::informer::{ChangeStream, Informer, reference, resource};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sets the status of an operation that is not running, with the reason.
-fn idle<O: HubOperation>(operation: &mut O, phase: OperationPhase, reason: Reason, message: &str, now: Timestamp) {
+fn set_idle_status<O: HubOperation>(
+    operation: &mut O,
+    phase: OperationPhase,
+    reason: Reason,
+    message: &str,
+    now: Timestamp,
+) {
     let status = operation.operation_status_mut();
     if status.phase == phase && status.reason == reason && status.message == message {
         // A repeating operation is reconciled again after it has finished, which must not reset its finish time.
@@ -70,18 +76,22 @@ fn with_status<O: HubOperation>(operation: &O, status: Value) -> Result<O, Error
 }
 
 impl Context {
-    /// An operation's namespace and name on the hub. A load of a reference Dataset is registered in the namespace of
-    /// the referenced Dataset.
+    /// Returns the namespace and name under which an operation is registered on the hub.
+    ///
+    /// If its Dataset is a reference to another Dataset, the operation is registered in the namespace of that other
+    /// Dataset.
     pub(crate) fn on_hub(&self, object: &DynamicObject) -> NamespacedName {
-        let own = object.namespace().unwrap_or_default();
-        let named = object.data["spec"]["dataset"]["name"].as_str();
-        let original = named.and_then(|name| shared::refers_to(&self.local_dataset(&own, name)?)?.ok());
+        let own_namespace = object.namespace().unwrap_or_default();
+        let dataset_name = object.data["spec"]["dataset"]["name"].as_str();
+        let original =
+            dataset_name.and_then(|name| shared::refers_to(&self.local_dataset(&own_namespace, name)?)?.ok());
         (
-            original.map_or(own, |(namespace, _)| namespace),
+            original.map_or(own_namespace, |(namespace, _)| namespace),
             operation::called(&object.name_any(), &object.uid().unwrap_or_default()),
         )
     }
 
+    /// Looks up a Dataset of this cluster in the informer cache. `None` if it is missing or cannot be decoded.
     fn local_dataset(&self, namespace: &str, name: &str) -> Option<Dataset> {
         read(&*self.datasets.get(&reference(&self.kind, namespace, name))?).ok()
     }
@@ -92,6 +102,7 @@ impl Context {
         let (namespace, name) = operation.dataset_of();
         let local = if namespace == operation.meta().namespace { self.local_dataset(namespace, name) } else { None };
         let Some(local) = local else { return Err(format!("waiting for Dataset \"{name}\" in this namespace")) };
+        // Follow a reference Dataset to its original. Only a DataLoad may use a reference.
         let original = match shared::refers_to(&local) {
             None => Some((namespace.to_owned(), name.to_owned())),
             Some(_) if O::KIND != OperationKind::DataLoad => {
@@ -123,17 +134,21 @@ impl Context {
         if meta.deletion_timestamp.is_some() {
             return Ok(Action::await_change());
         }
+
+        // A finished one-off operation only waits for its TTL to expire.
         let repetition = own.repetition();
         if own.phase().is_final() && repetition.is_none() {
             self.add_readiness(&resource(&O::INFO), object).await?;
             return self.expire_after_ttl(&own).await;
         }
+
+        // Fail an operation that is triggered by `OperationEnded`, which a member cluster does not support.
         let mut next = own.clone();
         let of_operations = |rule: &EventRule| rule.event == EventKind::OperationEnded;
         if repetition.is_some_and(|repetition| repetition.trigger.events.iter().any(of_operations)) {
             let message = "OperationEnded is not supported in a member cluster: use SourceChanged, or runAfter";
             if own.phase() != OperationPhase::Failed {
-                idle(&mut next, OperationPhase::Failed, Reason::NotRun, message, now());
+                set_idle_status(&mut next, OperationPhase::Failed, Reason::NotRun, message, now());
                 self.update_status(object, &own, next).await?;
             }
             return Ok(Action::await_change());
@@ -144,22 +159,26 @@ impl Context {
             self.update_status(object, &own, next).await?;
             return Ok(Action::requeue(POLL_INTERVAL));
         }
+
+        // Fail an operation whose spec is invalid.
         let mut errors = FieldErrors::default();
         own.validate(None, &mut errors);
         if let Some(error) = errors.0.first() {
-            idle(&mut next, OperationPhase::Failed, Reason::Invalid, &error.to_string(), now());
+            set_idle_status(&mut next, OperationPhase::Failed, Reason::Invalid, &error.to_string(), now());
             self.update_status(object, &own, next).await?;
             return Ok(Action::await_change());
         }
         // Save `waiting_for`, which describes the `runAfter` dependency and so is missing from the hub's status.
         let waiting_for = next.operation_status_mut().waiting_for.take();
+
+        // Register the operation with the hub, and take over the hub's status or record why there is none.
         let on_hub = self.hub_dataset(&own);
         if on_hub.is_ok() {
             self.set_owner(&resource(&O::INFO), object, own.dataset_of().1).await;
         }
-        let again = match on_hub {
+        let requeue_delay = match on_hub {
             Err(message) => {
-                idle(&mut next, OperationPhase::Pending, Reason::NoDataset, &message, now());
+                set_idle_status(&mut next, OperationPhase::Pending, Reason::NoDataset, &message, now());
                 RETRY
             }
             Ok(dataset) => match self.agent.operate(&registration(&own, dataset)?).await {
@@ -168,23 +187,23 @@ impl Context {
                     POLL_INTERVAL
                 }
                 Err(Refusal::Final(message)) => {
-                    idle(&mut next, OperationPhase::Failed, Reason::Refused, &message, now());
+                    set_idle_status(&mut next, OperationPhase::Failed, Reason::Refused, &message, now());
                     POLL_INTERVAL
                 }
                 // These two refusals are temporary, so the operation keeps its phase.
                 Err(Refusal::Busy(message)) => {
-                    idle(&mut next, own.phase(), Reason::Waiting, &message, now());
+                    set_idle_status(&mut next, own.phase(), Reason::Waiting, &message, now());
                     RETRY
                 }
                 Err(refusal @ Refusal::HubUnreachable(_)) => {
-                    idle(&mut next, own.phase(), Reason::HubAway, &refusal.to_string(), now());
+                    set_idle_status(&mut next, own.phase(), Reason::HubAway, &refusal.to_string(), now());
                     RETRY
                 }
             },
         };
         next.operation_status_mut().waiting_for = waiting_for;
         self.update_status(object, &own, next).await?;
-        Ok(Action::requeue(again))
+        Ok(Action::requeue(requeue_delay))
     }
 
     /// Writes an operation's status if it changed.
@@ -239,7 +258,7 @@ mod tests {
         };
         assert_eq!(dependency_state(&first, None), None);
         assert!(matches!(dependency_state(&second, Some(&first)), Some(DependencyState::Waiting { known: true, .. })));
-        idle(&mut first, OperationPhase::Complete, Reason::Loaded, "", Timestamp::UNIX_EPOCH);
+        set_idle_status(&mut first, OperationPhase::Complete, Reason::Loaded, "", Timestamp::UNIX_EPOCH);
         assert_eq!(dependency_state(&second, Some(&first)), Some(DependencyState::Satisfied));
         assert!(matches!(
             dependency_state(&load("other", Some(after("DataMigrate"))), None),
@@ -251,12 +270,12 @@ mod tests {
     fn finished_operation_expires_after_its_ttl() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let mut load = DataLoad::new("n", "load", DataLoadSpec::default());
-        idle(&mut load, OperationPhase::Failed, Reason::Refused, "no", at(100));
+        set_idle_status(&mut load, OperationPhase::Failed, Reason::Refused, "no", at(100));
         assert_eq!(expires(&load), None);
         load.spec.common.ttl_seconds_after_finished = Some(60);
         assert_eq!(expires(&load), Some(at(160)));
         load.status = None;
-        idle(&mut load, OperationPhase::Pending, Reason::NoDataset, "", at(100));
+        set_idle_status(&mut load, OperationPhase::Pending, Reason::NoDataset, "", at(100));
         assert_eq!(expires(&load), None);
     }
 

@@ -19,7 +19,7 @@ pub const OPERATION: &str = "fluvial.io/operation";
 pub const VERSIONS: &str = "fluvial.io/versions";
 /// The annotation with [`ProcessWork::datasets`](fluvial_model::protocol::desired::ProcessWork::datasets), as JSON.
 pub const DATASETS: &str = "fluvial.io/datasets";
-/// The annotation that holds the script, and its file in the container.
+/// The pod annotation that holds the script. The container sees it as the file `SCRIPT_FILE` in `SCRIPTS`.
 const SCRIPT: &str = "fluvial.io/script";
 const SCRIPTS: &str = "/fluid-scripts";
 const SCRIPT_FILE: &str = "preprocess.sh";
@@ -49,6 +49,7 @@ pub(crate) fn job(process: &DataProcess, claim: &str) -> Value {
     let meta = &process.metadata;
     let spec = &process.spec;
     let processor = fluvial_model::operations::process::processor(spec);
+    // Start from the pod for a script, or from the user's own pod spec.
     let mut pod = match (&processor.script, &processor.job) {
         (Some(script), _) => script_pod(script),
         (None, job) => json!(job.as_ref().and_then(|JobProcessor { pod_spec }| pod_spec.clone()).unwrap_or_default()),
@@ -59,6 +60,8 @@ pub(crate) fn job(process: &DataProcess, claim: &str) -> Value {
     if let Some(account) = &processor.service_account_name {
         pod["serviceAccountName"] = json!(account);
     }
+
+    // Mount the dataset in every container, and name the file to which a container may write its result.
     let volume = json!({ "name": DATASET_VOLUME, "persistentVolumeClaim": { "claimName": claim } });
     add(&mut pod, "volumes", volume);
     let mut mount = json!({ "name": DATASET_VOLUME, "mountPath": spec.dataset.mount_path });
@@ -71,11 +74,15 @@ pub(crate) fn job(process: &DataProcess, claim: &str) -> Value {
             add(container, "env", json!({ "name": "FLUVIAL_RESULT", "value": TERMINATION_LOG }));
         }
     }
+
+    // Label the pod with the hub's operation, and store the script in an annotation.
     let pod_metadata = processor.pod_metadata.clone().unwrap_or_default();
     let mut labels = pod_metadata.labels.unwrap_or_default();
     labels.extend(meta.annotations.get(OPERATION).map(|operation| (OPERATION.to_owned(), operation.clone())));
     let mut annotations = pod_metadata.annotations.unwrap_or_default();
     annotations.extend(processor.script.as_ref().map(|script| (SCRIPT.to_owned(), script.source.clone())));
+
+    // Wrap the pod in a Job that the DataProcess owns.
     let mut job = json!({
         "apiVersion": "batch/v1", "kind": "Job",
         "metadata": {
@@ -111,6 +118,8 @@ fn script_pod(script: &ScriptProcessor) -> Value {
         (image, _) => image.to_owned(),
     };
     let command = script.command.clone().filter(|command| !command.is_empty());
+
+    // Project the script's annotation as a file, next to the user's own volumes.
     let mut mounts = json!(script.volume_mounts.clone().unwrap_or_default());
     if let Some(mounts) = mounts.as_array_mut() {
         mounts.push(json!({ "name": SCRIPT_VOLUME, "mountPath": SCRIPTS, "readOnly": true }));
@@ -176,6 +185,9 @@ pub(crate) fn ended(job: &Job, pods: &[Pod]) -> Option<JobEnd> {
             message: "its pod ended with exit code 0".to_owned(),
         });
     }
+
+    // The Job has failed. If it ran out of retries, report the exit code of its newest pod, and otherwise the Job's own
+    // reason.
     let last = pods.iter().max_by_key(|pod| pod.metadata.creation_timestamp.clone());
     let ends = last.and_then(|pod| pod.status.as_ref()?.container_statuses.as_ref());
     let end = ends

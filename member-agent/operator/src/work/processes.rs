@@ -64,13 +64,13 @@ impl Context {
         }
         let mut status = process.status.clone().unwrap_or_default();
         status.operation.observed_generation = meta.generation;
-        let again = self.advance(&process, &mut status).await?;
+        let requeue_delay = self.advance(&process, &mut status).await?;
         if process.status.as_ref() != Some(&status) {
             self.write_status(&resource(&DataProcess::INFO), object, &status).await?;
         } else {
             self.add_readiness(&resource(&DataProcess::INFO), object).await?;
         }
-        Ok(if status.operation.phase.is_final() { Action::await_change() } else { Action::requeue(again) })
+        Ok(if status.operation.phase.is_final() { Action::await_change() } else { Action::requeue(requeue_delay) })
     }
 
     /// Takes the next step of a process: cancels, follows or creates its Job. Returns the requeue delay.
@@ -97,7 +97,8 @@ impl Context {
         }
     }
 
-    /// Copies the state of a process's Job into its status, and suspends or resumes the Job as the spec asks.
+    /// Copies the state of a process's Job into its status, and suspends or resumes the Job as the spec asks. Returns
+    /// the requeue delay.
     async fn follow_job(
         &self,
         process: &DataProcess,
@@ -112,6 +113,9 @@ impl Context {
             status.begin("", format!("by Job {name}"), now());
             status.reason = Reason::Running;
         }
+
+        // If the Job has ended, finish the process. It fails despite a complete Job if an input dataset changed
+        // meanwhile.
         let may_have_ended = job.status.as_ref().is_some_and(|status| status.conditions.is_some());
         let pods = if may_have_ended { self.pods_of(&meta.namespace, &name).await? } else { Vec::new() };
         if let Some(JobEnd { phase, reason, message }) = ended(job, &pods) {
@@ -122,6 +126,8 @@ impl Context {
             }
             return Ok(POLL_INTERVAL);
         }
+
+        // The Job still runs. Suspend or resume it, and report whether it is paused, blocked or executing.
         let is_paused = job.spec.as_ref().and_then(|spec| spec.suspend) == Some(true);
         let is_pause_requested = process.spec.common.pause;
         if is_paused != is_pause_requested {
@@ -143,7 +149,8 @@ impl Context {
         Ok(POLL_INTERVAL)
     }
 
-    /// Creates the Job of a process that has none, unless the process must wait or can never run.
+    /// Creates the Job of a process that has none, unless the process must wait or can never run. Returns the requeue
+    /// delay.
     async fn create_job(
         &self,
         process: &DataProcess,
@@ -163,6 +170,8 @@ impl Context {
             status.finish(Failed, reason, &message, now());
             return Ok(POLL_INTERVAL);
         }
+
+        // Wait while the process is paused, its `runAfter` dependency is unmet, or its dataset has no PVC.
         if process.spec.common.pause {
             status.pause("it begins when `spec.pause` is cleared");
             return Ok(POLL_INTERVAL);
@@ -179,6 +188,8 @@ impl Context {
             status.wait(format!("waiting until Dataset \"{dataset}\" in this namespace is bound"));
             return Ok(RETRY.min(POLL_INTERVAL * 2));
         };
+
+        // Build the Job, and pin its volumes to the dataset versions that it must read.
         let mut job = job(process, &claim);
         if let Err(blocked) = self.pin_volumes(process, &mut job) {
             match blocked {
@@ -195,13 +206,15 @@ impl Context {
         if !meta.labels.contains_key(FROM_HUB) {
             *inputs = self.followed_versions(&meta.namespace, &job);
         }
+
+        // Create the Job.
         let applied = jobs.patch(&name, &apply_params(), &Patch::Apply(job)).await;
         match applied {
             Ok(_) => {
                 status.begin("", format!("by Job {name}"), now());
                 status.reason = Reason::Running;
             }
-            // These rejections are permanent.
+            // Bad Request, Forbidden and Unprocessable Entity are permanent rejections, so the process fails.
             Err(kube::Error::Api(refused)) if [400, 403, 422].contains(&refused.code) => {
                 status.finish(Failed, Reason::Refused, &refused.message, now());
             }
@@ -226,6 +239,7 @@ impl Context {
         {
             return Ok(None);
         }
+        // No pod is active or has succeeded, so check whether Kubernetes refused to create one.
         let refusal = last_warning(&self.client, &namespace, &job.uid().unwrap_or_default())
             .await?
             .filter(|event| event.reason == "FailedCreate");
@@ -240,11 +254,14 @@ impl Context {
         let namespace = &process.metadata.namespace;
         let security = security(&self.client, namespace).await?;
         if security.is_restricted {
+            // Run as the dataset's owner unless that is root, and otherwise as the namespace's default user.
             let dataset = self.datasets.get(&reference(&self.kind, namespace, claim));
             let owner =
                 dataset.and_then(|dataset| dataset.data["spec"]["owner"]["uid"].as_i64()).filter(|user| *user != 0);
             container["securityContext"] = restricted_context(owner.or(security.default_user));
         }
+
+        // Fill in each value that the namespace requires. Their names have the form `requests.cpu` or `limits.memory`.
         let defaults = self.agent.sidecar().unwrap_or_default().settings.resources();
         for (kind, resource) in self.required_resources(namespace).await?.iter().filter_map(|name| name.split_once('.'))
         {
@@ -257,7 +274,8 @@ impl Context {
         Ok(())
     }
 
-    /// The claim by which pods read a dataset, once it exists.
+    /// Returns the name of the PVC through which a process's pods read a dataset, or `None` if the process must wait
+    /// for that PVC.
     fn claim_of(&self, process: &DataProcess, namespace: &str, dataset: &str) -> Option<String> {
         let named = (namespace.to_owned(), dataset.to_owned());
         // A process from the hub names the dataset as the hub does, which may differ from the Dataset's name here.
@@ -276,7 +294,7 @@ impl Context {
     }
 }
 
-/// Why a process can never run in a cluster.
+/// Returns the reason and message if a process can never run in a member cluster, and `None` if it can.
 fn refusal(process: &DataProcess) -> Option<(Reason, String)> {
     let mut errors = FieldErrors::default();
     process.validate(None, &mut errors);

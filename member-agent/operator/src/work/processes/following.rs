@@ -15,7 +15,8 @@ impl Context {
         claims.filter_map(|claim| self.followed_version(namespace, claim)).collect()
     }
 
-    /// A message about the first of these versions that is no longer its dataset's current version, if there is one.
+    /// Returns a message about the first of `inputs` whose dataset has moved to another version. `inputs` are the
+    /// versions that a process started with. `None` if no change is known.
     pub(super) fn first_version_change(&self, namespace: &str, inputs: &[VersionId]) -> Option<String> {
         inputs.iter().find_map(|start| version_change(start, self.followed_version(namespace, &start.dataset)?.version))
     }

@@ -35,6 +35,7 @@ impl Context {
     ) -> Result<Action, Error> {
         let meta = &process.metadata;
         let kind = resource(&DataProcess::INFO);
+        // Plan from the existing runs and the dataset's current version, whose change is the only event in a cluster.
         let runs = self.runs_of(&meta.uid)?;
         let runs: Vec<_> =
             runs.iter().map(|run| Run { name: &run.metadata.name, status: run.operation_status() }).collect();
@@ -52,6 +53,8 @@ impl Context {
             events: &vec![version.to_owned(); repetition.trigger.events.len()],
             now: now(),
         });
+
+        // Start the run that is due, and cancel the runs that the plan stops.
         let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), &meta.namespace, &kind);
         if let Some(name) = &plan.begin {
             // Read the object from the API server, because the informer cache may not show the record of the previous
