@@ -60,6 +60,7 @@ impl Writes {
         }
     }
 
+    /// Performs one call of the hub on a source or Storage, within `CALL_TIMEOUT`.
     pub(crate) async fn answer(&self, call: SourceCall) -> Result<Bytes, Problem> {
         let late = |_| Err(problem(Reason::Timeout, format!("the storage did not answer within {CALL_TIMEOUT:?}")));
         tokio::time::timeout(CALL_TIMEOUT, Box::pin(self.carry_out(call))).await.unwrap_or_else(late)
@@ -71,6 +72,7 @@ impl Writes {
         let request: Request = serde_json::from_slice(&request)
             .map_err(|error| problem(Reason::Unsupported, format!("this agent does not know the call: {error}")))?;
         let path = locate::path(&request.path).map_err(failed)?;
+        // The target is opened only by the calls that await it. The later chunks of an upload do not need it.
         let target = Box::pin(self.open(&request, Secrets(secrets.into_iter().collect())));
         // An upload's key includes its dataset, endpoint and path, so its id alone gives no access to an upload
         // elsewhere.
@@ -127,7 +129,9 @@ impl Writes {
         Ok(store)
     }
 
-    /// Returns as many entries after `after` as fit into a reply. The listing is kept, and later pages come from it.
+    /// Returns one page of a directory's listing: as many entries after the name `after` as fit into a reply.
+    ///
+    /// The first page lists the directory. The listing is then kept under `key` until its last page has been returned.
     async fn page(
         &self,
         target: Arc<dyn Target>,

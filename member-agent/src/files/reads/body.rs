@@ -20,8 +20,9 @@ use super::files::Reader;
 
 /// Bytes that all streams together may read ahead.
 pub(super) const BUDGET: usize = 64 << 20;
-/// Chunk size and chunks in flight, for a cached file and for one that has to be fetched.
+/// How a fully cached file is read: the chunk size in bytes, and the number of chunks in flight.
 const CACHED: (u64, usize) = (1 << 20, 2);
+/// How a file that has to be fetched is read: the chunk size in bytes, and the number of chunks in flight.
 const FETCHED: (u64, usize) = (4 << 20, 8);
 /// Chunk size when the budget is used up.
 const SMALL_CHUNK: u64 = 128 << 10;
@@ -40,16 +41,17 @@ impl AsRef<[u8]> for Chunk {
     }
 }
 
-/// The length of the next chunk: about `size`, and ending at a part boundary. If less than one part would remain, the
-/// chunk includes that too.
+/// Returns the length in bytes of the next chunk of the unread range `rest`: about `size`, and ending at a multiple of
+/// `PART_BYTES`. A remainder shorter than one part is included in the chunk.
 fn chunk_length(rest: &Range<u64>, size: u64) -> u64 {
+    // Advance by at least one part, and round to the nearest part boundary.
     let end = (rest.start + size.max(PART_BYTES) + PART_BYTES / 2) / PART_BYTES * PART_BYTES;
     (if end + PART_BYTES > rest.end { rest.end } else { end }) - rest.start
 }
 
 type Read = AbortOnDropHandle<Result<Bytes, ReadError>>;
 
-/// Waits for a chunk that is being read.
+/// Waits for a chunk that is being read. A read that times out or panics yields a transient error.
 async fn finish(read: Read, reader: &Reader) -> Result<Bytes, ReadError> {
     let Ok(Ok(data)) = tokio::time::timeout(CHUNK_TIMEOUT, read).await else {
         let path = reader.path.as_str();

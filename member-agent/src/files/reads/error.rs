@@ -22,10 +22,12 @@ pub(super) enum ReadError {
 }
 
 impl ReadError {
+    /// The error for a transient failure, after which the client should retry.
     pub(super) fn unavailable(message: String) -> Self {
         Self::Failed(Problem { reason: Reason::Unreachable, message, retrying: true })
     }
 
+    /// The error for a file that has changed at the source since the version was scanned.
     pub(super) fn changed(path: &RelativePath) -> Self {
         let message =
             format!("{:?} has changed at the source since the last scan: run `fluvial dataset rescan`", path.as_str());
@@ -60,6 +62,7 @@ impl ReadError {
         }
     }
 
+    /// Converts the error to a `Problem` for the hub. The problem is never marked as being retried.
     pub(super) fn into_problem(self) -> Problem {
         let (reason, message) = match self {
             Self::Denied(message) => (Reason::AccessDenied, message),

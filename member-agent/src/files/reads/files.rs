@@ -45,9 +45,9 @@ use crate::state::usage::Meter;
 const OPEN_PLACES: usize = 128;
 /// How many sources and copies have their recent failures remembered.
 const KNOWN_PLACES: usize = 4096;
-/// How many checked files of copies are remembered.
+/// How many files are remembered as having passed the digest check, so that they are not hashed again.
 const KNOWN_FILES: usize = 65_536;
-/// The largest file of a copy whose digest is checked before its descriptor is handed out. Hashing a larger file would
+/// The size up to which a file in a copy is hashed before its descriptor is handed out. Hashing a larger file would
 /// make the reader wait too long.
 const MAX_CHECKED_BYTES: u64 = 256 << 20;
 /// The timeout for checking a Storage. It is shorter than the hub's timeout, so that an unresponsive store is reported
@@ -68,7 +68,8 @@ pub struct Files {
     sources: Cache<blake3::Hash, Arc<Sources>>,
     /// The recent failures of each source or copy, by the hash of its endpoints.
     health: Cache<blake3::Hash, Arc<Health>>,
-    /// The places that have delivered wrong contents for a digest.
+    /// The sources and copies that have delivered wrong contents. The key is the hash of their endpoints and the file's
+    /// expected digest.
     wrong_files: Cache<(blake3::Hash, Option<Digest>), ()>,
     /// The files of copies that have passed the digest check. The key is the digest, the inode number and the change
     /// time, so a file that changes is checked again.
@@ -111,7 +112,8 @@ pub(super) struct Reader {
     /// Whether this open has been counted in the dataset's usage. The first successful read counts it.
     is_counted: AtomicBool,
     has_bypassed_cache: AtomicBool,
-    /// A bit for each of the view's places that has delivered a range.
+    /// A bit set of the sources and copies that have delivered a range of this file. Bit `i` stands for
+    /// `view.places[i]`.
     used_places: AtomicU64,
 }
 
@@ -226,8 +228,10 @@ impl Files {
         read.await.map_err(ReadError::into_problem)
     }
 
-    /// Answers the hub's request to check a Storage: the health of some copies, all kinds of calls, or just whether it
-    /// is writable.
+    /// Answers the hub's request to check a Storage.
+    ///
+    /// If the request lists `copies`, the reply is their health as JSON. With `full`, it is a JSON report on every kind
+    /// of call to the store. Otherwise an empty reply means that the Storage is writable.
     pub(crate) async fn check_storage(
         &self,
         CheckStorage { endpoint, secrets, full, copies }: CheckStorage,
@@ -272,7 +276,8 @@ impl View {
         self.files.trees.first_from(self.version.root, from, fold_beyond).await
     }
 
-    /// Opens a file that [`Self::stat`] has found.
+    /// Opens a file that [`Self::stat`] has found, through this machine's cache or the cluster's nodes if they cache
+    /// the version. If the cache fails to open it, the reader uses the sources instead.
     pub(super) async fn open(self: &Arc<Self>, path: RelativePath, file: File) -> Reader {
         let (cached, nodes) = match self.files.requests.cached_at(&self.version) {
             Some(CachedAt::Here(engine)) => {
@@ -302,13 +307,15 @@ impl View {
         }
     }
 
+    /// Returns the backends of a source or copy, and opens them on first use.
     async fn sources<'a>(&self, place: &'a Place) -> Result<&'a Arc<Sources>, ReadError> {
         let open = || self.files.open_sources(&self.version.dataset, &place.endpoints, self.secrets.clone());
         place.sources.get_or_try_init(open).await
     }
 
-    /// Reads a range from the first place that delivers it, and returns that place's index too.
+    /// Reads a range from the first source or copy that delivers it. Returns its index in `places`, and the data.
     async fn read(&self, path: &RelativePath, file: &File, range: Range<u64>) -> Result<(usize, Bytes), ReadError> {
+        // Skip the sources and copies that have delivered wrong contents for this file, unless all of them have.
         let is_trusted = |at: &usize| !self.files.wrong_files.contains_key(&(self.places[*at].key, file.digest));
         let mut order: Vec<usize> = (0..self.places.len()).filter(is_trusted).collect();
         if order.is_empty() {
@@ -328,6 +335,7 @@ impl View {
         first_success(&health, attempt, on_outage).await.map_err(|errors| {
             // Prefer a transient error, so that the reader tries again while some copy is only unreachable.
             let error = errors.into_iter().min_by_key(|error| !error.is_transient());
+            // If one was skipped for wrong contents, report that mismatch instead of a permanent error of the others.
             let has_avoided = order.len() < self.places.len();
             error.filter(|error| error.is_transient() || !has_avoided).unwrap_or_else(|| ReadError::mismatch(path))
         })
@@ -344,7 +352,7 @@ impl View {
         let length = range.end - range.start;
         let data = self.sources(place).await?.read(&place.version, path, file, range).await?;
         // If there are fallbacks, check a whole file's digest here. The check at the end of a download comes too late
-        // to try another place.
+        // to try another source or copy.
         let digest = if length == file.size && self.places.len() > 1 { file.digest } else { None };
         if data.len() as u64 != length {
             return Err(ReadError::changed(path));
@@ -355,6 +363,7 @@ impl View {
     /// Whether the contents of `opened` match the digest of `file`. Only a copy's files of up to `MAX_CHECKED_BYTES`
     /// with a known digest are checked; all others pass. A file that has passed is not hashed again until it changes.
     async fn is_intact(&self, place: &Place, file: &File, opened: &fs::File) -> bool {
+        // Only copies have `check_mtime` turned off.
         let is_checked = !place.version.check_mtime && file.size <= MAX_CHECKED_BYTES;
         let Some(digest) = file.digest.filter(|_| is_checked) else { return true };
         let Ok((found, opened)) = opened.metadata().and_then(|found| Ok((found, opened.try_clone()?))) else {
@@ -376,7 +385,8 @@ impl View {
         is_intact
     }
 
-    /// Logs that `place` has delivered wrong contents for a file, so that later reads of that file prefer other places.
+    /// Logs and remembers that the source or copy `place` has delivered wrong contents for a file, so that later reads
+    /// of that file prefer the others.
     fn avoid(&self, place: &Place, path: &RelativePath, file: &File) {
         let path = path.as_str();
         let uri = place.endpoints.first().map(|endpoint| endpoint.uri.to_string());
@@ -384,9 +394,11 @@ impl View {
         self.files.wrong_files.insert((place.key, file.digest), ());
     }
 
-    /// Opens the file directly if the nearest place is a directory of this machine; see [`Sources::open_local`].
+    /// Opens the file directly if the nearest source or copy is a directory of this machine; see
+    /// [`Sources::open_local`].
     ///
-    /// If that fails and there are fallbacks, this returns `None`, and the caller reads the file in ranges.
+    /// `None` means that the caller must read the file in ranges. If there are fallbacks, a failure or a slow open also
+    /// yields `None`.
     async fn open_local(&self, path: &RelativePath, file: &File) -> Result<Option<fs::File>, ReadError> {
         let Some((first, fallbacks)) = self.places.split_first() else { return Ok(None) };
         let open = async {
@@ -409,7 +421,7 @@ impl View {
 }
 
 impl Reader {
-    /// Counts served bytes in a metric and in the dataset's usage.
+    /// Adds served bytes to a metric and to the dataset's usage. The first call also counts one open of the file.
     fn count(&self, metric: &AtomicU64, bytes: u64) {
         metric.fetch_add(bytes, Ordering::Relaxed);
         self.view.usage.add((!self.is_counted.swap(true, Ordering::Relaxed)).into(), bytes);
@@ -429,7 +441,8 @@ impl Reader {
         self.is_complete() && !self.has_bypassed_cache.load(Ordering::Relaxed)
     }
 
-    /// Makes later readers of this file avoid the places that have delivered it, because its digest was wrong.
+    /// Makes later reads of this file avoid the sources and copies that this reader has used. Called when the file's
+    /// digest turns out to be wrong.
     pub(super) fn avoid_places(&self) {
         let used = self.used_places.load(Ordering::Relaxed);
         for (_, place) in self.view.places.iter().enumerate().filter(|(at, _)| used & 1 << at != 0) {
@@ -437,8 +450,10 @@ impl Reader {
         }
     }
 
-    /// Reads exactly this range. If a table's hint file has changed at the source, it is reported as missing, so that
-    /// the table's readers continue without the hint.
+    /// Reads exactly this range.
+    ///
+    /// A table's hint file only saves its readers a listing. So if such a file has changed at the
+    /// source, it is reported as missing, and the readers continue without it.
     pub(super) async fn read(&self, range: Range<u64>) -> Result<Bytes, ReadError> {
         self.read_nearest(range).await.map_err(|error| match error {
             ReadError::Failed(problem) if problem.reason == Reason::SourceChanged && is_hint(&self.path) => {
@@ -479,10 +494,13 @@ impl Reader {
     /// Reads a range from this machine's cache. `None` if there is no cache, the cache has no room, or its file is
     /// damaged.
     async fn read_cache(&self, offset: u64, length: u64) -> Result<Option<Bytes>, ReadError> {
+        // A complete file is verified as it is read.
         if let Some(checked) = self.cached.as_ref().and_then(|open| open.checked.clone()) {
             let read = fluvial_runtime::spawn_blocking(move || checked.read(offset, length)).await;
             return Ok(read.ok().and_then(Result::ok));
         }
+
+        // In an incomplete file, have the cache fetch the range first, and then read it.
         let Some(Contents::Filling(file, filling)) = self.contents() else { return Ok(None) };
         let file = match filling.fill(offset, length).await {
             Ok(()) => file.clone(),
@@ -518,6 +536,7 @@ impl Reader {
     /// a file that the cache has room for is completed first.
     pub(super) async fn descriptor(&self, uid: u32, fetch: bool) -> Result<Option<Arc<fs::File>>, ReadError> {
         let View { version, files, .. } = &*self.view;
+        // With `fetch`, complete a partly cached file.
         let mut contents = self.contents().cloned();
         if fetch
             && let Some(Contents::Filling(_, filling)) = self.contents()
@@ -529,6 +548,8 @@ impl Reader {
             contents =
                 engine.open_complete(&version.dataset.uid, version.root, &self.path).await?.map(|open| open.contents);
         }
+
+        // Take the complete cached file. If the file is not cached at all, try to open it at a local source.
         let (file, counter) = match contents {
             Some(Contents::Complete(file)) => (Some(file), &files.cache_bytes),
             Some(Contents::Filling(..)) => return Ok(None),

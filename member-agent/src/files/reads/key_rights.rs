@@ -25,11 +25,13 @@ use crate::state::blocks::HubLink;
 
 /// How long an answer is used without asking again.
 const CACHE_TTL: Duration = Duration::from_secs(2);
-/// How long an old answer is used while no hub responds, and how often the hub is asked again meanwhile.
+/// How long an old answer is used while no hub responds.
 const STALE: Duration = Duration::from_secs(300);
+/// How long to wait before asking the hub again after it has failed to refresh an answer.
 const RETRY_AFTER: Duration = Duration::from_secs(15);
-/// How long to wait for the hub. The second, shorter timeout applies if there is an earlier answer to fall back on.
+/// How long to wait for the hub if there is no earlier answer.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for the hub if there is an earlier answer to fall back on.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many answers are kept in memory.
 const GRANTS: usize = 4096;
@@ -77,6 +79,7 @@ fn refusal(status: &Status) -> Option<ReadError> {
     }
 }
 
+/// Converts a failed call to the hub into an error: a permanent one if the hub refused, and otherwise a transient one.
 fn failure(status: &Status) -> ReadError {
     refusal(status).unwrap_or_else(|| ReadError::unavailable(format!("check the access key: {}", status.message())))
 }
@@ -86,13 +89,14 @@ impl Grants {
         Self { files, link, leases: Cache::new(GRANTS), calls: Semaphore::new(CALLS) }
     }
 
-    /// The secret of a valid access key.
+    /// Returns the secret of a valid access key. The request to the hub names no namespace, dataset or version.
     pub(super) async fn secret_key(&self, access_key: &str) -> Result<SecretString, ReadError> {
         Ok(self.grant([access_key, "", "", ""]).await?.secret_key.clone())
     }
 
-    /// A version of a dataset, for reading its files. `root` is any reference to a version. If `root` is empty, `name`
-    /// may end in `@REF`.
+    /// Returns a version of a dataset for reading its files, if the access key may read it.
+    ///
+    /// `root` is any reference to a version. If `root` is empty, `name` may end in `@REF` instead.
     pub(super) async fn view(
         &self,
         access_key: &str,
@@ -137,6 +141,7 @@ impl Grants {
                 "the hubs no longer accept this cluster's agent, so it serves no reads".into(),
             ));
         }
+        // Use the cached answer if it is still fresh. Holding the lock makes concurrent readers share one call.
         let key = request_hash(request);
         let Ok(slot) = self.leases.get_or_insert_with(&key, || Ok::<_, Infallible>(Arc::default()));
         let mut slot = slot.lock().await;
@@ -145,6 +150,8 @@ impl Grants {
         if let Some(lease) = slot.as_ref().filter(|lease| now < lease.refresh_at) {
             return Ok(lease.grant.clone());
         }
+
+        // Ask the hub.
         let [access_key, namespace, dataset, root] = request.map(str::to_owned);
         let request = ReadRequest { access_key, namespace, dataset, root };
         let timeout = if slot.is_some() { REFRESH_TIMEOUT } else { TIMEOUT };
@@ -164,6 +171,8 @@ impl Grants {
                 return Err(failure(&status));
             }
         };
+
+        // Cache the answer. It has no version if the request named no dataset.
         let view = (!answer.version.is_empty())
             .then(|| self.files.view(&answer.version, &answer.sources, &answer.fallbacks, answer.secrets));
         let grant = Arc::new(Grant {

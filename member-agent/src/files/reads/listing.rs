@@ -42,6 +42,8 @@ pub(super) async fn list(
         if entries.len() > query.limit {
             break;
         }
+        // If the whole dataset falls under one common prefix, list that prefix once. Otherwise list the dataset's
+        // files, unless they all sort before `after`.
         if let Some(common) = query.common_prefix(&base) {
             if common > query.after.as_str() && entries.last().is_none_or(|(last, _)| last != common) {
                 entries.push((common.to_owned(), None));
@@ -72,10 +74,13 @@ impl Query {
         Some(&key[..self.prefix.len() + rest.find(&self.delimiter)? + self.delimiter.len()])
     }
 
-    /// Adds the entries of the dataset whose keys begin with `base`, until there is one more than the limit.
+    /// Appends the keys and common prefixes of one dataset to `entries`. `base` is the dataset's name with a slash.
+    /// Stops at one entry more than the limit, which shows that another page follows.
     async fn extend(&self, entries: &mut Entries, view: &View, base: &str) -> Result<(), ReadError> {
+        // With the delimiter `/`, a directory below the prefix becomes a common prefix, so it need not be entered.
         let fold_beyond = if self.delimiter == "/" { self.prefix.len().saturating_sub(base.len()) } else { usize::MAX };
-        // Appending NUL yields the smallest string that sorts after a key.
+        // Start after `after`, but not before the prefix or the dataset. Appending NUL yields the smallest string that
+        // sorts after a key.
         let mut from = format!("{}\0", self.after).max(self.prefix.clone()).max(base.to_owned());
         while entries.len() <= self.limit
             && let Some(below) = from.strip_prefix(base)
@@ -86,7 +91,7 @@ impl Query {
                 break;
             }
             if let Some(common) = self.common_prefix(&key) {
-                from = following(common);
+                from = successor_of_prefix(common);
                 entries.extend((common > self.after.as_str()).then(|| (common.to_owned(), None)));
             } else {
                 from = format!("{key}\0");
@@ -98,7 +103,7 @@ impl Query {
 }
 
 /// The smallest string that sorts after all strings that begin with `prefix`.
-fn following(prefix: &str) -> String {
+fn successor_of_prefix(prefix: &str) -> String {
     let mut text = prefix.trim_end_matches(char::MAX).to_owned();
     let next = text.pop().and_then(|last| (last..=char::MAX).nth(1));
     text.extend(next);

@@ -24,7 +24,7 @@ use super::listing::{self, Query};
 
 /// Default and maximum entries in a page, as in S3.
 const MAX_KEYS: i32 = 1000;
-/// What `encoding-type=url` escapes.
+/// The characters that are percent-encoded in a listing with `encoding-type=url`.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 
 #[derive(Clone)]
@@ -33,6 +33,7 @@ struct Api {
     budget: Arc<Semaphore>,
 }
 
+/// Builds the S3 service. `budget` limits the bytes that all downloads together may read ahead.
 pub(super) fn service(grants: Arc<Grants>, budget: Arc<Semaphore>) -> S3Service {
     let api = Api { grants, budget };
     let mut builder = S3ServiceBuilder::new(api.clone());
@@ -70,12 +71,15 @@ impl S3Auth for Api {
     }
 }
 
-/// The key whose signature the library has verified.
+/// Returns the request's access key, whose signature the S3 library has verified. An anonymous request is denied.
 fn access_key<T>(request: &S3Request<T>) -> S3Result<&str> {
     Ok(&request.credentials.as_ref().ok_or(S3ErrorCode::AccessDenied)?.access_key)
 }
 
-/// Evaluates a request's conditions and range, and returns the headers of the response.
+/// Evaluates a request's conditional and range headers. Returns which bytes of the file to send, and the response's
+/// headers.
+///
+/// An outcome without a body, such as 304 Not Modified, is returned as an error.
 fn answer(view: &View, file: &File, part: Option<i32>, request: &HeaderMap) -> S3Result<(Answer, HeaderMap)> {
     if let Some(part) = part.filter(|part| *part != 1) {
         let code = S3ErrorCode::Custom("InvalidPartNumber".into());
@@ -109,6 +113,7 @@ fn escape(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
+/// Percent-encodes `text` if the request has an `encoding-type`, whose only value in S3 is `url`.
 fn encode(encoding: Option<&dto::EncodingType>, text: String) -> String {
     if encoding.is_some() { escape(&text) } else { text }
 }
@@ -137,6 +142,7 @@ impl Api {
         access_key: &str,
         input: dto::ListObjectsInput,
     ) -> S3Result<(dto::ListObjectsOutput, Option<String>)> {
+        // Fetch one page of entries.
         let max_keys = input.max_keys.unwrap_or(MAX_KEYS).min(MAX_KEYS);
         let negative = |_| ReadError::Invalid(format!("max-keys is {max_keys}; it must not be negative"));
         let query = Query {
@@ -160,6 +166,8 @@ impl Api {
             );
             return Err(S3Error::with_message(S3ErrorCode::NoSuchBucket, message));
         }
+
+        // Sort the entries into objects and common prefixes, and build the response.
         let encode = |text| encode(input.encoding_type.as_ref(), text);
         let mut objects = Vec::new();
         let mut prefixes = Vec::new();
@@ -246,6 +254,8 @@ impl S3 for Api {
             start_after,
             ..
         } = request.input.clone();
+        // Serve the request as a version 1 listing. A continuation token is the percent-encoded last key of the
+        // previous page.
         let resumed =
             continuation_token.as_ref().map(|token| percent_decode_str(token).decode_utf8_lossy().into_owned());
         let marker = resumed.or_else(|| start_after.clone());

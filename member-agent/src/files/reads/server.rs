@@ -31,7 +31,7 @@ const BUFFER: usize = 64 << 10;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a client may leave a response unread.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long it may take until a response begins.
+/// How long an S3 request may wait for the hub and the source before it is answered with 503.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);

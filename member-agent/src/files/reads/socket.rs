@@ -25,8 +25,9 @@ use super::key_rights::Grants;
 
 /// How long a client may take to send a request or accept a reply.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The timeout of a request, and the longer timeout of a request that fetches a whole file.
+/// The timeout of a request to open a file.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(300);
+/// The timeout of a request that first fetches the whole file into the cache.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// A cap on the bytes that a client says it has read, so that a wrong number cannot overflow the sums in SQL.
 const MAX_REPORTED_BYTES: u64 = 1 << 44;
@@ -42,7 +43,7 @@ struct Request {
     root: Option<String>,
     #[serde(default)]
     fetch: bool,
-    /// Asks for the location table of the dataset instead of a file.
+    /// Asks for the dataset's location table, which says where its cached files are on disk, instead of for a file.
     #[serde(default)]
     locations: bool,
     /// In a request for `locations`, how many files the client has opened through the location table since it last
@@ -91,6 +92,8 @@ async fn open(
         return Err(ReadError::Denied("the secret does not belong to the access key".to_owned()));
     }
     let view = grants.view(&access_key_id, &namespace, &dataset, &root.unwrap_or_default()).await?;
+
+    // A request for the location table also reports how much the client has read directly from the cache.
     if locations {
         let table = view.locations(uid).await?;
         if table.is_some() {
@@ -98,6 +101,8 @@ async fn open(
         }
         return Ok((json!({ "root": view.version.root }), table));
     }
+
+    // Pass the file's own descriptor. If there is none, copy a small file into memory; a large one gets no descriptor.
     let (path, file) = view.stat(&path).await?;
     let reader = view.open(path, file).await;
     let descriptor = match reader.descriptor(uid, fetch).await? {

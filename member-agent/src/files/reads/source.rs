@@ -13,17 +13,18 @@ use quick_cache::sync::Cache;
 
 use super::error::ReadError;
 
-/// How many files have their entry and tag at the source remembered.
+/// How many recently read files have their metadata at the source cached.
 const KNOWN_FILES: usize = 256;
 
 /// The open sources of a dataset.
 pub(super) struct Sources {
     mounts: Vec<OpenMount>,
-    /// The entries and tags of recently read files, which save one request for each range. Reads are conditional on the
-    /// tag, so an outdated entry is noticed.
+    /// The metadata and version tags of recently read files, which save one request for each range. Reads are
+    /// conditional on the tag, so an outdated entry is noticed.
     known: Cache<RelativePath, (Entry, Tag)>,
 }
 
+/// Converts an error of a source. A file that is missing there counts as changed, because the version lists it.
 fn failed(path: &RelativePath, error: TransferError) -> ReadError {
     match error {
         TransferError::NotFound { .. } | TransferError::Changed { .. } => ReadError::changed(path),
@@ -54,9 +55,11 @@ impl Sources {
         range: Range<u64>,
     ) -> Result<Bytes, ReadError> {
         let (backend, below) = self.locate(path)?;
+        // Compare modification times in the form in which this backend stores them.
         let file = &File { mtime_ns: backend.capabilities().stored_time(file.mtime_ns), ..*file };
         let matches = |entry: &Entry| matches!(entry, Entry::File(found) if version.matches(file, found));
         let length = range.end - range.start;
+        // A small, whole file is fetched together with its metadata.
         if length == file.size && length <= PART_BYTES {
             let (found, data) = backend.fetch(&below, length).await.map_err(|error| failed(path, error))?;
             return if matches(&found.entry) { Ok(data) } else { Err(ReadError::changed(path)) };

@@ -80,12 +80,15 @@ impl Trees {
         Ok(self.seek(directory, name).await?.filter(|entry| entry.name == name))
     }
 
-    /// The regular file that `path` leads to, and its path without links.
+    /// Resolves `path` in a version, following relative symbolic links. Returns the path without links and the regular
+    /// file there, or `None` if the path leads to no such file.
     pub(super) async fn file(&self, root: Root, path: &str) -> Result<Option<(RelativePath, File)>, ReadError> {
+        // Two stacks: the names that are still to be resolved, and the directories from the root to the current one.
         let mut remaining_names: Vec<String> = path.rsplit('/').map(str::to_owned).collect();
         let mut directories = vec![(root.block(), RelativePath::root())];
         let mut links_followed = 0;
         while let (Some(name), Some((directory, above))) = (remaining_names.pop(), directories.last()) {
+            // `join` refuses `..`, `.` and empty names, which the target of a link may contain.
             let Ok(path) = above.join(&name) else {
                 match name.as_str() {
                     ".." => _ = directories.pop(),
@@ -107,7 +110,8 @@ impl Trees {
         Ok(None)
     }
 
-    /// The entry of a directory with the smallest key that is at least `from`.
+    /// Returns the entry of a directory with the smallest S3 key that is at least `from`. An entry's key is its name,
+    /// followed by a slash if it is a directory.
     async fn seek_key(&self, directory: BlockHash, from: &str) -> Result<Option<PageEntry>, ReadError> {
         let mut best: Option<PageEntry> = None;
         // A directory's key ends in a slash, so its name can sort before `from` while its key sorts after `from`. Of
@@ -115,6 +119,9 @@ impl Trees {
         for (at, _) in from.match_indices(|letter| letter <= '/') {
             best = self.get(directory, &from[..at]).await?.filter(|entry| key(entry).as_str() >= from).or(best);
         }
+
+        // Scan the names from `from` on. A key never sorts before its name, so stop at the first name beyond the best
+        // key.
         let mut name = from.to_owned();
         while let Some(entry) = self.seek(directory, &name).await? {
             let best_key = best.as_ref().map(key);
@@ -140,6 +147,8 @@ impl Trees {
         // Directories to search, innermost last: block, path, and the smallest key of interest in it.
         let mut open = vec![(root.block(), String::new(), from.to_owned())];
         while let Some((directory, path, from)) = open.pop() {
+            // Look up the first component of `from`. The rest of `from` applies only inside a directory of exactly that
+            // name.
             let (name, below) = from.split_at(from.find('/').map_or(from.len(), |at| at + 1));
             let Some(entry) = self.seek_key(directory, name).await? else { continue };
             let key = key(&entry);
@@ -147,6 +156,7 @@ impl Trees {
             let below = if key == name { below } else { "" };
             match entry.item {
                 Item::File(file) => return Ok(Some((full, Some(file)))),
+                // A link that leads to a file is listed as that file. Any other link is skipped.
                 Item::Symlink { .. } => match self.file(root, &full).await? {
                     Some((_, file)) => return Ok(Some((full, Some(file)))),
                     None => open.push((directory, path, format!("{key}\0"))),

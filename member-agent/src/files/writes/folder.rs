@@ -62,6 +62,7 @@ struct Temporary {
     exclusive: bool,
 }
 
+/// Runs a file system call in a blocking thread, and converts its error to a `Problem`.
 async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Problem> {
     let done = fluvial_runtime::spawn_blocking(call).await;
     done.unwrap_or_else(|_| Err(io::Error::other("the agent is shutting down"))).map_err(io_problem)
@@ -79,7 +80,8 @@ fn reserved() -> io::Error {
     io::Error::new(ErrorKind::PermissionDenied, protected::REASON)
 }
 
-/// A text that changes when a file is replaced or modified: its identity, size and modification time.
+/// Builds a file's version tag from its identity, size and modification time, so the tag changes when the file is
+/// replaced or modified.
 fn tag(attr: &Attr) -> String {
     let changed = attr.modified.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     format!("{}-{}-{}", attr.identity, attr.size, changed.as_nanos())
@@ -137,7 +139,8 @@ impl Tree {
         })
     }
 
-    /// Like [`Self::admit`], for an entry that is replaced, moved or removed.
+    /// Checks that the entry at `path` may be replaced, moved or removed: it must not be protected, and must pass
+    /// [`Self::admit`], whose result is returned.
     fn admit_replacing(&self, path: &RelativePath) -> io::Result<(RelativePath, Attr)> {
         if self.directory.is_fixed(path) {
             return Err(reserved());
@@ -145,10 +148,12 @@ impl Tree {
         self.admit(path)
     }
 
-    /// Checks that `path` may change, and returns the nearest directory above it that exists.
+    /// Checks that `path` may be created or changed. Returns its nearest existing ancestor directory, with that
+    /// directory's attributes.
     fn admit(&self, path: &RelativePath) -> io::Result<(RelativePath, Attr)> {
         let denied = |why: &str| Err(io::Error::new(ErrorKind::PermissionDenied, why));
         let full = self.root.join(path.as_str());
+        // Refuse the paths inside a system directory, and also the directories that contain one.
         let is_system = |system: &&str| full.starts_with(system) || Path::new(system).starts_with(&full);
         if SYSTEM_DIRECTORIES.iter().any(is_system) || full.iter().any(|name| name == ".ssh") {
             return denied("the system's directories and .ssh are written only through a mount");
@@ -164,6 +169,7 @@ impl Tree {
                 None => {}
             }
         }
+        // No ancestor exists, which means that `path` is the folder's root.
         Err(ErrorKind::IsADirectory.into())
     }
 
@@ -237,6 +243,7 @@ impl Target for Folder {
         .await
     }
 
+    /// Reads a range of a file. Fails if, after the read, the file's version tag differs from `expected`.
     async fn read(&self, path: RelativePath, expected: String, offset: u64, length: u32) -> Result<Bytes, Problem> {
         self.run(move |tree| {
             let file = tree.directory.open(&path, OpenMode::default())?;
@@ -306,12 +313,16 @@ impl Draft for Temporary {
         const SYNC_BYTES: u64 = 256 << 20;
         let file = self.file.clone();
         blocking(move || {
-            file.write(offset, &data, false)?;
-            if offset % SYNC_BYTES + data.len() as u64 >= SYNC_BYTES { file.sync(true) } else { Ok(()) }
+            let (append, data_only) = (false, true);
+            file.write(offset, &data, append)?;
+            let reaches_sync_boundary = offset % SYNC_BYTES + data.len() as u64 >= SYNC_BYTES;
+            if reaches_sync_boundary { file.sync(data_only) } else { Ok(()) }
         })
         .await
     }
 
+    /// Syncs the temporary file and renames it to its final path. An existing file is replaced unless the upload is
+    /// exclusive.
     async fn commit(&mut self, _size: u64) -> Result<(), Problem> {
         let Self { tree, file, name, path, exclusive } = self.clone();
         blocking(move || file.sync(false).and_then(|()| tree.move_to(&name, &path, !exclusive))).await

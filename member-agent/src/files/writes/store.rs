@@ -21,10 +21,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::target::{Draft, Target, failed, io_problem, parents, problem};
 
-/// The memory that all uploads share. An upload with larger parts takes all of it, and so runs alone.
+/// The memory in MiB that all uploads share. An upload whose parts are larger than this takes all of it, and so runs
+/// alone.
 pub(super) const BUFFERED_MIB: usize = 128;
 const MIB: u64 = 1 << 20;
-/// Enough for the largest object of S3, 5 TiB.
+/// The largest part of a multipart upload. It is enough for the largest object of S3, 5 TiB.
 const MAX_PART_BYTES: u64 = 525 * MIB;
 /// The largest file that can be renamed. A rename is a copy in the store, which must finish well within one call's
 /// timeout.
@@ -35,7 +36,7 @@ pub(super) struct Store {
     backend: Arc<dyn StorageBackend>,
     /// The same backend, if it can be a writable source.
     s3: Option<Arc<Objects>>,
-    /// One permit for each MiB.
+    /// The memory budget that all uploads share, with one permit for each MiB.
     buffers: Arc<Semaphore>,
 }
 
@@ -48,6 +49,7 @@ struct Object {
     _memory: OwnedSemaphorePermit,
 }
 
+/// Converts a backend's entry to the form that the hub receives. A modification time of 0 means that it is unknown.
 fn kind(Found { entry, tag, .. }: Found) -> Kind {
     match entry {
         Entry::File(file) => {
@@ -60,6 +62,8 @@ fn kind(Found { entry, tag, .. }: Found) -> Kind {
 }
 
 impl Store {
+    /// Opens an object store. A store that can be a writable source, which is S3, supports all calls; any other only
+    /// accepts new files.
     pub(super) fn open(uri: &Uri, location: &Location, buffers: Arc<Semaphore>) -> Result<Self, TransferError> {
         if !uri.takes_mount_writes() {
             return Ok(Self { backend: location.open()?, s3: None, buffers });
@@ -72,7 +76,7 @@ impl Store {
         self.s3.as_deref().ok_or_else(|| problem(Reason::Unsupported, "this store only takes new files"))
     }
 
-    /// The file or link at a path.
+    /// Looks up the file or link at a path. `None` if there is nothing, or a directory.
     async fn object(&self, path: &RelativePath) -> Result<Option<Found>, Problem> {
         if path.is_root() {
             return Ok(None);
@@ -84,6 +88,7 @@ impl Store {
         }
     }
 
+    /// Whether `path` is a directory. Always false in a store other than S3.
     async fn is_directory(&self, path: &RelativePath) -> Result<bool, Problem> {
         let Ok(s3) = self.s3() else { return Ok(false) };
         Ok(path.is_root() || s3.directory(path).await.map_err(failed)?.is_some())
@@ -148,9 +153,12 @@ impl Target for Store {
         if part_bytes > MAX_PART_BYTES {
             return Err(problem(Reason::Invalid, format!("{size} bytes are more than an object can have")));
         }
+        // Reserve memory for one part, or for the whole file if that is smaller, but no more than the whole budget.
         let mib = new.size.unwrap_or(part_bytes).min(part_bytes).div_ceil(MIB).min(BUFFERED_MIB as u64);
         let memory = self.buffers.clone().try_acquire_many_owned(mib as u32);
         let memory = memory.map_err(|_| problem(Reason::Busy, "other uploads take all of the agent's buffers"))?;
+
+        // Check the path, and choose the mode.
         let ((), old) = futures::try_join!(self.admit_file(&path), self.object(&path))?;
         let mode = match old.map(|found| found.entry) {
             Some(_) if new.exclusive => return Err(io_problem(ErrorKind::AlreadyExists)),
@@ -178,6 +186,7 @@ impl Target for Store {
         self.backend.make_directory(&path, true).await.map_err(failed)
     }
 
+    /// Removes a file, a link or an empty directory.
     async fn remove(&self, path: RelativePath) -> Result<(), Problem> {
         if self.object(&path).await?.is_none() {
             let level = self.s3()?.directory(&path).await.map_err(failed)?;
@@ -235,6 +244,7 @@ impl Draft for Object {
         Ok(())
     }
 
+    /// Completes the upload. A small file is sent in one request; a multipart upload first sends its last part.
     async fn commit(&mut self, size: u64) -> Result<(), Problem> {
         self.uploader.file.size = size;
         if self.uploader.parts_sent() > 0 {

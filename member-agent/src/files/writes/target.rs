@@ -12,7 +12,8 @@ use fluvial_transfer::backend::check_link;
 
 use crate::reconciler::report::WorkError;
 
-/// The methods are those of [`fluvial_model::datasets::writes::Call`].
+/// A directory or object store on which the hub's calls are carried out. The methods correspond to
+/// [`fluvial_model::datasets::writes::Call`].
 #[dyn_async]
 pub(super) trait Target: Send + Sync {
     async fn stat(&self, path: RelativePath) -> Result<Kind, Problem>;
@@ -37,7 +38,9 @@ pub(super) trait Draft: Send {
 /// How many entries are searched for links before a directory is moved, within the timeout of one call.
 const MAX_SEARCHED: usize = 10_000;
 
-/// Refuses a rename after which a link would lead out of the source, because every later scan would then fail.
+/// Refuses a rename after which a symbolic link would lead out of the source, because every later scan would then fail.
+///
+/// In a directory that is moved, only about `MAX_SEARCHED` entries are searched for such links.
 pub(super) async fn check_links(target: &dyn Target, from: &RelativePath, to: &RelativePath) -> Result<(), Problem> {
     // Only a move closer to the root can make a relative link climb out of the source.
     if to.depth() >= from.depth() || to.is_root() {
@@ -97,7 +100,7 @@ pub(super) fn io_problem(error: impl Into<io::Error>) -> Problem {
     problem(reason, error.to_string())
 }
 
-/// The directories above a path, nearest first, down to the root.
+/// The ancestor directories of a path, from its parent up to and including the root.
 pub(super) fn parents(path: &RelativePath) -> impl Iterator<Item = RelativePath> + use<> {
     std::iter::successors(path.parent(), RelativePath::parent)
 }

@@ -27,12 +27,12 @@ struct Chunk {
 
 pub(super) struct Uploads {
     open: Mutex<HashMap<String, mpsc::Sender<Chunk>>>,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
 }
 
 impl Default for Uploads {
     fn default() -> Self {
-        Self { open: Mutex::default(), places: Arc::new(Semaphore::new(MAX_UPLOADS)) }
+        Self { open: Mutex::default(), slots: Arc::new(Semaphore::new(MAX_UPLOADS)) }
     }
 }
 
@@ -41,7 +41,7 @@ impl Uploads {
         self.open.locked()
     }
 
-    /// Starts an upload. It replaces any earlier upload with the same key.
+    /// Starts an upload. It reslots any earlier upload with the same key.
     pub(super) async fn begin(
         &self,
         key: String,
@@ -49,7 +49,7 @@ impl Uploads {
         path: RelativePath,
         new: NewFile,
     ) -> Result<(), Problem> {
-        let permit = self.places.clone().try_acquire_owned();
+        let permit = self.slots.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| problem(Reason::Busy, format!("the agent has {MAX_UPLOADS} uploads under way")))?;
         let upload =
@@ -102,7 +102,7 @@ impl Upload {
                 failure = Some((done, problem));
                 break;
             }
-            // The hub may have stopped waiting.
+            // The hub may have stopped waiting for this chunk, so a failed send is ignored.
             let _ = done.send(Ok(()));
             if commit {
                 return;
@@ -133,7 +133,9 @@ impl Upload {
             self.draft.append(self.written, data).await?;
             self.written += length;
         }
-        if self.early.len() > CHUNKS_IN_FLIGHT || (commit && (self.written != end || !self.early.is_empty())) {
+        let has_too_many_early_chunks = self.early.len() > CHUNKS_IN_FLIGHT;
+        let is_complete = self.written == end && self.early.is_empty();
+        if has_too_many_early_chunks || (commit && !is_complete) {
             return Err(problem(
                 Reason::Invalid,
                 format!("the upload continues at offset {}, not {offset}", self.written),
