@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// The files that a v1 `cpuset` cgroup needs filled before it accepts processes. Their values are copied from its
 /// parent.
-const NEEDED: [&str; 2] = ["cpuset.cpus", "cpuset.mems"];
+const CPUSET_FILES: [&str; 2] = ["cpuset.cpus", "cpuset.mems"];
 /// CPU quota period, in microseconds.
 const PERIOD: u64 = 100_000;
 
@@ -24,7 +24,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Returns the control files to write, as (v2 file, v1 file, value).
+    /// Returns the control files that set these limits, as (cgroup v2 file, cgroup v1 file, value). An empty file name
+    /// means that the entry does not apply to that version.
     fn files(self) -> Vec<(&'static str, &'static str, String)> {
         // The kernel accepts no quota below one millisecond.
         let quota = self.cpu_millis.map(|millis| (millis * PERIOD / 1000).max(1000));
@@ -59,7 +60,8 @@ fn is_unified(groups: &Path) -> bool {
     groups.join("cgroup.controllers").exists()
 }
 
-/// Moves a process and its threads into the named cgroup and applies the limits.
+/// Moves a process and its threads into the cgroup `name`, and applies the limits. `groups` is the root of the cgroup
+/// file system.
 ///
 /// # Errors
 /// If the system does not permit it.
@@ -92,7 +94,7 @@ pub fn join(groups: &Path, name: &str, process: u32, limits: Limits) -> io::Resu
 /// Creates the cgroup `group` in one hierarchy if necessary, and moves the process into it.
 fn enter(group: &Path, hierarchy: &Path, process: u32) -> io::Result<()> {
     fs::create_dir_all(group)?;
-    for name in NEEDED {
+    for name in CPUSET_FILES {
         let own = group.join(name);
         if fs::read_to_string(&own).is_ok_and(|value| value.trim().is_empty()) {
             fs::write(&own, fs::read_to_string(hierarchy.join(name))?)?;
@@ -101,7 +103,7 @@ fn enter(group: &Path, hierarchy: &Path, process: u32) -> io::Result<()> {
     fs::write(group.join("cgroup.procs"), process.to_string())
 }
 
-/// How many processes of a cgroup the kernel has killed for lack of memory.
+/// How many processes of a cgroup the kernel has killed for lack of memory; 0 if the count cannot be read.
 pub fn oom_kills(groups: &Path, name: &str) -> u64 {
     let file = if is_unified(groups) { "memory.events" } else { "memory.oom_control" };
     let count = |hierarchy: &PathBuf| {

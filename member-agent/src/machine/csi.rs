@@ -67,6 +67,7 @@ pub struct Driver {
 impl Driver {
     /// Binds the sockets. `node` is the Kubernetes node name, and `in_pod` whether the agent runs in a pod.
     pub fn open(sockets: &Sockets, node: &str, volumes: Volumes, in_pod: bool) -> Result<Self, Error> {
+        // An agent in a pod shares only the kubelet's directory with the node, so its mounts must lie below that.
         let shared = if in_pod { sockets.kubelet.clone() } else { None };
         let writable = sockets.endpoint.with_file_name(WRITABLE);
         let services = GrpcServices::default()

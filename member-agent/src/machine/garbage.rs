@@ -13,7 +13,8 @@ use fluvial_transfer::{Journal, TransferError};
 use crate::machine::mounts::Mounts;
 use crate::state::stores::Stores;
 
-/// The time for mount processes to reconnect, and to report their release and the versions that they use.
+/// How long to wait after startup for mount processes to reconnect and report their Fluvial release and the dataset
+/// versions that they use.
 const RECONNECT: Duration = Duration::from_secs(20);
 /// The pause before each collection.
 const PAUSE: Duration = Duration::from_mins(10);
@@ -21,11 +22,11 @@ const PAUSE: Duration = Duration::from_mins(10);
 /// waiting for the daily collection.
 const MANY_PATCHED: usize = 500;
 const INTERVAL: Duration = Duration::from_hours(24);
-/// How long an unused block stays.
+/// How long an unused manifest block is kept before it is deleted.
 const GRACE: Duration = Duration::from_hours(7 * 24);
 
-/// Collects all garbage once a day. In between, it collects the blocks that incremental updates have superseded. Never
-/// returns.
+/// Deletes unused manifest blocks once a day. In between, it deletes the blocks that incremental updates have
+/// superseded, if there are many. Runs until the agent shuts down.
 pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
     let mut due = Instant::now();
     tokio::time::sleep(RECONNECT).await;
@@ -45,6 +46,8 @@ pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
         } else if stores.blocks.patched_blocks() < MANY_PATCHED {
             continue;
         }
+
+        // Keep the versions that mounts and assignments use, and delete the other blocks.
         let stores = stores.clone();
         let journal = journal.clone();
         let mut roots = mounts.roots();
@@ -64,9 +67,10 @@ pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
     }
 }
 
-/// The versions that an assignment needs, or has produced and may not have sent to the hub yet.
+/// The root hashes of the versions that an assignment needs, or has produced and may not have sent to the hub yet.
 fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<Vec<Root>, TransferError> {
     let work = work.underlying();
+    // The version that the assignment names.
     let assigned = match work {
         Work::Cache(work) => Some(&work.root),
         Work::Mount(work) => Some(&work.root),
@@ -87,13 +91,14 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
         | Work::Paused(_)
         | Work::Leave(_) => None,
     };
-    // A cache serves its previous version until it has the manifest of the next.
+    // A cache needs its pinned versions. It also serves its previous version until it has the manifest of the next.
     let cached = match report {
         Some(Report::Cache(report)) => Some(&report.root),
         _ => None,
     };
     let pinned = if let Work::Cache(work) = work { &work.versions[..] } else { &[] };
     let cached = cached.into_iter().chain(pinned.iter().map(|version| &version.root));
+    // A migration needs the versions that its target keeps and, if it mirrors, the previous version.
     let mirrored = match work {
         Work::Migrate(work) => {
             let previous =
@@ -102,6 +107,7 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
         }
         _ => Vec::new(),
     };
+    // The version that a copy has produced and verified, according to its journal.
     let copied = work.operation().map(|job| journal.verified_root(job)).transpose()?.flatten();
     Ok(assigned.into_iter().chain(cached).chain(mirrored).filter_map(|root| root.parse().ok()).chain(copied).collect())
 }

@@ -84,8 +84,8 @@ pub struct MountState {
     pub problem: Option<String>,
 }
 
-/// The hold (a request to stop writing) that each writable volume has confirmed, by the dataset's cache id. A dataset
-/// has at most one writable volume on a machine.
+/// The request to stop writing (a *hold*) that each writable volume has confirmed, if any. The key is the id of the
+/// dataset's cache; a dataset has at most one writable volume on a machine.
 pub type VolumeHolds = BTreeMap<String, Option<String>>;
 
 /// The latest failed read of each volume that has one, by the dataset's cache id and the mount's id.
@@ -147,7 +147,8 @@ pub enum Error {
     StillMounted { directory: String },
 }
 
-/// Returns a short path to the mount socket via `/proc/self/fd`, avoiding the 107-byte limit on socket paths.
+/// Returns a short path to the mount socket via `/proc/self/fd`, avoiding the 107-byte limit on socket paths. The path
+/// is valid only while the returned directory handle stays open.
 pub fn socket_in(data_dir: &Path) -> io::Result<(std::fs::File, PathBuf)> {
     use std::os::fd::AsRawFd;
     let directory = std::fs::File::open(data_dir)?;
@@ -264,7 +265,7 @@ impl Mounts {
         self.shared.tasks.locked()
     }
 
-    /// Where a writable mount stages files, and how much.
+    /// The directory in which a writable mount buffers files before it uploads them, and its size limit in bytes.
     pub fn staging(&self, id: &str) -> StagingSpec {
         StagingSpec { directory: self.shared.data_dir.join(STAGING).join(id), most_bytes: self.shared.staging_bytes }
     }
@@ -304,6 +305,7 @@ impl Mounts {
             return not_mounted.subscribe();
         }
         if let Some(entry) = entries.get(&desired.id) {
+            // An existing mount is kept if it can switch to the desired content in place.
             if entry.slot.show(&desired.content) {
                 return entry.state.clone();
             }
@@ -312,6 +314,8 @@ impl Mounts {
             entry.slot.remove_mount();
             entry.cancel.cancel();
         }
+
+        // Register the new mount, and start a task that supervises its process.
         let blocks = self.shared.data_dir.join("blocks");
         let DesiredMount { id, uid, source, directory, content, has_placeholder, consumer, volume } = desired.clone();
         if has_placeholder {
@@ -338,8 +342,8 @@ impl Mounts {
         state
     }
 
-    /// Covers the directory with a placeholder. File operations there then fail until the directory is mounted, or
-    /// until [`Self::remove_mount`] is called.
+    /// Covers the directory with a placeholder, a stand-in mount in which file operations fail. It stays until the
+    /// directory is mounted, or until [`Self::remove_mount`] is called.
     pub async fn cover(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
         if self.shared.closed.get().is_some() || !needs_placeholder(directory) {
             return Ok(());
@@ -423,7 +427,8 @@ async fn change_placeholder(
     changed.map_err(|source| Error::Placeholder { directory: directory.display().to_string(), source })
 }
 
-/// Whether a DatasetMount at this directory needs a [placeholder](DesiredMount::has_placeholder).
+/// Whether a DatasetMount at this directory needs a [placeholder](DesiredMount::has_placeholder), which makes file
+/// operations fail while the mount is away. All do, except those of jobs.
 pub fn needs_placeholder(directory: &Path) -> bool {
     !directory.starts_with(JOB_MOUNTS)
 }
@@ -485,6 +490,7 @@ impl MountSupervisor {
         loop {
             self.await_reconnect(&mut slot).await;
             let current = slot.borrow_and_update().clone();
+            // While a process is connected, only publish its state changes.
             if let Some(process) = current.process {
                 if current.serving {
                     backoff.reset();
@@ -496,6 +502,8 @@ impl MountSupervisor {
                 }
                 continue;
             }
+
+            // No process runs, so start one, and back off after it has ended.
             let mut has_served = false;
             let outcome = self.attempt(&mut slot, &mut has_served).await;
             // A process connects before it opens its sources and mounts, so connecting is no sign of success.
@@ -516,13 +524,13 @@ impl MountSupervisor {
                 mount = self.slot.source,
                 "restarting a writable mount that lost its network; its open files are lost"
             );
-            // The process may have ended meanwhile.
+            // An error is ignored, because the process may have ended meanwhile.
             let _ = kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL);
         }
     }
 
-    /// After an agent restart or a broken connection, waits for the mount's process to reconnect, unless the process is
-    /// dead. It is not replaced, because a new process would not know its open files.
+    /// Waits until the mount's process is connected or dead. After an agent restart or a broken connection, a live
+    /// process is not replaced, because a new one would not know its open files.
     async fn await_reconnect(&self, slot: &mut watch::Receiver<SlotState>) {
         let report_after = tokio::time::Instant::now() + RECONNECT_GRACE;
         while slot.borrow().process.is_none() {
@@ -586,13 +594,15 @@ impl MountSupervisor {
     }
 }
 
-/// Makes the directory ready to be mounted on.
+/// Makes a mount's directory ready for a new process: deals with a dead mount or a placeholder there, or else creates
+/// the directory. Fails if it holds a foreign mount or files.
 fn prepare(slot: &Slot) -> io::Result<()> {
     let directory = &slot.directory;
     let shown = directory.display();
     match device::mounted_at(directory)? {
         Some(line) if is_mount_of(&line, &slot.source) => {
-            // The process died. If the agent holds the FUSE device, the next process takes over.
+            // The process died. If the agent holds the FUSE device, the next process takes over. Otherwise the dead
+            // mount must be removed.
             if slot.has_device() {
                 return Ok(());
             }
@@ -611,6 +621,8 @@ fn prepare(slot: &Slot) -> io::Result<()> {
         }
         None => slot.drop_device(),
     }
+
+    // A placeholder can be mounted over. A bare directory must exist and be empty.
     if device::mounted_at(directory)?.as_ref().is_some_and(placeholder::is_placeholder) {
         return Ok(());
     }

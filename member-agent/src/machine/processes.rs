@@ -55,7 +55,7 @@ pub struct Processes {
     ending: Arc<AtomicBool>,
 }
 
-/// Resolves a user name or number to a uid and gid.
+/// Resolves a user name or number to a uid and gid. A number is used as both.
 ///
 /// # Errors
 /// If there is no such user.
@@ -95,10 +95,12 @@ impl Processes {
             Problem { reason: Reason::Internal, message, retrying: true }
         };
         let folder = self.of(&work.operation);
+
+        // Write the job's spec once, and pass a cancellation or the end of a pause on to its supervisor.
         if !folder.join(ORDERS).exists() {
-            let orders = JobSpec { hidden: confine::hidden_paths(work), ..JobSpec::of(work, self.user)? };
-            let orders = serde_json::to_string(&orders).map_err(|error| failed(error.into()))?;
-            fs::create_dir_all(&folder).and_then(|()| write(&folder, ORDERS, &orders)).map_err(failed)?;
+            let spec = JobSpec { hidden: confine::hidden_paths(work), ..JobSpec::of(work, self.user)? };
+            let spec = serde_json::to_string(&spec).map_err(|error| failed(error.into()))?;
+            fs::create_dir_all(&folder).and_then(|()| write(&folder, ORDERS, &spec)).map_err(failed)?;
         }
         if work.cancel {
             ask_to_stop(&folder, Stop::Cancelled).map_err(failed)?;
@@ -117,6 +119,8 @@ impl Processes {
         // has restarted.
         let will_run = !alive && !work.cancel && runs <= work.retries;
         let lacks_mount = will_run && !mount_points(work).all(is_mounted);
+
+        // Start a supervisor if none runs, unless the agent is shutting down or a mount is missing.
         if !alive && !self.ending.load(Ordering::Relaxed) {
             if lacks_mount && elapsed > MOUNT_TIMEOUT {
                 let message = "its datasets could not be mounted again, so it was not restarted".to_owned();
@@ -131,8 +135,8 @@ impl Processes {
         Ok(ProcessReport { phase, message, ..ProcessReport::default() })
     }
 
-    /// Starts the supervisor of the job in `folder`. A request to stop that an earlier shutdown has left is withdrawn
-    /// first.
+    /// Starts the supervisor of the job in `folder`. If an earlier shutdown of the agent has left a stop request, that
+    /// request is removed first.
     fn start(&self, folder: &Path) -> io::Result<()> {
         if fs::read_to_string(folder.join(STOP)).is_ok_and(|stop| stop == Stop::Interrupted.as_str()) {
             fs::remove_file(folder.join(STOP))?;
@@ -171,11 +175,11 @@ impl Processes {
         for directory in mount_points(work) {
             let _ = fs::remove_dir(directory);
         }
-        if let Ok(orders) = JobSpec::of(work, None) {
+        if let Ok(spec) = JobSpec::of(work, None) {
             control_group::remove(Path::new(GROUPS), &group(&folder));
             control_group::remove(Path::new(GROUPS), &supervise::supervisor_group(&folder));
             // Also remove the mount point of the job's home directory.
-            let _ = fs::remove_dir(orders.own);
+            let _ = fs::remove_dir(spec.own);
         }
         fs::remove_dir_all(&folder)
     }
@@ -200,13 +204,14 @@ fn mount_points(work: &ProcessWork) -> impl Iterator<Item = &Path> {
     std::iter::once(&work.directory).chain(work.others.iter().map(|other| &other.directory)).map(Path::new)
 }
 
-/// Whether there is a mount at `directory`, other than one whose process is gone.
+/// Whether a working mount is at `directory`. A FUSE mount whose process has died does not count.
 fn is_mounted(directory: &Path) -> bool {
     let listed = device::mount_point(directory).and_then(|directory| device::mounted_at(&directory));
     matches!(listed, Ok(Some(_))) && statvfs(directory).err() != Some(Errno::ENOTCONN)
 }
 
-/// Whether the supervisor or any of its descendants is alive.
+/// Whether the supervisor of the job in `folder`, or any of its descendants, is alive. They all hold a lock on one
+/// file.
 fn is_alive(folder: &Path) -> io::Result<bool> {
     is_locked(&folder.join(ALIVE))
 }

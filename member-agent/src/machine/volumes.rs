@@ -137,6 +137,7 @@ struct Volume {
 }
 
 impl Volume {
+    /// The name of the volume's dataset: `NAMESPACE/NAME` or `NAMESPACE/NAME@REF`.
     fn dataset(&self) -> String {
         format!("{}/{}", self.dataset.namespace, self.dataset.name) + &self.suffix()
     }
@@ -197,7 +198,7 @@ struct Shared {
     staged: Mutex<BTreeMap<PathBuf, Staged>>,
     /// Notified when a volume is added or removed.
     changed: watch::Sender<()>,
-    /// A token that changes whenever pods write, by the dataset's cache id.
+    /// For each dataset, by its cache id, an opaque string that changes whenever pods write to it.
     written: watch::Sender<BTreeMap<String, String>>,
     holds: watch::Sender<VolumeHolds>,
     failed_reads: watch::Sender<FailedReads>,
@@ -285,13 +286,16 @@ impl Volumes {
         let has_modes = !staged.writable && matches!(staged.backing, Backing::Native | Backing::Cached);
         let fs_group = if has_modes { fs_group } else { None };
         let moved_to = staged.pin.as_ref().and_then(|pin| pin.moved_to(&self.shared.cache_work(&dataset)?.0));
+        // The staged volume does not fit if the dataset was recreated, the pod's group matters, or `@REF` has moved.
         let is_needed = dataset.uid != staged.dataset.uid || fs_group.is_some() || moved_to.is_some();
         is_needed.then(|| ExtraMount { dataset, suffix: staged.suffix(), moved_to, fs_group })
     }
 
-    /// Makes an [extra mount](Self::extra_mount) under `folder`, and returns its path.
+    /// Mounts the dataset read-only for a pod that cannot use the staged volume (see [`Self::extra_mount`]). Returns
+    /// the mount point, which is under `folder`.
     pub async fn stage_extra(&self, extra: &ExtraMount, folder: &Path) -> Result<PathBuf, Error> {
         let ExtraMount { dataset, suffix, moved_to, fs_group } = extra;
+        // The directory's name has all that distinguishes the mount, so pods with the same needs share it.
         let group = fs_group.map(|group| format!("+{group}")).unwrap_or_default();
         let version = moved_to.map(|root| format!("={:.16}", root.to_string())).unwrap_or_default();
         let directory = folder.join(format!("{}{suffix}{version}{group}.{EXTRA}", dataset.uid));
@@ -319,7 +323,8 @@ impl Volumes {
         Ok(Some(directory))
     }
 
-    /// Mounts a dataset at a directory and waits until it is served.
+    /// Mounts a dataset at a directory and waits until it is served. After the deadline `until` the call fails, but
+    /// mounting continues in the background.
     async fn mount(
         &self,
         dataset: DatasetName<'_>,
@@ -330,6 +335,7 @@ impl Volumes {
         let directory = mounts::resolve(directory).await?;
         let (namespace, name) = dataset;
         let full_name = format!("{namespace}/{name}");
+        // Reuse the volume at this directory if it has the same dataset. If there is none, persist and start one.
         let mut state = {
             let _guard = self.shared.staging_lock.lock().await;
             let existing = self
@@ -355,6 +361,8 @@ impl Volumes {
                 }
             }
         };
+
+        // Wait for the mount. A closed channel means that the volume's task has ended.
         let mounted = tokio::time::timeout_at(until, state.wait_for(|state| state.mounted)).await;
         match mounted.map(|mounted| mounted.is_ok()) {
             Ok(true) => {
@@ -381,6 +389,7 @@ impl Volumes {
             let others = staged.values().map(|staged| &staged.volume);
             others.filter(|other| other.dataset() == volume.dataset() && other.mount != volume.mount).cloned().collect()
         };
+        // If only extra mounts of this dataset remain, remove them too, because the kubelet will not unstage them.
         if siblings.iter().all(Volume::is_extra) {
             for extra in siblings {
                 self.remove_mount(&extra).await?;
@@ -389,8 +398,8 @@ impl Volumes {
                     let _ = std::fs::remove_dir(created);
                 }
                 if extra.writable {
-                    // The last writes may not have been reported yet. Changing the token tells the hub that pods have
-                    // written.
+                    // The last writes may not have been reported yet. So change the dataset's entry in `written`, from
+                    // which the hub learns that pods have written.
                     self.shared.written.send_modify(|written| {
                         written.entry(extra.dataset.cache_id()).or_default().push('.');
                     });
@@ -401,8 +410,8 @@ impl Volumes {
         self.persist_staged(None).await
     }
 
-    /// Unmounts a volume, and removes it from the staged volumes with its holds and failed reads. The caller persists
-    /// the change.
+    /// Unmounts a volume, and forgets it together with its failed read and its confirmed hold (request to stop
+    /// writing). The caller persists the change.
     async fn remove_mount(&self, volume: &Volume) -> Result<(), Error> {
         self.shared.mounts.remove_mount(&volume.mount, &volume.directory, &volume.source()).await?;
         Engines::unbind_socket(&volume.dataset.uid, &volume.directory)
@@ -416,7 +425,8 @@ impl Volumes {
         Ok(())
     }
 
-    /// Watches a token that changes whenever pods write, by the dataset's cache id.
+    /// Watches for writes by pods. For each dataset, by its cache id, the map has an opaque string that changes after a
+    /// write.
     pub fn written(&self) -> watch::Receiver<BTreeMap<String, String>> {
         self.shared.written.subscribe()
     }
@@ -464,7 +474,11 @@ impl Volumes {
         self.shared.find(dataset).is_some()
     }
 
-    /// The roots of the versions that running pods keep reading, even if the assignment no longer has them.
+    /// The root hashes of the versions of this dataset that running pods keep reading, even if the assignment no longer
+    /// has them.
+    ///
+    /// Those are the versions of `NAME@REF` volumes and, if the cache now has only pinned versions, the versions that
+    /// other volumes still show.
     pub(crate) fn fixed_roots(&self, work: &CacheWork) -> Vec<Root> {
         let fixed = |volume: &Volume| match (&volume.pin, self.shared.mounts.shown(&volume.mount)) {
             (Some(pin), _) => Some(pin.root),
@@ -516,7 +530,10 @@ impl Shared {
         self.staged().values().any(|staged| staged.volume.mount == id)
     }
 
-    /// The assignment that serves `NAME` or `NAME@REF` to new pods.
+    /// Finds the cache assignment that serves `NAME` or `NAME@REF` to new pods, with the resolved version for `@REF`.
+    ///
+    /// `None` if the cluster lacks the dataset or that version, or if a plain `NAME` is asked of a cache that has only
+    /// pinned versions.
     fn find(&self, (namespace, name): DatasetName<'_>) -> Option<(CacheWork, Option<Pin>)> {
         let (name, reference) = split_reference(name);
         let (work, _) = self.cache_work(&self.ledger.cached_dataset(namespace, name)?)?;

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use super::request::{check, dataset, required};
 use crate::machine::volumes::Volumes;
 
-/// The parameter of a StorageClass, `NAMESPACE/NAME`.
+/// The name of the StorageClass parameter that selects a dataset. Its value is `NAMESPACE/NAME`.
 const DATASET: &str = "dataset";
 
 pub(super) struct Controller {
@@ -23,7 +23,7 @@ pub(super) struct Controller {
 
 impl Controller {
     /// Fails unless the volume is a dataset of this cluster.
-    async fn known(&self, volume: &str) -> Result<(), Status> {
+    async fn check_known(&self, volume: &str) -> Result<(), Status> {
         let unknown = || {
             Status::not_found(format!("volume {volume} matches no dataset in this cluster: create a Placement for it"))
         };
@@ -46,7 +46,7 @@ impl controller_server::Controller for Controller {
             let message = format!("the StorageClass needs the parameter {DATASET}: NAMESPACE/NAME of a dataset");
             return Err(Status::invalid_argument(message));
         };
-        self.known(named).await?;
+        self.check_known(named).await?;
         // The requested capacity is ignored: a dataset's contents determine its size.
         let volume = Volume { volume_id: named.clone(), capacity_bytes: 0, volume_context: Default::default() };
         Ok(Response::new(CreateVolumeResponse { volume: Some(volume) }))
@@ -71,7 +71,7 @@ impl controller_server::Controller for Controller {
         if volume_capabilities.is_empty() {
             return Err(Status::invalid_argument("volume_capabilities is missing"));
         }
-        self.known(&volume_id).await?;
+        self.check_known(&volume_id).await?;
         let (confirmed, message) = match check(&volume_capabilities) {
             Ok(()) => {
                 let confirmed = validate_volume_capabilities_response::Confirmed {

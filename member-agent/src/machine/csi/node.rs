@@ -31,10 +31,10 @@ pub(super) struct Node {
 }
 
 /// Whether the request asks for write access.
-fn writes(request: &NodePublishVolumeRequest) -> bool {
+fn wants_write_access(request: &NodePublishVolumeRequest) -> bool {
     let mode = request.volume_capability.as_ref().and_then(|capability| capability.access_mode.as_ref());
-    let reads = [Mode::SingleNodeReaderOnly, Mode::MultiNodeReaderOnly, Mode::Unknown];
-    !request.readonly && mode.is_some_and(|mode| !reads.contains(&mode.mode()))
+    let read_only_modes = [Mode::SingleNodeReaderOnly, Mode::MultiNodeReaderOnly, Mode::Unknown];
+    !request.readonly && mode.is_some_and(|mode| !read_only_modes.contains(&mode.mode()))
 }
 
 /// Maps a volume error to a gRPC status.
@@ -49,7 +49,7 @@ pub(super) fn refused(error: &Error) -> Status {
     }
 }
 
-/// Runs a mount query or change on a blocking thread. It can hang on an unserved mount; the caller retries.
+/// Runs a mount query or change on a blocking thread, because it can hang on a mount that no process serves.
 async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Status> {
     let done =
         fluvial_runtime::spawn_blocking(call).await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
@@ -64,13 +64,15 @@ fn mounted(directory: &Path) -> io::Result<Option<MountLine>> {
     }
 }
 
-/// Returns the Fluvial mount, or the bound directory of an engine's socket, at a directory.
+/// Returns the mount at `directory` if Fluvial made it: either a Fluvial file system, or a bind mount of the directory
+/// with an engine's socket.
 fn own_mount(directory: &Path) -> io::Result<Option<MountLine>> {
     let is_socket = |root: &str| root.contains("/engines/") && root.ends_with("/mount");
     Ok(mounted(directory)?.filter(|line| line.fs_type == FS_TYPE || is_socket(&line.root)))
 }
 
-/// Bind-mounts a staged volume at a pod's target path.
+/// Bind-mounts a staged volume at a pod's target path. Succeeds if it is mounted there already, and fails if something
+/// else is.
 fn publish(staged: &Path, target: &Path) -> Result<(), Status> {
     let failed = |error: io::Error| Status::internal(format!("publish at {}: {error}", target.display()));
     let Some(volume) = own_mount(staged).map_err(failed)? else {
@@ -143,8 +145,8 @@ impl node_server::Node for Node {
         Ok(Response::new(NodeUnstageVolumeResponse {}))
     }
 
-    /// Bind-mounts a volume into a pod. The source is the staged mount, unless the pod needs a writable or an extra
-    /// mount.
+    /// Bind-mounts a volume into a pod. The source is the staged mount, unless the pod writes or otherwise needs a
+    /// mount with different settings.
     async fn node_publish_volume(
         &self,
         request: Request<NodePublishVolumeRequest>,
@@ -154,12 +156,16 @@ impl node_server::Node for Node {
         let target = PathBuf::from(required("target_path", &request.target_path)?);
         check(request.volume_capability.as_slice())?;
         let mut staged = PathBuf::from(required("staging_target_path", &request.staging_target_path)?);
+
+        // A pod that writes gets the dataset's writable mount, if there is one.
         if let Some(dataset) = dataset(volume)
-            && writes(&request)
+            && wants_write_access(&request)
         {
             let writable = self.volumes.stage_writable(dataset, &self.writable).await;
             staged = writable.map_err(|error| refused(&error))?.unwrap_or(staged);
         }
+
+        // A pod that cannot use the staged mount, for example because of its `fsGroup`, gets an extra one.
         let volumes = self.volumes.clone();
         let directory = staged.clone();
         let group = fs_group(request.volume_capability.as_ref())?;

@@ -48,7 +48,7 @@ impl Registration {
         if let Err(error) = served.await {
             tracing::error!(error = &error as &dyn std::error::Error, "the driver's kubelet registration has stopped");
         }
-        // The kubelet would keep retrying a stale socket.
+        // Remove the socket, because the kubelet would keep retrying a stale one.
         let _ = tokio::fs::remove_file(self.socket).await;
     }
 }
@@ -82,7 +82,8 @@ impl registration_server::Registration for Plugin {
     }
 }
 
-/// Proxies the connection, rewriting `:authority`, until either side closes.
+/// Returns a stream that relays the kubelet's connection `call`, with the `:authority` header of each request made
+/// valid. A background task relays until either side closes.
 fn with_valid_authority(call: UnixStream) -> DuplexStream {
     let (ours, theirs) = tokio::io::duplex(BUFFER);
     fluvial_runtime::spawn(async move {
@@ -99,9 +100,11 @@ fn with_valid_authority(call: UnixStream) -> DuplexStream {
     ours
 }
 
-/// HTTP/2 constants (RFC 9113): client preface length, frame header length, and the HEADERS frame type and flags.
+/// The length in bytes of the HTTP/2 client preface (RFC 9113).
 const PREFACE: usize = 24;
+/// The length in bytes of an HTTP/2 frame header.
 const HEAD: usize = 9;
+/// The type of an HTTP/2 HEADERS frame. The next two constants are flags of such a frame.
 const HEADERS: u8 = 1;
 const END_HEADERS: u8 = 4;
 const PADDED_OR_WITH_PRIORITY: u8 = 0x28;
@@ -126,9 +129,10 @@ async fn rewrite_authority(mut from: impl AsyncRead + Unpin, mut to: impl AsyncW
         }
         let mut payload = vec![0; length];
         from.read_exact(&mut payload).await?;
-        if head[3] == HEADERS {
+        let (frame_type, flags) = (head[3], head[4]);
+        if frame_type == HEADERS {
             // gRPC clients send headers in a single frame, without padding or priority.
-            if head[4] & END_HEADERS == 0 || head[4] & PADDED_OR_WITH_PRIORITY != 0 {
+            if flags & END_HEADERS == 0 || flags & PADDED_OR_WITH_PRIORITY != 0 {
                 return Err(io::Error::other(
                     "unsupported header frame: split into parts, or carrying more than headers",
                 ));

@@ -13,7 +13,8 @@ pub(super) fn required<'a>(field: &str, value: &'a str) -> Result<&'a str, Statu
     if value.is_empty() { Err(Status::invalid_argument(format!("{field} is missing"))) } else { Ok(value) }
 }
 
-/// A volume's dataset; `None` if the id is not ours. A suffix after `#` distinguishes volumes of one dataset.
+/// Parses a volume id of the form `NAMESPACE/NAME` or `NAMESPACE/NAME#SUFFIX` into the dataset's namespace and name.
+/// The suffix distinguishes volumes of one dataset. `None` for any other form.
 pub(crate) fn dataset(volume: &str) -> Option<DatasetName<'_>> {
     let volume = volume.split_once('#').map_or(volume, |(dataset, _)| dataset);
     volume.split_once('/').filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains('/'))

@@ -35,7 +35,7 @@ pub(super) fn listen(socket: &Path) -> Result<UnixListener, Error> {
             _ => {}
         }
         let listener = UnixListener::bind(socket)?;
-        // Write access to the socket grants the right to mount.
+        // Whoever can write to the socket can request mounts, so only its owner gets access.
         std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
         Ok(listener)
     };

@@ -17,11 +17,12 @@ use tokio::sync::mpsc;
 use super::registry::{Engines, Serving};
 
 const NAME: &str = "the dataset's engine";
-/// Attempts per call while the client restarts, and the delay that lets the supervisor detect the restart.
+/// How often a call is tried while the engine's client, which serves the mount, keeps stopping.
 const ATTEMPTS: usize = 10;
+/// The delay between attempts, which lets the supervisor notice that the client has stopped.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// A dataset's engine, as a source.
+/// A source that reads a dataset through the mount of its external cache engine.
 pub struct EngineBackend {
     pub engines: Engines,
     /// The dataset's uid.
@@ -51,7 +52,8 @@ fn with_stable_tag(found: Found) -> Found {
 }
 
 impl EngineBackend {
-    /// Makes a call on the mount, and repeats it if the client died meanwhile.
+    /// Makes a call on the engine's mount. If the call fails and the mount has died meanwhile, waits for the engine and
+    /// tries again, up to `ATTEMPTS` times.
     async fn call<T, F: Future<Output = Result<T, TransferError>> + Send>(
         &self,
         call: impl Fn(LocalBackend) -> F + Send + Sync,

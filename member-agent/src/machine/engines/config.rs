@@ -10,14 +10,14 @@ pub enum Launcher {
     /// As processes of this machine.
     #[default]
     Processes,
-    /// As pods, by the cluster agent, which also decides what is enabled.
+    /// As Kubernetes pods. The cluster's agent creates them, and also decides which engines are enabled.
     Pods,
 }
 
 /// An enabled engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Installation {
-    /// Its program or installation directory, unless it is the default.
+    /// The engine's program or installation directory. `None` selects the default.
     pub program: Option<String>,
     pub template: Option<Template>,
 }
@@ -25,7 +25,7 @@ pub struct Installation {
 /// How this node runs engines.
 #[derive(Debug, Clone, Default)]
 pub struct Config {
-    /// By engine name, such as `juicefs` or `thin/s3fs`.
+    /// The enabled engines by name, such as `juicefs` or `thin/s3fs`.
     pub enabled: BTreeMap<String, Installation>,
     pub launcher: Launcher,
     /// The address at which other nodes reach the components. Without one, they listen on loopback.

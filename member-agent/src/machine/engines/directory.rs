@@ -27,8 +27,8 @@ const EXITS: &str = "exits.json";
 #[derive(Serialize, Deserialize)]
 pub(super) struct Identity {
     pub port: u16,
-    /// Random text that is hashed into revisions. Revisions depend on secrets and leave the node, so they must not
-    /// allow guessing the secrets.
+    /// Random text that is hashed into each component's revision. A revision is a hash that covers secrets and is sent
+    /// off the node, so without the salt it would allow guessing them.
     pub salt: String,
     #[serde(skip)]
     _reservation: Option<UdpSocket>,
@@ -40,7 +40,8 @@ fn reserve(first: u16) -> Option<UdpSocket> {
     UdpSocket::bind(("127.0.0.1", first)).ok()
 }
 
-/// Reserves the first of these blocks that is neither reserved nor in use.
+/// Reserves the first block of ports that is neither reserved nor in use. `blocks` yields each block's first port.
+/// Returns that port and the reservation.
 fn reserve_free(blocks: impl IntoIterator<Item = u16>) -> Option<(u16, UdpSocket)> {
     let is_free = |first: u16| (first..first + PORTS).all(|port| TcpListener::bind(("0.0.0.0", port)).is_ok());
     blocks.into_iter().filter_map(|first| Some((first, reserve(first)?))).find(|(first, _)| is_free(*first))
@@ -49,6 +50,7 @@ fn reserve_free(blocks: impl IntoIterator<Item = u16>) -> Option<(u16, UdpSocket
 #[derive(Debug, Clone)]
 pub(super) struct EngineDirectory(pub PathBuf);
 
+/// The entries of a directory. Errors are ignored, so an unreadable directory has none.
 fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten()
 }
@@ -71,7 +73,8 @@ impl EngineDirectory {
         self.0.join(role.as_str()).with_extension(extension)
     }
 
-    /// Creates the directory and chooses free ports, unless that was done before.
+    /// Creates the directory, chooses a free block of ports and a salt, and stores them. If that was done before,
+    /// returns the stored values.
     pub(super) fn create(&self) -> io::Result<Identity> {
         if let Some(Identity { port, salt, .. }) = read_identity(&self.0) {
             return Ok(Identity { port, salt, _reservation: reserve(port) });
@@ -80,6 +83,8 @@ impl EngineDirectory {
         for name in ["mount", "config", "secrets"] {
             fs::create_dir_all(self.0.join(name))?;
         }
+
+        // Choose a random block of ports that no other dataset's engine on this node has.
         let others = entries(&self.0.join("..")).filter_map(|other| read_identity(&other.path()));
         let taken: BTreeSet<u16> = others.map(|other| other.port).collect();
         let mut blocks: Vec<u16> = PORT_RANGE.step_by(PORTS.into()).filter(|port| !taken.contains(port)).collect();
@@ -109,7 +114,8 @@ impl EngineDirectory {
         if is_ready { self.write(MASTER_READY, "") } else { unless_missing(fs::remove_file(self.0.join(MASTER_READY))) }
     }
 
-    /// The exits of the components that ran as processes, under this agent or an earlier one.
+    /// Reads the saved record of how the components' processes have exited, under this agent or an earlier one. `None`
+    /// if it is missing or unreadable.
     pub(super) fn exits(&self) -> Option<Exits> {
         serde_json::from_slice(&fs::read(self.0.join(EXITS)).ok()?).ok()
     }
@@ -123,8 +129,12 @@ impl EngineDirectory {
         fs::read_to_string(self.file(role, "revision")).ok()
     }
 
-    /// Writes a plan's files, and deletes every cache directory except the one that the plan uses.
+    /// Writes a plan's files and each component's script and revision, and deletes those of components that the plan
+    /// lacks.
+    ///
+    /// Also deletes every cache directory except `cache`. A plan without components keeps none.
     pub(super) fn install(&self, plan: &Plan, salt: &str, cache: &Path) -> io::Result<()> {
+        // Delete the cache directories that are no longer used.
         let is_used = !plan.components.is_empty();
         for old in entries(&self.0.join("cache")).filter(|entry| !is_used || entry.path() != cache) {
             fs::remove_dir_all(old.path())?;
@@ -132,6 +142,8 @@ impl EngineDirectory {
         if is_used {
             fs::create_dir_all(cache)?;
         }
+
+        // Write the plan's files, and the script and revision of each component.
         for (name, text) in &plan.files {
             self.write(name, text)?;
         }
@@ -148,7 +160,8 @@ impl EngineDirectory {
         Ok(())
     }
 
-    /// Deletes the files of Secrets whose values the assignment no longer has.
+    /// Deletes each file in `secrets/` whose text is neither one of the `current` secret values nor one of the plan's
+    /// files.
     pub(super) fn remove_old_secrets(&self, plan: &Plan, current: &BTreeMap<String, String>) -> io::Result<()> {
         for file in entries(&self.0.join("secrets")).flat_map(|secret| entries(&secret.path())) {
             let is_old = |text: String| !current.values().chain(plan.files.values()).any(|value| *value == text);
@@ -162,7 +175,7 @@ impl EngineDirectory {
     /// Detaches what the client has mounted, whether it is alive or not.
     pub(super) fn unmount(&self) -> io::Result<()> {
         for mount in device::mounted_below(&self.mount_point())?.iter().rev() {
-            // The client may be unmounting at the same time.
+            // The client may be unmounting at the same time, so an error counts only if the mount is still there.
             if let Err(error) = device::unmount(&mount.directory)
                 && device::mounted_at(&mount.directory)?.is_some()
             {

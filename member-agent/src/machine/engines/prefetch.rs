@@ -28,7 +28,7 @@ pub(crate) struct Prefetch<'a> {
     pub serving: &'a Serving,
     /// The files and directories to load. If it is empty, the whole dataset is loaded.
     pub paths: &'a [RelativePath],
-    /// The ranges are dealt out among `shares` workers, and this worker reads those of number `share`.
+    /// This worker's index among the `shares` workers that divide the ranges between them.
     pub share: u64,
     pub shares: u64,
 }
@@ -60,7 +60,8 @@ pub(crate) enum Pass {
 }
 
 impl Prefetch<'_> {
-    /// Counts or reads this worker's ranges.
+    /// Counts or reads this worker's ranges of all paths to load, as `pass` says, and adds them to `progress`. Fails if
+    /// the engine's mount has died meanwhile.
     pub(crate) async fn run(
         &self,
         pass: Pass,
@@ -90,12 +91,14 @@ impl Prefetch<'_> {
         let path = range.file.clone();
         let is_first = range.offset == 0;
         let length = range.length;
-        if pass == Pass::Read
-            && let Err(error) = fluvial_runtime::spawn_blocking(move || range.read()).await.map_err(io::Error::from).flatten()
+        if pass == Pass::Read {
+            let read = fluvial_runtime::spawn_blocking(move || range.read()).await.map_err(io::Error::from).flatten();
             // The dataset can change during the load, so a file that has been deleted is no error.
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            return Err(self.failed(&path, error));
+            if let Err(error) = read
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                return Err(self.failed(&path, error));
+            }
         }
         progress.send_modify(|progress| {
             let (files, bytes) = match pass {
@@ -120,6 +123,7 @@ impl Prefetch<'_> {
         pass: Pass,
         progress: &watch::Sender<PrefetchProgress>,
     ) -> Result<(), TransferError> {
+        // Find out whether the path is a file. A path that leads out of the mount counts as missing.
         let root = self.serving.directory.join(path);
         let mount = self.serving.directory.clone();
         let target = root.clone();
@@ -127,6 +131,8 @@ impl Prefetch<'_> {
             move || if is_below(&target, &mount) { target.metadata() } else { Err(io::ErrorKind::NotFound.into()) };
         let metadata = fluvial_runtime::spawn_blocking(inspect).await.map_err(io::Error::from).flatten();
         let is_file = metadata.map_err(|error| self.failed(&root, error))?.is_file();
+
+        // Split each listed file into ranges, and visit those while the listing continues.
         let (sender, entries) = mpsc::channel(LISTING_QUEUE);
         let ranges = ReceiverStream::new(entries).flat_map(|found: Found| {
             let file = if is_file { root.clone() } else { root.join(found.path.as_str()) };
@@ -138,7 +144,8 @@ impl Prefetch<'_> {
         Ok(())
     }
 
-    /// This worker's ranges of an entry.
+    /// Splits a file into ranges of `RANGE_BYTES`, which the workers take in turn, and returns this worker's. An empty
+    /// file has one empty range; any other kind of entry has none.
     fn ranges(&self, found: &Found, file: &Path) -> Vec<Range> {
         let Entry::File(entry) = &found.entry else { return Vec::new() };
         // The path's hash picks the worker of the first range, so that small files are spread over all workers.

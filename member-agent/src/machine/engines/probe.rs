@@ -25,7 +25,7 @@ pub(super) struct Prober {
 
 impl Prober {
     pub(super) fn new() -> io::Result<Self> {
-        // This fails only if a provider is installed already.
+        // Installing the TLS provider fails only if one is installed already, so the error is ignored.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().map_err(io::Error::other)?;
         Ok(Self { http, threads: Arc::new(Semaphore::new(BLOCKED_THREADS)) })
@@ -38,7 +38,7 @@ impl Prober {
             match probe.clone() {
                 Probe::Mounted(count) => {
                     let mount_point = mount_point.to_owned();
-                    self.blocking(move || mounted(&mount_point, count)).await
+                    self.blocking(move || check_mounts(&mount_point, count)).await
                 }
                 Probe::Connect(address) => TcpStream::connect(address).await.map(|_| String::new()),
                 Probe::Http(url) => self.get(&url).await.map_err(io::Error::other),
@@ -56,12 +56,20 @@ impl Prober {
     /// Runs `call` in a blocking thread. The thread holds a permit until it ends, even if the caller has timed out.
     async fn blocking(&self, call: impl FnOnce() -> io::Result<String> + Send + 'static) -> io::Result<String> {
         let permit = self.threads.clone().acquire_owned().await.map_err(io::Error::other)?;
-        fluvial_runtime::spawn_blocking(move || (call(), permit).0).await?
+        let call_with_permit = move || {
+            let answer = call();
+            drop(permit);
+            answer
+        };
+        fluvial_runtime::spawn_blocking(call_with_permit).await?
     }
 }
 
-/// Checks that the client has mounted. If the client is dead, its mount is detached, so that the next client can mount.
-fn mounted(mount_point: &Path, count: usize) -> io::Result<String> {
+/// Checks that the engine's client has mounted at `mount_point` itself, or has made `count` mounts below it. Returns an
+/// empty answer on success.
+///
+/// A dead client's mount is detached, so that the next client can mount.
+fn check_mounts(mount_point: &Path, count: usize) -> io::Result<String> {
     let mounts = device::mounted_below(mount_point)?;
     for mount in mounts.iter().rev() {
         if nix::sys::statvfs::statvfs(&mount.directory).is_err_and(|error| error == nix::errno::Errno::ENOTCONN) {

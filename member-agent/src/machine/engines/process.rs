@@ -24,7 +24,8 @@ const MAX_LOG_BYTES: u64 = 8 << 20;
 const INHERITED: [&str; 8] =
     ["PATH", "JAVA_HOME", "TZ", "SSL_CERT_FILE", "SSL_CERT_DIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 
-/// The start time of a live process, which distinguishes it from a later process with the same pid.
+/// The start time of a live process, which distinguishes it from a later process with the same pid. `None` if the
+/// process is gone or a zombie.
 fn start_time(pid: Pid) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // After the command's name come the state (`Z` for a zombie), 18 other fields, and the start time.
@@ -33,7 +34,10 @@ fn start_time(pid: Pid) -> Option<String> {
     fields.nth(18).map(str::to_owned)
 }
 
-/// The component's process group, unless its pid now belongs to another process.
+/// Reads a component's process group from its pid file. `None` if the file is missing, is from before a reboot, or
+/// names a pid that now belongs to another process.
+///
+/// The group is returned even if its leader has exited, because other members may still run.
 fn group(directory: &EngineDirectory, role: Role) -> Option<Pid> {
     let text = fs::read_to_string(directory.file(role, "pid")).ok()?;
     let [pid, started, boot] = text.split(' ').collect::<Vec<_>>()[..] else { return None };
@@ -88,7 +92,7 @@ pub(super) async fn stop(directory: &EngineDirectory, role: Role) {
     let _ = fs::remove_file(directory.file(role, "pid"));
 }
 
-/// Keeps a component's log within its limit, with one older generation.
+/// Rotates a component's log if it exceeds `MAX_LOG_BYTES`: copies it to `ROLE.log.1`, and truncates it in place.
 pub(super) fn rotate_log(directory: &EngineDirectory, role: Role) -> io::Result<()> {
     let log = directory.file(role, "log");
     if log.metadata().is_ok_and(|metadata| metadata.len() > MAX_LOG_BYTES) {

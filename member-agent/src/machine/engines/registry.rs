@@ -20,7 +20,7 @@ use super::process;
 /// How long a reader waits for an engine to start or recover.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An engine that serves on this node.
+/// Where and how an engine serves its dataset on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Serving {
     pub access: Access,
@@ -32,7 +32,7 @@ pub struct Serving {
 }
 
 impl Serving {
-    /// Describes the engine's mount as the target to which a mount of Fluvial's forwards its calls.
+    /// Describes the engine's mount as a write target, so that a Fluvial mount can forward its file operations to it.
     pub fn write_target(&self, read_only: bool) -> WriteTargetSpec {
         let mut options = BTreeMap::from([(MOUNTED_DEVICES.to_owned(), self.devices.clone())]);
         options.extend(self.control_file.map(|name| (HIDDEN_NAME.to_owned(), name.to_owned())));
@@ -71,7 +71,7 @@ impl Default for State {
 #[derive(Debug, Default)]
 pub(super) struct Instance {
     pub(super) state: watch::Sender<State>,
-    /// The number of attachments.
+    /// How many `Attachment`s currently keep the engine's client running.
     pub(super) readers: watch::Sender<usize>,
     /// The paths at which the directory with the engine's socket is bind-mounted.
     sockets: watch::Sender<BTreeSet<PathBuf>>,
@@ -127,7 +127,7 @@ impl Engines {
         *restarts.entry(engine.to_owned()).or_default() += u64::from(count);
     }
 
-    /// The exits since this agent started, by engine.
+    /// How many times components have exited unexpectedly since this agent started, by engine name.
     pub fn restarts(&self) -> BTreeMap<String, u64> {
         self.restarts.locked().clone()
     }
@@ -172,12 +172,13 @@ impl Engines {
         Attachment { state: instance.state.subscribe(), instance }
     }
 
-    /// Whether the directory with a dataset's socket is bound at `at`.
+    /// Whether the directory with the socket of this dataset's engine is bind-mounted at `at`.
     pub fn is_socket_at(uid: &str, at: &Path) -> bool {
         let mounted = device::mounted_at(at).ok().flatten();
         mounted.is_some_and(|mount| Self::is_socket(uid, &mount))
     }
 
+    /// Whether `mount` is a bind mount of the directory with the socket of this dataset's engine.
     fn is_socket(uid: &str, mount: &device::MountLine) -> bool {
         mount.root.contains(&format!("/{uid}/mount"))
     }
@@ -188,14 +189,19 @@ impl Engines {
     /// If `at` is in use, or mounting is not permitted.
     pub fn bind_socket(&self, uid: &str, at: &Path) -> io::Result<()> {
         let from = self.directory(uid).mount_point();
+        // Record the path, so that it is unbound when the engine stops, and forget the paths that are no longer bound.
         self.instance(uid).sockets.send_modify(|bound| {
             bound.retain(|other| Self::is_socket_at(uid, other));
             bound.insert(at.to_owned());
         });
+
+        // Keep an existing bind mount, unless the engine's directory has been recreated since.
         if Self::is_socket_at(uid, at) && at.metadata()?.ino() == from.metadata()?.ino() {
             return Ok(());
         }
         Self::unbind_socket(uid, at)?;
+
+        // Mount only over Fluvial's own placeholder mount or over an empty directory, so that no files are hidden.
         if !device::mounted_at(at)?.as_ref().is_some_and(placeholder::is_placeholder) {
             std::fs::create_dir_all(at)?;
             if at.read_dir()?.next().is_some() {

@@ -26,14 +26,15 @@ use super::process;
 use super::registry::{Engines, Instance, Serving, State};
 use crate::state::locate::is_below;
 
-/// Probe interval while the engine serves, and while it does not.
+/// The interval between health probes while the engine has no problem.
 const STEADY_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between health probes while the engine is starting or has a problem.
 const STARTING_INTERVAL: Duration = Duration::from_millis(400);
 /// How long a node that is not a worker keeps its client after the last use.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 const FIRST_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// The length of the log line that a report quotes.
+/// The maximum number of characters that a report quotes from a component's log.
 const MAX_QUOTE_CHARS: usize = 400;
 /// How long a component may be unready before a report quotes its log.
 const QUOTE_AFTER: Duration = Duration::from_secs(5);
@@ -87,6 +88,8 @@ impl<'a> Supervisor<'a> {
             instance.state.send_modify(|state| state.serving = Err(problem.clone()));
             problem
         };
+        // Look up the engine. As processes it must be enabled on this node; for pods, the cluster's agent has decided
+        // that.
         let installation = match engines.config.launcher {
             Launcher::Processes => engines.config.enabled.get(&work.engine).cloned(),
             Launcher::Pods => {
@@ -100,6 +103,8 @@ impl<'a> Supervisor<'a> {
                 work.engine
             )));
         };
+
+        // Create the engine's directory, or reuse the existing one.
         let directory = engines.directory(&work.dataset.uid);
         let unprepared = |error| fail(format!("prepare {}: {error}", directory.0.display()));
         let identity = directory.create().map_err(unprepared)?;
@@ -147,14 +152,20 @@ impl<'a> Supervisor<'a> {
         // else.
         let has_objects =
             self.report.usage.as_ref().is_some_and(|usage| usage.objects.is_some() && usage.cached_bytes > 0);
+        // It is also in use if a reader is attached, or has attached or detached since the last reconcile. All terms
+        // are evaluated, because the last one marks the number of readers as seen.
         if has_objects | self.readers.has_changed().unwrap_or(false) | (*self.readers.borrow_and_update() > 0) {
             self.last_used = Some(Instant::now());
         }
+
+        // Run the engine if this node is one of its workers or has used it recently.
         let workers = self.work.topology.as_ref().map(|topology| topology.workers.clone()).unwrap_or_default();
         let is_needed =
             workers.contains(&self.report.node) || self.last_used.is_some_and(|at| at.elapsed() < IDLE_TIMEOUT);
         let serving = self.serve(is_needed).await.map_err(|problem| self.redact(problem));
         let usage = if serving.is_ok() { self.usage().await.or(self.report.usage.take()) } else { None };
+
+        // Publish the outcome in the report and to the readers on this node.
         self.report.problem = if is_needed { serving.clone().err() } else { None };
         self.report.usage.clone_from(&usage);
         self.report.in_use = self.engines.config.launcher == Launcher::Pods && *self.readers.borrow() > 0;
@@ -163,7 +174,8 @@ impl<'a> Supervisor<'a> {
         self.report.clone()
     }
 
-    /// Waits until the next reconcile is due.
+    /// Waits until the next reconcile is due: for one probe interval or, if no component runs on this node, until a
+    /// reader attaches or detaches.
     pub async fn wait(&mut self) {
         if self.plan.as_ref().is_some_and(|plan| plan.components.is_empty()) && self.report.problem.is_none() {
             // Cannot fail: `self` owns the sender.
@@ -181,6 +193,8 @@ impl<'a> Supervisor<'a> {
             Some(plan) => plan,
             None => self.install(is_needed).await?,
         };
+
+        // Until the engine serves, probe its master, and tell the waiting components whether it is ready.
         let was_serving = self.instance.state.borrow().serving.is_ok();
         let mut problem = (!is_needed).then(|| "the engine's client is starting on this node".to_owned());
         let mut master = Ok(());
@@ -193,12 +207,16 @@ impl<'a> Supervisor<'a> {
         if master.is_err() && plan.components.iter().all(|component| component.role != Role::Master) {
             problem = Some("waiting for the master".to_owned());
         }
+
+        // Start and probe every component, and fail with the first problem.
         for (index, component) in plan.components.iter().enumerate() {
             let checked = self.check(component).await;
             self.report.components[index].ready = checked.is_ok();
             problem = problem.or(checked.err());
         }
         problem.map_or(Ok(()), Err)?;
+
+        // Before the engine begins to serve, each startup probe must return its expected text.
         let directory = self.directory.mount_point();
         if !was_serving {
             for (probe, expected) in &plan.startup {
@@ -212,8 +230,8 @@ impl<'a> Supervisor<'a> {
         Ok(Serving { access: self.definition.access, directory, devices, control_file: plan.control_file })
     }
 
-    /// Renders the plan for this node, and returns it with its cache directory. Fails if the plan uses a folder that
-    /// the dataset may not use.
+    /// Renders the plan of what to run on this node, and returns it with its cache directory. The plan is empty unless
+    /// `is_needed`. Fails if it uses a folder that the dataset may not use.
     fn render(&self, is_needed: bool) -> Result<(Plan, PathBuf), String> {
         let node = Node {
             name: &self.report.node,
@@ -227,6 +245,8 @@ impl<'a> Supervisor<'a> {
             secrets: self.secrets,
         };
         let plan = if is_needed { (self.definition.render)(self.work, &node)? } else { Plan::default() };
+
+        // The plan's folders must lie below the allowed root, and outside the directories that are always protected.
         if let Some(allowed) = self.allowed_folder
             && let Some(folder) = plan.folders.iter().find(|folder| !is_below(Path::new(folder), allowed))
         {
@@ -239,6 +259,8 @@ impl<'a> Supervisor<'a> {
         {
             return Err(format!("{folder} cannot be used: {}", protected::REASON));
         }
+
+        // If a source's access to folders is restricted, those restrictions apply too.
         for EngineMount { endpoint, .. } in
             self.work.mounts.iter().filter(|mount| !mount.endpoint.folder_access.is_unrestricted())
         {
@@ -257,7 +279,7 @@ impl<'a> Supervisor<'a> {
         Ok((plan, node.cache(self.work).into()))
     }
 
-    /// Stops the components that have changed, and writes the new ones.
+    /// Renders a new plan, stops the components whose revision it changes, and writes its files. Returns the plan.
     async fn install(&mut self, is_needed: bool) -> Result<Arc<Plan>, String> {
         let (plan, cache) = self.render(is_needed)?;
         let plan = Arc::new(plan);
@@ -293,7 +315,7 @@ impl<'a> Supervisor<'a> {
         Ok(())
     }
 
-    /// Starts a component if necessary. The error says why it is not ready.
+    /// Starts a component if necessary, and probes whether it is ready. The error says why it is not.
     async fn check(&mut self, component: &Component) -> Result<(), String> {
         let role = component.role;
         let mut state = Ok(());
@@ -309,6 +331,8 @@ impl<'a> Supervisor<'a> {
             self.unready_since.remove(&role);
             return Ok(());
         };
+
+        // Explain the failure with the component's log if it has exited, or has been unready for a while.
         if let Some(cause) = self.restarts.get(&role).and_then(|restart| restart.cause.as_ref()) {
             return Err(format!("the {} exited and is being restarted; its last log line: {cause}", role.as_str()));
         }
@@ -344,12 +368,17 @@ impl<'a> Supervisor<'a> {
             self.restarts.retain(|of, restart| *of != role || restart.at.elapsed() < MAX_BACKOFF * 2);
             return Ok(());
         }
+
+        // A pid file without a running process means that the component has exited. Clean up after it, and record the
+        // exit.
         let has_exited = self.directory.file(role, "pid").exists();
         let cause = has_exited.then(|| self.quote_log(role).unwrap_or_else(|| "none".to_owned()));
         self.stop(role).await?;
         if let Some(cause) = &cause {
             self.record_exit(role, cause);
         }
+
+        // The first start is immediate, and later ones wait for the backoff.
         let backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         let first = Restart { at: Instant::now(), delay: Duration::ZERO, backoff, cause: None };
         let restart = self.restarts.entry(role).or_insert(first);

@@ -31,14 +31,15 @@ const TOKEN_VARIABLES: [&str; 2] = ["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINE
 /// How to launch mount processes.
 #[derive(Debug, Clone)]
 pub struct MountLauncher {
-    /// The program, with the arguments `serve-mount --data-dir DIR --mount ID`.
+    /// The program to run. It is started with the arguments `serve-mount --data-dir DIR --mount ID`.
     pub program: PathBuf,
     /// The cgroup root, if the processes must outlive the agent's container.
     pub control_groups: Option<PathBuf>,
 }
 
 impl MountLauncher {
-    /// Lets the mount processes of earlier pods find this agent's tokens.
+    /// Points the link `AGENT_ROOT` at this agent's container root, so that mount processes started by earlier agent
+    /// pods can read this agent's cloud tokens.
     pub(super) fn link_tokens(&self, data_dir: &Path) -> io::Result<()> {
         if self.tokens().is_empty() {
             return Ok(());
@@ -51,7 +52,8 @@ impl MountLauncher {
         std::fs::rename(next, link)
     }
 
-    /// The token variables that are set, with their paths below the container's root.
+    /// The environment variables that name a cloud token file, each with that file's path relative to the container's
+    /// root. Empty unless mount processes must outlive the agent's container.
     fn tokens(&self) -> Vec<(&'static str, PathBuf)> {
         if self.control_groups.is_none() {
             return Vec::new();

@@ -8,19 +8,20 @@ use fluvial_engine::Tier;
 pub use fluvial_engine::Watermarks;
 use nix::sys::statvfs::statvfs;
 
-/// The default tier is no larger than this.
+/// The upper limit, in bytes, of a cache tier's default quota.
 const MAX_DEFAULT_QUOTA: u64 = 20 << 30;
-/// The default tier is also limited to the free space divided by this.
+/// A cache tier's default quota is the available space divided by this.
 const DEFAULT_QUOTA_DIVISOR: u64 = 2;
 
-/// A tier, as it is configured.
+/// The configuration of one cache tier: a directory on one kind of storage medium.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TierConfig {
     /// `MEM`, `SSD` or `HDD`.
     pub medium: String,
     /// Its directory; a MEM tier's is on a memory file system.
     pub dir: PathBuf,
-    /// Its capacity in bytes; by default half of the space that is free or used by the tier itself, at most 20 GiB.
+    /// The tier's capacity in bytes. The default is half of its available space (free space plus the tier's own files),
+    /// and at most 20 GiB.
     pub quota_bytes: Option<u64>,
     /// Eviction watermarks.
     pub watermarks: Watermarks,
@@ -87,6 +88,7 @@ fn default_quota(dir: &Path, free: u64) -> u64 {
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
             match entry.metadata() {
                 Ok(metadata) if metadata.is_dir() => folders.push(entry.path()),
+                // A sparse file counts only with its allocated 512-byte blocks.
                 Ok(metadata) => usable += metadata.len().min(metadata.blocks() * 512),
                 Err(_) => {}
             }

@@ -151,7 +151,7 @@ struct SecretCache {
     /// The granted authorizations, by namespace, kind of use and location. A location includes the names of its
     /// secrets.
     allowed: HashMap<(String, User, Endpoint), Instant>,
-    /// By operation, the target that an assigned migration was allowed to write.
+    /// The target that each assigned migration was allowed to write, by the id of its operation.
     targets: HashMap<String, Endpoint>,
     /// The hub's names for the cluster's Datasets, by which a DataMigrate's permission to write a claim is checked.
     hub_names: HashMap<NamespacedName, String>,
@@ -194,7 +194,7 @@ pub struct Kubernetes {
 }
 
 impl Kubernetes {
-    /// Builds the client. The API server need not answer.
+    /// Builds the handle to the cluster and its client. This succeeds even if the API server is unreachable.
     pub async fn new(
         platform: &Platform,
         cluster: &str,
@@ -249,12 +249,12 @@ impl Kubernetes {
         })
     }
 
-    /// The result of the last probe of the API server.
+    /// The result of the latest health check of the API server. `None` before the first check.
     pub fn control_plane(&self) -> Option<ControlPlane> {
         self.control_plane.borrow().clone()
     }
 
-    /// Whether the operator serves the cluster's Datasets, and so evaluates their rules for nodes.
+    /// Whether Fluvial's operator, and not Fluid, serves the cluster's Datasets and evaluates their rules for nodes.
     pub fn serves_datasets(&self) -> bool {
         self.service == Service::Ours
     }
@@ -264,7 +264,7 @@ impl Kubernetes {
         self.serves_datasets().then(|| self.claims.subscribe())
     }
 
-    /// The service by which the cluster's machines join, if the agent runs in the cluster.
+    /// The service through which the cluster's pods join and get certificates, if the agent runs in the cluster.
     pub fn gate(&self) -> Option<gate::Gate> {
         self.installation.as_ref().map(|_| gate::Gate::new(self.client.clone(), self.link.clone(), self.ledger.clone()))
     }
@@ -349,7 +349,7 @@ impl Kubernetes {
         }
     }
 
-    /// Resolves the work's cluster-local secrets into `secrets`.
+    /// Adds to `secrets` the values of this cluster's Secrets that the work's endpoints refer to.
     ///
     /// # Errors
     /// If a secret is missing, or no object in the cluster uses it for that endpoint. For a fallback, such a secret is
@@ -383,6 +383,7 @@ impl Kubernetes {
                 }
             }
         }
+        // Remember that the migration may write its target, so that it may also discard its output later.
         if let Some((operation, target)) = work.operation().zip(target) {
             self.remembered().targets.insert(operation.to_owned(), target.clone());
         }
@@ -403,7 +404,7 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// Ends the permission that [`Self::complete_for_discard`] relies on.
+    /// Forgets that a migration was allowed to write its target, which [`Self::complete_for_discard`] relies on.
     pub fn forget_migration(&self, operation: &str) {
         self.remembered().targets.remove(operation);
     }
@@ -465,13 +466,15 @@ impl Kubernetes {
         Ok(all.items.iter().filter_map(read).collect())
     }
 
-    /// Checks that an object of the namespace opens this location with the Secret `name`.
+    /// Checks that a Dataset or DataMigrate of the namespace uses this endpoint with the Secret `name`, for reading or
+    /// writing as `user` says. A success is cached briefly.
     async fn authorize(&self, namespace: &str, user: User, endpoint: &Endpoint, name: &str) -> Result<(), Problem> {
         let request_key = (namespace.to_owned(), user, endpoint.clone());
         let is_allowed = || self.remembered().allowed.get(&request_key).is_some_and(|at| at.elapsed() < ALLOWED);
         if is_allowed() {
             return Ok(());
         }
+        // Wait for a concurrent check, whose result may answer this one too.
         let _guard = tokio::time::timeout(SHARED_LIST_WAIT, self.authorizing.lock()).await;
         if is_allowed() {
             return Ok(());
@@ -502,8 +505,8 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// Whether a DataMigrate of this cluster names the endpoint `place`, or copies into one of the datasets `filled`
-    /// that has a source which contains `place`.
+    /// Whether a DataMigrate of this cluster uses the endpoint `place`. It does if it names the endpoint, or if it
+    /// copies into one of the datasets in `filled` and a source of that dataset contains it.
     async fn is_moved(&self, namespace: &str, place: &Endpoint, filled: &[Dataset]) -> Result<bool, Problem> {
         let contains_place = |mount: &Endpoint| {
             mount.uri.contains(&place.uri) && (&mount.options, &mount.secrets) == (&place.options, &place.secrets)
@@ -528,7 +531,7 @@ fn api_problem(error: &kube::Error) -> Problem {
     problem(Reason::Unreachable, format!("query the cluster's API server: {}", chain(error)), true)
 }
 
-/// Maps a failed write to a problem: permanent if it was rejected, retryable otherwise.
+/// Maps a failed write to the API server to a problem: permanent if it was rejected, retryable otherwise.
 fn refused(error: &kube::Error) -> Problem {
     match error {
         kube::Error::Api(status) if [400, 403, 404, 422].contains(&status.code) => {

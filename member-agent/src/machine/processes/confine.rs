@@ -45,6 +45,7 @@ pub(super) fn hidden_paths(work: &ProcessWork) -> Vec<PathBuf> {
     if !work.confined && work.folder_access.is_unrestricted() {
         return Vec::new();
     }
+    // Hide the paths that are closed to all users, and the data directories of hubs and agents.
     let mut paths = Protected::against(&FolderAccess::Open).paths().to_vec();
     for directory in open_data_dirs() {
         // An agent's data directory may contain its `--local` directory, so hide only the agent's own entries.
@@ -56,11 +57,13 @@ pub(super) fn hidden_paths(work: &ProcessWork) -> Vec<PathBuf> {
     }
     let granted: Vec<_> = outermost(work.folder_access.granted().unwrap_or_default()).map(real_path).collect();
     let system: Vec<_> = file_view::system_paths().iter().map(|path| real_path(path)).collect();
-    // Hide a folder only if it lies in a system path, contains none, and does not overlap a granted folder.
+    // Also hide the work's `hidden_folders` that the job would see as part of a system directory such as `/usr`. A
+    // folder stays visible if hiding it would hide a system directory or any part of a granted folder.
     paths.extend(work.hidden_folders.iter().map(|folder| real_path(Path::new(folder))).filter(|folder| {
-        system.iter().any(|path| folder.starts_with(path))
-            && !system.iter().chain(&granted).any(|path| path.starts_with(folder))
-            && !granted.iter().any(|path| folder.starts_with(path))
+        let is_inside_system_path = system.iter().any(|path| folder.starts_with(path));
+        let contains_needed_path = system.iter().chain(&granted).any(|path| path.starts_with(folder));
+        let is_inside_granted = granted.iter().any(|path| folder.starts_with(path));
+        is_inside_system_path && !contains_needed_path && !is_inside_granted
     }));
     paths.retain(|path| !path.starts_with(protected::PROC) && path.to_str().is_some());
     Protected::from_iter(paths).paths().to_vec()
@@ -95,6 +98,7 @@ fn descriptor(file: &File) -> PathBuf {
     format!("thread-self/fd/{}", file.as_raw_fd()).into()
 }
 
+/// The error for a machine on which a job cannot be isolated, with advice on what to change.
 fn unavailable(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!(
         "this machine cannot isolate a user's job: {error}; its agent must run as root with PID, IPC and mount namespaces \
@@ -117,20 +121,24 @@ impl Sandbox {
     }
 }
 
-/// Starts the job's command in new namespaces. `home` is its home directory on the host.
-pub(super) fn spawn(mut command: Command, home: PathBuf, orders: JobSpec) -> io::Result<(Child, Sandbox)> {
+/// Starts the job's command in new Linux namespaces. `home` is its home directory on the host.
+///
+/// A thread enters the namespaces and starts the command. It then keeps hiding newly mounted datasets of other tenants
+/// until the returned `Sandbox` is ended.
+pub(super) fn spawn(mut command: Command, home: PathBuf, spec: JobSpec) -> io::Result<(Child, Sandbox)> {
     let (stop, stopped) = mpsc::channel();
     let (report, started) = mpsc::channel();
     let thread = std::thread::Builder::new().spawn(move || {
-        let mut inside = match Namespaces::enter(&home, &orders) {
+        let mut inside = match Namespaces::enter(&home, &spec) {
             Ok(inside) => inside,
             Err(error) => return drop(report.send(Err(error))),
         };
         drop(report.send(command.spawn()));
         while stopped.recv_timeout(SWEEP_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             // A failure is ignored, because the next round tries again.
-            let _ = inside.hide_mounts(&orders.namespace);
+            let _ = inside.hide_mounts(&spec.namespace);
         }
+        // Closing this socket ends the PID namespace's init process, and with it all of the job's processes.
         drop(inside.lifeline);
         let _ = waitpid(inside.init, None);
     })?;
@@ -149,20 +157,22 @@ struct Namespaces {
 impl Namespaces {
     /// Moves this thread into new mount, PID and IPC namespaces, and builds the job's view there: hides the closed
     /// paths, mounts the home directory and the datasets, and limits the capabilities.
-    fn enter(home: &Path, orders: &JobSpec) -> io::Result<Self> {
+    fn enter(home: &Path, spec: &JobSpec) -> io::Result<Self> {
         let home = std::path::absolute(home)?;
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC).map_err(unavailable)?;
         // The job's user must be able to traverse the directories that are created below.
         let mask = umask(Mode::from_bits_truncate(0o022));
         // Work from the host's `/proc`, through which open files stay reachable after their paths are hidden.
         chdir(protected::PROC)?;
-        let mut shown = vec![(File::open(home)?, &orders.own)];
-        for (from, to) in &orders.shows {
+
+        // Open the home directory and the datasets while their paths are still visible.
+        let mut shown = vec![(File::open(home)?, &spec.own)];
+        for (from, to) in &spec.shows {
             let unusable =
                 |error| io::Error::other(format!("open the dataset or subPath for {}: {error}", to.display()));
             shown.push((open_part(from).map_err(unusable)?, to));
             let real = real_path(to);
-            if orders.hidden.iter().any(|hidden| real.starts_with(hidden)) {
+            if spec.hidden.iter().any(|hidden| real.starts_with(hidden)) {
                 return Err(io::Error::other(format!("mountPath {} is refused: {}", to.display(), protected::REASON)));
             }
             // Create mount points below `/opt` now. Images often expect their data there, and `/opt` may become
@@ -171,25 +181,33 @@ impl Namespaces {
                 fs::create_dir_all(real)?;
             }
         }
-        let granted = orders.folder_access.granted().filter(|granted| !granted.iter().any(|folder| folder == "/"));
+
+        // A job that is limited to granted folders gets a new root with only those and the system's paths.
+        let granted = spec.folder_access.granted().filter(|granted| !granted.iter().any(|folder| folder == "/"));
         if let Some(granted) = granted {
-            file_view::change_root(&orders.own, granted)?;
+            file_view::change_root(&spec.own, granted)?;
         }
+
+        // Start the init process of the PID namespace, and write-protect the kernel's settings.
         let mount_table = File::open("thread-self/mountinfo")?;
         let (init, lifeline) = fluvial_mount::fork_init().map_err(unavailable)?;
         for settings in ["/proc/sys", "/proc/sysrq-trigger"].map(Path::new).into_iter().filter(|path| path.exists()) {
             bind(settings, settings, MsFlags::empty())?;
             file_view::make_read_only(settings)?;
         }
-        orders.hidden.iter().map(PathBuf::as_path).chain([Path::new(JOB_MOUNTS)]).try_for_each(cover)?;
+
+        // Hide the paths that the job must not see, and the mounts and home directories of other jobs.
+        spec.hidden.iter().map(PathBuf::as_path).chain([Path::new(JOB_MOUNTS)]).try_for_each(cover)?;
         scratch(Path::new(HOMES), 0o755)?;
         let shared_memory = Path::new("/dev/shm");
-        if granted.is_some() || orders.hidden.iter().any(|hidden| hidden == shared_memory) {
+        if granted.is_some() || spec.hidden.iter().any(|hidden| hidden == shared_memory) {
             scratch(shared_memory, 0o1777)?;
         }
         let mut inside = Self { init, lifeline, mount_table, own_mounts: Vec::new() };
         // Try twice, because covering a mount fails if the host removes it at the same moment.
-        inside.hide_mounts(&orders.namespace).or_else(|_| inside.hide_mounts(&orders.namespace))?;
+        inside.hide_mounts(&spec.namespace).or_else(|_| inside.hide_mounts(&spec.namespace))?;
+
+        // Mount the home directory and the datasets through the descriptors that were opened above.
         for (from, to) in shown {
             let to = Path::new("/").join(to);
             bind(&descriptor(&from), &to, MsFlags::empty())?;
@@ -198,13 +216,14 @@ impl Namespaces {
         chdir("/")?;
         umask(mask);
         // Limit the capabilities, unless the job changes from root to another user, which drops them all anyway.
-        if !geteuid().is_root() || orders.user.is_none_or(|(user, _)| user == 0) {
+        if !geteuid().is_root() || spec.user.is_none_or(|(user, _)| user == 0) {
             fluvial_mount::limit_capabilities(&CAPABILITIES).map_err(unavailable)?;
         }
         Ok(inside)
     }
 
-    /// Covers the mounted datasets of other Fluvial namespaces.
+    /// Hides the mounted datasets that belong to a Fluvial namespace other than `namespace`, by mounting an empty file
+    /// system over each.
     fn hide_mounts(&mut self, namespace: &str) -> io::Result<()> {
         let mut table = Vec::new();
         self.mount_table.rewind()?;

@@ -43,7 +43,7 @@ pub(super) fn bind(from: &Path, to: &Path, flags: MsFlags) -> io::Result<()> {
     attempt().map_err(|error| failed("mount at", to, error))
 }
 
-/// Puts an empty, writable file system with this mode on a directory.
+/// Mounts an empty, writable tmpfs with this mode on a directory, which is created if it is missing.
 pub(super) fn scratch(directory: &Path, mode: u32) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
@@ -52,8 +52,8 @@ pub(super) fn scratch(directory: &Path, mode: u32) -> io::Result<()> {
         .map_err(|error| failed("mount at", directory, error))
 }
 
-/// Makes a file or directory appear empty, if it exists. It makes no call to a file system that is mounted there, which
-/// might hang.
+/// Makes a file or directory appear empty, if it exists, by mounting `/dev/null` or an empty tmpfs over it. It does not
+/// `stat` the path, because a file system mounted there might hang.
 pub(super) fn cover(path: &Path) -> io::Result<()> {
     let covered = match mount(Some(COVER), path, Some("tmpfs"), MsFlags::MS_RDONLY, Some("mode=555")) {
         Err(Errno::ENOTDIR) => mount(Some("/dev/null"), path, NONE, MsFlags::MS_BIND, NONE),
@@ -69,7 +69,7 @@ pub(super) fn cover(path: &Path) -> io::Result<()> {
 /// Makes a mount read-only in this namespace.
 pub(super) fn make_read_only(path: &Path) -> io::Result<()> {
     let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-    // In a container, a mount may have to keep `noexec`.
+    // In a container, a remount that drops `noexec` may be refused, so retry with that flag.
     mount(NONE, path, NONE, flags, NONE)
         .or_else(|_| mount(NONE, path, NONE, flags | MsFlags::MS_NOEXEC, NONE))
         .map_err(|error| failed("write-protect", path, error))
@@ -77,6 +77,7 @@ pub(super) fn make_read_only(path: &Path) -> io::Result<()> {
 
 /// Builds a tree at `root` with only the system's paths and the granted folders, and makes it this thread's root.
 pub(super) fn change_root(root: &Path, granted: &[String]) -> io::Result<()> {
+    // Create an empty root with the directories that programs expect.
     scratch(root, 0o755)?;
     let root = &root.canonicalize()?;
     mount(NONE, root, NONE, MsFlags::MS_UNBINDABLE, NONE)?;
@@ -85,6 +86,8 @@ pub(super) fn change_root(root: &Path, granted: &[String]) -> io::Result<()> {
         fs::create_dir_all(root.join(name))?;
         fs::set_permissions(root.join(name), fs::Permissions::from_mode(mode))?;
     }
+
+    // Bind-mount the system's paths read-only, and the granted folders and `/dev` writable, each at its real path.
     let writable = outermost(granted).chain([Path::new("/dev")]).map(|path| (path.to_owned(), true));
     let named: Vec<_> = system_paths().into_iter().map(|path| (path, false)).chain(writable).collect();
     let real: BTreeMap<_, _> =
@@ -104,12 +107,16 @@ pub(super) fn change_root(root: &Path, granted: &[String]) -> io::Result<()> {
             }
         }
     }
+
+    // Enter the new root, and recreate the paths that were symbolic links on the host, such as `/bin`.
     let links: Vec<_> = named.iter().filter_map(|(path, _)| Some((path, path.canonicalize().ok()?))).collect();
     nix::unistd::chroot(root).map_err(|error| failed("change the root directory to", root, error))?;
     for (link, target) in links.into_iter().filter(|(link, _)| link.symlink_metadata().is_err()) {
         // Ignore a failure: without the link, the directory is still available at its real path.
         let _ = link.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| symlink(target, link));
     }
+
+    // Hide the block devices, through which the job could read any file.
     let devices = fs::read_dir("/dev")?.flatten();
     devices
         .filter(|device| device.file_type().is_ok_and(|kind| kind.is_block_device()))

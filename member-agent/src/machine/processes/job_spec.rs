@@ -25,13 +25,13 @@ pub struct JobSpec {
     pub command: Vec<String>,
     pub script: Option<String>,
     pub environment: BTreeMap<String, String>,
-    /// Defaults to the job's home directory.
+    /// The command's working directory. Defaults to the job's home directory.
     pub working_directory: Option<PathBuf>,
-    /// Dataset bind mounts, as (source, target).
+    /// The bind mounts of the job's datasets, as (directory on the host, path at which the job sees it).
     pub shows: Vec<(PathBuf, PathBuf)>,
     /// The mount point of the job's home directory.
     pub own: PathBuf,
-    /// The uid and gid; defaults to the agent's.
+    /// The uid and gid under which the job runs. Defaults to the agent's.
     pub user: Option<(u32, u32)>,
     pub retries: u32,
     pub timeout_seconds: Option<u32>,
@@ -67,18 +67,19 @@ impl JobSpec {
     /// If the job uses pod-only features.
     pub fn of(work: &ProcessWork, user: Option<(u32, u32)>) -> Result<Self, Problem> {
         let own = Path::new(HOMES).join(&work.operation);
-        let part = |directory: &str, part: &str| match part {
+        // Each dataset, or its `subPath`, is bind-mounted from its directory on the host to its mount path.
+        let source = |directory: &str, sub_path: &str| match sub_path {
             "" => PathBuf::from(directory),
-            part => Path::new(directory).join(part),
+            sub_path => Path::new(directory).join(sub_path),
         };
-        let first = (part(&work.directory, &work.sub_path), PathBuf::from(&work.mount_path));
+        let main_mount = (source(&work.directory, &work.sub_path), PathBuf::from(&work.mount_path));
         let others = work.others.iter();
-        let others = others.map(|other| (part(&other.directory, &other.sub_path), PathBuf::from(&other.mount_path)));
+        let others = others.map(|other| (source(&other.directory, &other.sub_path), PathBuf::from(&other.mount_path)));
         let paths = work.others.iter().map(|other| (&other.sub_path, &other.mount_path));
         let paths = paths.chain([(&work.sub_path, &work.mount_path)]);
-        let orders = Self {
+        let spec = Self {
             sub_path_mounts: paths.filter(|(sub_path, _)| !sub_path.is_empty()).map(|(_, at)| at.into()).collect(),
-            shows: [first].into_iter().chain(others).collect(),
+            shows: [main_mount].into_iter().chain(others).collect(),
             own,
             user,
             namespace: work.dataset.namespace.clone(),
@@ -88,8 +89,8 @@ impl JobSpec {
             ..Self::default()
         };
         match (&work.processor.script, &work.processor.job) {
-            (Some(script), _) => orders.with_script(script),
-            (None, Some(job)) => orders.with_job(job),
+            (Some(script), _) => spec.with_script(script),
+            (None, Some(job)) => spec.with_job(job),
             (None, None) => Err(unsupported("script", "there is neither a script nor a job")),
         }
     }
@@ -130,6 +131,8 @@ impl JobSpec {
                 "a machine runs a single process: there must be exactly one container",
             ));
         };
+
+        // Take the command line, the environment and the resources from that container.
         let at = |field: &str| format!("job.podSpec.containers[0].{field}");
         let words = |name: &str| list(container, name).iter().filter_map(Value::as_str).map(str::to_owned).collect();
         let mut command: Vec<String> = words("command");
@@ -157,7 +160,8 @@ impl JobSpec {
     }
 }
 
-/// Allows only PVC volumes, which are datasets. Host files are visible anyway, and other volume types need a pod.
+/// Fails unless all volumes are PVCs, which stand for datasets. A host job sees the host's files without a volume, and
+/// other volume types need a pod.
 fn check_volumes(field: &str, volumes: &[Value]) -> Result<(), Problem> {
     let other = volumes.iter().any(|volume| volume.get("persistentVolumeClaim").is_none());
     let why = "a host process supports only the claims of datasets";
@@ -184,7 +188,8 @@ fn ignored(resources: Option<&ResourceRequirements>) -> BTreeSet<String> {
     lists.flat_map(Map::keys).filter(|name| !["cpu", "memory"].contains(&name.as_str())).cloned().collect()
 }
 
-/// Parses CPU and memory limits.
+/// Parses the CPU and memory limits of `resources`. Fails for one that is not a positive quantity, naming `field` in
+/// the error.
 fn limits(field: &str, resources: Option<&ResourceRequirements>) -> Result<Limits, Problem> {
     let Some(limits) = resources.and_then(|resources| resources.0.get("limits")) else { return Ok(Limits::default()) };
     let amount = |name: &str, read: fn(&Quantity) -> Option<u64>| match limits.get(name) {

@@ -6,12 +6,16 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The most entries that are searched, from the top down. The limit is low because the search delays the job's start.
+/// The maximum number of entries that the breadth-first search for links looks at. It is low because the search delays
+/// the job's start.
 const MAX_ENTRIES: usize = 20_000;
 /// On a slow source, the search ends after this time even if it has covered fewer entries.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A warning about the first link that leads out of `part`, which the job sees at `mount_path`.
+/// Returns a warning about the first symbolic link that leads out of `part`, the `subPath` directory that the job sees
+/// at `mount_path`.
+///
+/// The search is best effort: it also returns `None` if it runs out of time or entries, or cannot read an entry's type.
 pub(super) fn warning(part: &Path, mount_path: &Path) -> Option<String> {
     let deadline = Instant::now() + TIMEOUT;
     let mut budget = MAX_ENTRIES;

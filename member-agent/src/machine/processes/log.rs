@@ -8,9 +8,9 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::unistd::{Whence, lseek};
 
-/// Minimum bytes retained.
+/// At least this many of the log's newest bytes are kept when it is trimmed.
 const RETAINED_BYTES: u64 = 64 << 20;
-/// Trim granularity.
+/// A log is trimmed in multiples of this many bytes.
 const STEP: u64 = 16 << 20;
 
 /// Frees the oldest data of a log that starts at `begins`, and returns the new start offset.

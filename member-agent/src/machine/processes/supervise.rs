@@ -49,9 +49,9 @@ const RESULT: &str = "result";
 /// The cgroup root.
 pub(super) const GROUPS: &str = "/sys/fs/cgroup";
 
-/// Poll interval.
+/// How often the supervisor checks its child, its lock, and the requests in its directory.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Timeout for acquiring the lock.
+/// How long a new supervisor tries to lock the file `alive` before it concludes that another one runs.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Grace period between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(10);
@@ -104,19 +104,20 @@ pub(super) fn write(folder: &Path, name: &str, text: &str) -> io::Result<()> {
     write_secret(&folder.join(name), &SecretString::from(text)).map_err(io::Error::other)
 }
 
-/// The number of runs started.
+/// How many runs of the job in `folder` have been started. 0 if none is recorded.
 pub(super) fn runs(folder: &Path) -> u32 {
     fs::read_to_string(folder.join(RUNS)).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// Runs the job specified in `folder` to completion. Blocks.
+/// Runs the job specified in `folder` to completion, and writes its result there. Blocks. Returns early if another
+/// supervisor runs the job, or if it has ended already.
 pub fn supervise(folder: &Path) -> io::Result<()> {
     let alive = File::options().create(true).append(true).open(folder.join(ALIVE))?;
     let timeout = Instant::now() + WAIT_TIMEOUT;
     loop {
         match alive.try_lock() {
             Ok(()) => break,
-            // A liveness probe holds the lock only briefly. If it stays locked, the job is already running.
+            // The agent's liveness check holds the lock only briefly. If it stays locked, the job is already running.
             Err(TryLockError::WouldBlock) if Instant::now() < timeout => std::thread::sleep(POLL_INTERVAL),
             Err(TryLockError::WouldBlock) => return Ok(()),
             Err(TryLockError::Error(error)) => return Err(error),
@@ -127,8 +128,8 @@ pub fn supervise(folder: &Path) -> io::Result<()> {
     }
     // Children inherit the lock, so it stays held if they outlive the supervisor.
     fcntl(&alive, FcntlArg::F_SETFD(FdFlag::empty()))?;
-    let orders: JobSpec = serde_json::from_slice(&fs::read(folder.join(ORDERS))?)?;
-    let ended = follow(folder, &orders)
+    let spec: JobSpec = serde_json::from_slice(&fs::read(folder.join(ORDERS))?)?;
+    let ended = run_with_retries(folder, &spec)
         .unwrap_or_else(|error| Some(failed(Reason::NotStarted, format!("the process could not be started: {error}"))));
     if let Some(end) = ended {
         write(folder, ENDED, &serde_json::to_string(&end)?)?;
@@ -136,18 +137,19 @@ pub fn supervise(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs the job with retries. Returns `None` if it was interrupted.
-fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> {
+/// Runs the job until it succeeds, runs out of retries or time, or is stopped, and returns its final report. `None` if
+/// the agent's shutdown interrupted it, so that it may run again.
+fn run_with_retries(folder: &Path, spec: &JobSpec) -> io::Result<Option<ProcessReport>> {
     let mut runs_started = runs(folder);
     // An earlier supervisor has started the last permitted run, and has recorded no result.
-    if runs_started > orders.retries {
+    if runs_started > spec.retries {
         let message = "the machine or its agent stopped while it was running: its outcome is unknown";
         return Ok(Some(failed(Reason::Interrupted, message.to_owned())));
     }
-    let deadline = orders.timeout_seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
+    let deadline = spec.timeout_seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
     let log = File::options().create(true).append(true).open(folder.join(LOG))?;
     let mut log_start = 0;
-    // This is called throughout every wait, so it also keeps the log from growing without limit.
+    // Checks for a stop request or the deadline. It is called throughout every wait, so it also trims the log.
     let mut poll_stop = || {
         log_start = trim(&log, log_start).unwrap_or(log_start);
         match Stop::requested(folder) {
@@ -163,7 +165,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
             Some(ProcessReport { phase: ProcessPhase::Stopped, message, ..ProcessReport::default() })
         }
         Termination::Late => {
-            let seconds = orders.timeout_seconds.unwrap_or_default();
+            let seconds = spec.timeout_seconds.unwrap_or_default();
             Some(failed(
                 Reason::DeadlineExceeded,
                 format!("the process did not finish within {seconds} s and was stopped"),
@@ -173,8 +175,10 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
     if let Some(stop) = poll_stop() {
         return Ok(report_of(stop));
     }
-    enter(folder, orders)?;
-    let warnings = warnings(orders);
+
+    // Mount the datasets, and log what will not work as the job's author may expect.
+    enter(folder, spec)?;
+    let warnings = warnings(spec);
     for warning in &warnings {
         writeln!(&log, "fluvial: warning: {warning}")?;
     }
@@ -186,12 +190,12 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
         write(folder, RUNS, &runs_started.to_string())?;
         // The control group counts the kills of all runs, so only an increase belongs to this run.
         let earlier_kills = oom_kills();
-        let status = match once(folder, orders, &log, &mut poll_stop)? {
+        let status = match run_once(folder, spec, &log, &mut poll_stop)? {
             Ok(status) => status,
             Err(stop) => return Ok(report_of(stop)),
         };
         let mut message = describe(status, runs_started);
-        if let Some(limit) = orders.limits.memory_bytes
+        if let Some(limit) = spec.limits.memory_bytes
             && oom_kills() > earlier_kills
         {
             message += &format!("; a process ran out of memory: the job's memory limit is {}", human_bytes(limit));
@@ -201,7 +205,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
             let result = result(folder)?;
             return Ok(Some(ProcessReport { phase: ProcessPhase::Done, message, result, ..ProcessReport::default() }));
         }
-        if runs_started > orders.retries {
+        if runs_started > spec.retries {
             return Ok(Some(failed(Reason::ExitCode, message)));
         }
         let retry_at = Instant::now() + backoff.next_delay();
@@ -216,12 +220,12 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
 }
 
 /// Warnings about what will not work as the job's author may expect. The job's datasets must be mounted already.
-fn warnings(orders: &JobSpec) -> Vec<String> {
+fn warnings(spec: &JobSpec) -> Vec<String> {
     let ignored =
         |name: &String| format!("resource {name:?} is ignored on a host: the job gets whatever the machine has");
-    let parts = orders.shows.iter().filter(|(_, mount_path)| orders.sub_path_mounts.contains(mount_path));
+    let parts = spec.shows.iter().filter(|(_, mount_path)| spec.sub_path_mounts.contains(mount_path));
     let links = parts.filter_map(|(part, mount_path)| links::warning(part, mount_path));
-    orders.ignored_resources.iter().map(ignored).chain(links).collect()
+    spec.ignored_resources.iter().map(ignored).chain(links).collect()
 }
 
 /// Reads what the job wrote to `$FLUVIAL_RESULT`. The job controls that path and this process is root, so only a
@@ -263,7 +267,7 @@ fn describe(status: ExitStatus, runs: u32) -> String {
 
 /// Enters a new mount namespace with the datasets and the home directory, visible only to this process and its
 /// children. An isolated job gets them in its own namespace instead.
-fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
+fn enter(folder: &Path, spec: &JobSpec) -> io::Result<()> {
     let describe = |what: &str, error: nix::Error| io::Error::other(format!("{what}: {error}"));
     let none: Option<&Path> = None;
     unshare(CloneFlags::CLONE_NEWNS)
@@ -271,27 +275,32 @@ fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
     // Propagate host unmounts; otherwise this namespace would pin every host disk until the job ends.
     mount(none, Path::new("/"), none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)
         .map_err(|error| describe("make its mounts private", error))?;
+
+    // Prepare the job's home directory, with its script.
     let own = folder.join(OWN);
     fs::create_dir_all(&own)?;
-    if let Some(script) = &orders.script {
+    if let Some(script) = &spec.script {
         // Write the script elsewhere and rename it into place. An earlier run may have left a link at that path, which
         // a direct write would follow.
         fs::write(folder.join(SCRIPT), script)?;
         fs::rename(folder.join(SCRIPT), own.join(SCRIPT))?;
     }
-    if let Some((user, group)) = orders.user {
+    if let Some((user, group)) = spec.user {
         chown(&own, Some(Uid::from_raw(user)), Some(Gid::from_raw(group)))?;
     }
-    if orders.hidden.is_empty() {
-        file_view::bind(&own, &orders.own, MsFlags::empty())?;
+
+    // Mount the home directory and the datasets. For an isolated job, only check here that the datasets can be opened.
+    let is_isolated = !spec.hidden.is_empty();
+    if !is_isolated {
+        file_view::bind(&own, &spec.own, MsFlags::empty())?;
     }
-    for (from, to) in &orders.shows {
+    for (from, to) in &spec.shows {
         let unusable = |error| io::Error::other(format!("open the dataset or subPath for {}: {error}", to.display()));
-        if orders.hidden.is_empty() {
+        if is_isolated {
+            confine::open_part(from).map_err(unusable)?;
+        } else {
             fs::metadata(from).map_err(unusable)?;
             file_view::bind(from, to, MsFlags::empty())?;
-        } else {
-            confine::open_part(from).map_err(unusable)?;
         }
     }
     set_no_new_privs()?;
@@ -300,30 +309,32 @@ fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
 
 /// Starts the job's command and waits for it, pausing it on request. Returns its exit status, or the reason from
 /// `poll_stop` for which it was terminated.
-fn once(
+fn run_once(
     folder: &Path,
-    orders: &JobSpec,
+    spec: &JobSpec,
     log: &File,
     poll_stop: &mut impl FnMut() -> Option<Termination>,
 ) -> io::Result<Result<ExitStatus, Termination>> {
-    let (program, arguments) = orders.command.split_first().ok_or_else(|| io::Error::other("there is no command"))?;
-    let script: Option<PathBuf> = orders.script.as_ref().map(|_| orders.own.join(SCRIPT));
+    let (program, arguments) = spec.command.split_first().ok_or_else(|| io::Error::other("there is no command"))?;
+    let script: Option<PathBuf> = spec.script.as_ref().map(|_| spec.own.join(SCRIPT));
     let mut command = Command::new(program);
+    // The job inherits nothing from the agent's environment except `PATH`.
     command.args(arguments).args(script).env_clear();
-    // The job must not inherit the agent's environment.
-    command.env("PATH", std::env::var_os("PATH").unwrap_or_default()).env("HOME", &orders.own);
-    command.env("FLUVIAL_RESULT", orders.own.join(RESULT));
-    command.envs(&orders.environment);
-    command.current_dir(orders.working_directory.as_ref().unwrap_or(&orders.own));
+    command.env("PATH", std::env::var_os("PATH").unwrap_or_default()).env("HOME", &spec.own);
+    command.env("FLUVIAL_RESULT", spec.own.join(RESULT));
+    command.envs(&spec.environment);
+    command.current_dir(spec.working_directory.as_ref().unwrap_or(&spec.own));
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log.try_clone()?).process_group(0);
-    if let Some((user, group)) = orders.user {
+    if let Some((user, group)) = spec.user {
         command.gid(group).uid(user);
     }
-    let started = with_limits(folder, orders.limits, move || {
-        if orders.hidden.is_empty() {
+
+    // Start the command under its resource limits. It is isolated if any paths must be hidden from it.
+    let started = with_limits(folder, spec.limits, move || {
+        if spec.hidden.is_empty() {
             command.spawn().map(|child| (child, None))
         } else {
-            confine::spawn(command, folder.join(OWN), orders.clone()).map(|(child, sandbox)| (child, Some(sandbox)))
+            confine::spawn(command, folder.join(OWN), spec.clone()).map(|(child, sandbox)| (child, Some(sandbox)))
         }
     });
     let (mut child, sandbox) = match started {
@@ -335,6 +346,8 @@ fn once(
             return Err(io::Error::new(error.kind(), why));
         }
     };
+
+    // Wait until it exits or must be terminated, and pause or resume it on request.
     let mut is_paused = false;
     let ended = loop {
         if let Some(status) = child.try_wait()? {
@@ -358,8 +371,10 @@ fn once(
     Ok(ended)
 }
 
-/// Starts processes in the job's control group, which they inherit from this process. The supervisor then leaves it: at
-/// the memory limit the kernel kills the group's largest process, and the supervisor must live to record the result.
+/// Calls `spawn` while this process is in the job's control group, so that the children inherit its limits.
+///
+/// The supervisor then leaves the group. At the memory limit the kernel kills the group's largest process, and the
+/// supervisor must live to record the result.
 fn with_limits<T>(folder: &Path, limits: Limits, spawn: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     if limits == Limits::default() {
         return spawn();
@@ -372,8 +387,9 @@ fn with_limits<T>(folder: &Path, limits: Limits, spawn: impl FnOnce() -> io::Res
     spawned
 }
 
+/// Sends a signal to the job's whole process group.
 fn signal(child: &Child, signal: Signal) {
-    // The process group may be gone already.
+    // An error is ignored, because the process group may be gone already.
     let _ = killpg(Pid::from_raw(child.id().cast_signed()), signal);
 }
 

@@ -20,8 +20,8 @@ pub(super) enum Backing {
 }
 
 impl Backing {
-    /// The backing of a volume of a fixed version. It is always the native cache, because external engines have no
-    /// versions.
+    /// The backing of a volume of a fixed version. External engines have no versions, so it is always the native cache,
+    /// which may use an engine's mount as its source.
     pub(super) fn of_version(version: &PinnedVersion) -> Self {
         if version.sources.iter().any(|source| source.uri.is_engine()) { Self::Cached } else { Self::Native }
     }

@@ -17,7 +17,7 @@ impl Pin {
         Some(Self { reference: reference.to_owned(), root: work.version(reference)?.root.parse().ok()? })
     }
 
-    /// The root that the reference stands for now, if that is another version, as after a tag has moved.
+    /// If the reference now stands for another version, as after a tag has moved, returns that version's root hash.
     pub(super) fn moved_to(&self, work: &CacheWork) -> Option<Root> {
         let placed = work.version(&self.reference)?;
         let own = self.root.to_string();

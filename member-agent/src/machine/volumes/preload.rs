@@ -54,7 +54,7 @@ impl Volumes {
         let (CacheWork { load_first: Some(tier), root, .. }, _) = self.shared.cache_work(dataset)? else {
             return None;
         };
-        // An invalid root is reported by the code that mounts the version.
+        // Skip the load if the root hash is invalid. The code that mounts the version reports that error.
         root.parse().ok().map(|root| (root, tier))
     }
 
@@ -77,6 +77,8 @@ impl Volumes {
             PrefetchRequest { uid: dataset.uid.clone(), root, paths: Vec::new(), page_cache, most_bytes: None };
         let progress = watch::Sender::new(PrefetchProgress::default());
         let mut changes = progress.subscribe();
+
+        // Retry after transient errors, and while the cache has not prepared the version yet.
         let prefetch = async {
             loop {
                 match self.shared.engine.prefetch(&request, &progress).await {
@@ -97,6 +99,8 @@ impl Volumes {
                 }
             }
         };
+
+        // Warn if anything was left out, and let the waiting pods start in any case.
         let left_out = match ended {
             Ok(PrefetchProgress { without_space, page_cache_left_out: 0, .. }) => without_space,
             Ok(PrefetchProgress { page_cache_left_out, .. }) => {

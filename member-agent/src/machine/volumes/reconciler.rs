@@ -19,6 +19,7 @@ use crate::state::{blocks, locate};
 impl Volumes {
     /// Spawns a task that keeps the volume at the cache's assigned version.
     pub(super) fn follow(&self, volume: Volume) -> watch::Receiver<VolumeStatus> {
+        // List a writable volume before its task starts, so that a request to stop writing waits for its confirmation.
         if volume.writable {
             self.shared.holds.send_modify(|holds| drop(holds.insert(volume.dataset.cache_id(), None)));
         }
@@ -73,9 +74,13 @@ impl VolumeReconciler {
         }
     }
 
-    /// Mounts the cache's current or most recent version. An unassigned dataset stays mounted while it is in use.
+    /// Makes the mount show what the volume should: its external engine, its pinned version, the writable sources, or
+    /// the cache's assigned version.
+    ///
+    /// If there is nothing new to show, as for an unassigned dataset, the mount is left as it is.
     async fn update(&self, view: &mut MountView, engine: Option<&mut Attachment>) -> Result<(), String> {
         let Volume { dataset, mount, directory, writable, backing, pin, .. } = &self.volume;
+        // A volume that an external engine serves directly follows that engine's state.
         let serving = engine.map(|engine| engine.state.borrow_and_update().serving.clone());
         match (backing, serving) {
             (Backing::Forwarded | Backing::Socket, Some(Err(problem))) => {
@@ -96,12 +101,17 @@ impl VolumeReconciler {
             }
             _ => {}
         }
+
+        // A volume named `NAME@REF` stays at its version.
         let assigned = self.shared.cache_work(dataset);
         let owner = assigned.as_ref().and_then(|(work, _)| work.owner);
         let version = |root| MountContent::Version(ShownVersion { root, top_mode: None, owner });
         if let Some(pin) = pin {
             return self.apply(view, version(pin.root)).await;
         }
+
+        // A writable volume shows the sources, if it may use their cloud identities. Any other volume shows the current
+        // version.
         let Some((work, secrets)) = assigned else { return Ok(()) };
         let may_use_identities = work
             .write_targets
@@ -165,8 +175,8 @@ impl VolumeReconciler {
         guard
     }
 
-    /// Publishes the mount's state: its failed read, its writes, the hold that it has confirmed, and the volume's
-    /// status.
+    /// Publishes the mount's state to its watchers: the latest failed read, whether pods have written, the confirmed
+    /// hold (request to stop writing), and the volume's status.
     fn publish(&self, state: MountState) {
         self.shared.failed_reads.send_if_modified(|all| {
             let before = match state.slot.failed_read.clone() {
@@ -212,6 +222,6 @@ async fn next_change(view: &mut MountView) -> MountState {
     {
         return state.borrow_and_update().clone();
     }
-    // There is no mount yet, or it was removed.
+    // There is no mount yet, or it was removed, so no change will come.
     std::future::pending().await
 }

@@ -84,9 +84,10 @@ impl Folder {
         })
     }
 
-    /// The prefix to report for a changed path: `PATH/.`, which stands for that entry of the dataset and everything
-    /// below it. If the path is not valid UTF-8, the prefix is its valid beginning. `None` if a listing would not show
-    /// the path.
+    /// Converts a changed path to the prefix that is reported for it. `None` if a listing would not show the path.
+    ///
+    /// The prefix is `PATH/.`, which stands for that entry of the dataset and everything below it. If the path is not
+    /// valid UTF-8, the prefix is its valid beginning.
     fn path_of(&self, path: &Path, kind: EventKind) -> Option<String> {
         let below = path.strip_prefix(&self.root).ok()?.to_string_lossy();
         if self.protected.covers(path) {
@@ -95,7 +96,7 @@ impl Folder {
         let skips = |is_directory| !below.is_empty() && self.patterns.skips(&below, is_directory);
         let is_skipped = match kind {
             EventKind::Create(CreateKind::Folder) | EventKind::Remove(RemoveKind::Folder) => skips(true),
-            // These events do not say whether the path is a directory.
+            // These events do not say whether the path is a directory, so skip it only if it is excluded either way.
             EventKind::Modify(ModifyKind::Name(_) | ModifyKind::Metadata(_)) => skips(true) && skips(false),
             _ => skips(false),
         };
@@ -164,12 +165,13 @@ pub(crate) struct Watch {
 }
 
 fn config() -> Config {
-    // Do not subscribe to read events: the reads of a pass would fill the kernel's queue.
+    // Do not subscribe to read events: copying the folder would fill the kernel's queue with them.
     Config::default().with_follow_symlinks(false).with_event_kinds(EventKindMask::CORE | EventKindMask::ACCESS_CLOSE)
 }
 
 impl Watch {
-    /// Returns once every directory is watched. The error says why that is not possible.
+    /// Starts watching the sources, whose current directories are `places`, and adds changed paths to `inbox`. Returns
+    /// once every directory is watched, or says why that is not possible.
     pub(crate) fn start(sources: &[Endpoint], places: &[Place], inbox: Arc<Inbox>) -> Result<Self, String> {
         let folders = sources.iter().zip(places).map(|(source, place)| Folder::new(source, place));
         let folders = folders.collect::<Result<Vec<_>, _>>()?;
@@ -185,8 +187,10 @@ impl Watch {
         Ok(Self { watcher, interruptions })
     }
 
-    /// Waits until every new directory in the events so far is watched. Call it before such a directory is listed: a
-    /// file that is created after the listing but before the watch would be missed.
+    /// Waits until the watcher has added watches for all directories that were created so far.
+    ///
+    /// Call it before listing a new directory. Otherwise a file that is created after the listing but before the watch
+    /// would be missed.
     pub(crate) fn caught_up(mut self) -> Result<Self, String> {
         // The watcher's thread answers this call only between two rounds of events, so the call waits for the current
         // round.

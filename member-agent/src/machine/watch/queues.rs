@@ -16,7 +16,7 @@ use super::inbox::Inbox;
 /// A message that has been delivered this often is assumed to concern no agent, and is deleted.
 const MAX_DELIVERIES: u32 = 10;
 
-/// A source that gets the messages of its queue until it is dropped.
+/// A dataset's source that receives the change notifications of its queue until it is dropped.
 pub(crate) struct Subscriber {
     queue: Queue,
     source: Endpoint,
@@ -37,11 +37,13 @@ impl Subscriber {
         new
     }
 
-    /// Receives one batch of messages, and passes them to the sources. Returns whether there were any messages.
+    /// Receives one batch of messages, passes their paths to the sources that they concern, and deletes the messages
+    /// that are done with. Returns whether there were any messages.
     pub(crate) async fn pull(&self, wait_seconds: u64) -> Result<bool, QueueError> {
         let mut messages = self.queue.receive(wait_seconds).await?;
         let has_any = !messages.is_empty();
-        // Keep only the messages that are to be deleted from the queue.
+        // Hand out each message, and select those to delete: the ones that were fully handed out, the ones that no
+        // agent seems to want, and all of a FIFO queue, where a message that stays would hold up the later ones.
         messages
             .retain(|message| self.hand_out(message) || message.deliveries >= MAX_DELIVERIES || self.queue.is_fifo());
         self.queue.delete(&messages).await.map(|()| has_any)
@@ -59,17 +61,18 @@ impl Subscriber {
         };
         let peers: Vec<_> =
             subscribers().iter().filter_map(Weak::upgrade).filter(|peer| peer.queue.is_same(&self.queue)).collect();
-        let mut is_done = true;
+        let mut are_all_taken = true;
         for object in objects.chunks(1) {
             let mut is_taken = false;
             for peer in &peers {
                 for path in paths_in(&peer.source.uri, &peer.source.path, object) {
-                    peer.inbox.add(path, false);
+                    let is_unfinished = false;
+                    peer.inbox.add(path, is_unfinished);
                     is_taken = true;
                 }
             }
-            is_done &= is_taken;
+            are_all_taken &= is_taken;
         }
-        is_done
+        are_all_taken
     }
 }

@@ -35,7 +35,8 @@ impl Kubernetes {
         assigned.is_some() && assigned != pods.template(&work.engine).as_ref()
     }
 
-    /// The object of this kind that has the name of the work's runtime. JSON null if there is none.
+    /// Fetches the object of this kind that is named `work.runtime` in the dataset's namespace. Returns JSON null if
+    /// there is none.
     async fn named_object(&self, kind: &KindInfo, work: &EngineWork) -> Result<Value, Problem> {
         let kind = fluvial_operator::resource(kind);
         let objects = Api::<DynamicObject>::namespaced_with(self.client.clone(), &work.dataset.namespace, &kind);
@@ -45,8 +46,8 @@ impl Kubernetes {
         }
     }
 
-    /// Checks that a Dataset and a runtime of this cluster ask for exactly these mounts, this engine and these
-    /// settings. Each of them can decide where a secret is sent.
+    /// Checks that an engine may use this cluster's Secrets: a local Dataset and runtime must ask for exactly the
+    /// work's mounts, engine and settings. Each of those can decide where a secret is sent.
     pub(super) async fn authorize_engine(&self, work: &EngineWork) -> Result<(), Problem> {
         let request_key = EngineWork { topology: None, ..work.clone() };
         if self.remembered().engines.get(&request_key).is_some_and(|at| at.elapsed() < ALLOWED) {
@@ -77,6 +78,9 @@ impl Kubernetes {
         if EngineMount::of(&dataset) != work.unconfined().mounts {
             return Ok(false);
         }
+
+        // Look for the runtime among the kinds that can select this engine: the engine's own kind, and any kind that
+        // selects it without a spec.
         for kind in RUNTIMES {
             let by_kind_alone = Runtime::new(kind.kind, &work.runtime, &Value::Null).engine;
             if kind.kind != definition.kind && by_kind_alone.as_ref() != Some(&work.engine) {
@@ -99,7 +103,7 @@ impl Kubernetes {
         engines.map(|work| work.dataset().uid.clone()).collect()
     }
 
-    /// Deletes the pods of engines that the ledger does not know. Never returns.
+    /// Periodically deletes the pods of engines that are no longer assigned to this cluster. Never returns.
     pub(super) async fn sweep_engine_pods(&self) {
         let Some(pods) = self.engine_pods() else { return std::future::pending().await };
         let mut suspects = BTreeSet::new();

@@ -84,7 +84,8 @@ fn desired_object(work: &LoadWork, dataset: &str, kind: &ApiResource) -> Value {
     })
 }
 
-/// Converts Fluid's DataLoad status to a report. Fluid reports no progress, so the cached size is used.
+/// Converts the status of Fluid's DataLoad to a report. Fluid reports no progress, so the dataset's cached bytes stand
+/// in for it.
 fn report(work: &LoadWork, dataset: &FluidStatus, status: &Value) -> LoadReport {
     let last = status["conditions"].as_array().and_then(|conditions| conditions.last());
     let fluid_message = last.and_then(|condition| condition["message"].as_str()).unwrap_or_default();
@@ -97,12 +98,12 @@ fn report(work: &LoadWork, dataset: &FluidStatus, status: &Value) -> LoadReport 
         let why = if fluid_message.is_empty() { "no reason given" } else { fluid_message };
         problem(Reason::FluidFailed, format!("Fluid has not loaded it: {why}"), false)
     };
-    let only_cached = work.page_cache && phase == LoadPhase::Done;
+    let page_cache_was_skipped = work.page_cache && phase == LoadPhase::Done;
     LoadReport {
         phase,
         root: work.root.clone(),
         progress: Progress { bytes_done: dataset.cached_bytes, ..Progress::default() },
-        message: if only_cached {
+        message: if page_cache_was_skipped {
             "Fluid loads into its cache, not into the page cache".to_owned()
         } else {
             String::new()

@@ -61,6 +61,7 @@ impl Gate {
         }
     }
 
+    /// Asks a hub to issue the certificate for an authenticated pod.
     async fn admit(&self, request: v1::AdmitNodeRequest) -> Result<v1::JoinResponse, Status> {
         let call = async |mut client: blocks::Client| client.admit_node(request).await;
         Ok(self.link.call("admit a pod", call).await?.into_inner())
@@ -69,7 +70,7 @@ impl Gate {
     /// Resolves a PVC to its dataset, under the name by which the pod is to mount it: `NAME` or `NAME@REF`.
     async fn dataset_of(&self, namespace: &str, claim: &str) -> Result<DatasetKey, Status> {
         let unreachable = |error: kube::Error| Status::unavailable(format!("ask the API server: {}", chain(&error)));
-        // Retryable: the PVC may be bound soon.
+        // The error is retryable, because the PVC may be bound soon.
         let not_yet = || Status::unavailable(format!("claim {namespace}/{claim} is not (yet) the claim of a dataset"));
         let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), namespace);
         // The name comes from the pod and becomes part of a URL path, so verify the returned object.
@@ -77,6 +78,7 @@ impl Gate {
             found.name_any() == claim && found.namespace().as_deref() == Some(namespace)
         };
         let found = claims.get_opt(claim).await.map_err(unreachable)?.filter(is_requested_claim).ok_or_else(not_yet)?;
+        // Follow the PVC to its PersistentVolume, whose handle names the dataset. The cluster must cache that dataset.
         let volume = found.spec.as_ref().and_then(|spec| spec.volume_name.clone()).ok_or_else(not_yet)?;
         let volume = Api::<PersistentVolume>::all(self.client.clone()).get_opt(&volume).await.map_err(unreachable)?;
         let handle = volume.and_then(|volume| handle(&volume, &found.uid()?)).ok_or_else(not_yet)?;
@@ -88,11 +90,11 @@ impl Gate {
 
 /// Returns the handle of a Fluvial volume, if it is bound to the PVC with this uid. A PVC can name any volume, so the
 /// binding must be checked.
-fn handle(volume: &PersistentVolume, claim: &str) -> Option<String> {
+fn handle(volume: &PersistentVolume, claim_uid: &str) -> Option<String> {
     let spec = volume.spec.as_ref()?;
     let source = spec.csi.as_ref().filter(|source| source.driver == csi::DRIVER)?;
     let owner = spec.claim_ref.as_ref()?.uid.as_deref()?;
-    (owner == claim).then(|| source.volume_handle.clone())
+    (owner == claim_uid).then(|| source.volume_handle.clone())
 }
 
 /// The namespace of a service account user.
@@ -101,7 +103,7 @@ fn namespace(user: &UserInfo) -> Option<&str> {
     Some(namespace)
 }
 
-/// Returns the pod's node name, if the user is `account`.
+/// Returns the name of the node on which the token's pod runs. Fails unless `user` is the service account `account`.
 fn machine(user: &UserInfo, account: &str) -> Result<String, Status> {
     if user.username.as_deref() != Some(account) {
         let who = user.username.clone().unwrap_or_default();
@@ -122,12 +124,16 @@ impl JoinService for Gate {
         let user = self.user(token).await?;
         let namespace =
             || namespace(&user).ok_or_else(|| Status::permission_denied("the token does not belong to a pod"));
+
+        // An exporter pod gives the agent access to the PVCs of its own namespace.
         if gives_claims {
             let namespace = namespace()?.to_owned();
             let admission =
                 v1::AdmitNodeRequest { csr, namespace: namespace.clone(), ..v1::AdmitNodeRequest::default() };
             return Ok(Response::new(v1::JoinResponse { namespace, ..self.admit(admission).await? }));
         }
+
+        // A sidecar may read only the dataset behind one PVC of its namespace.
         if !claim.is_empty() {
             let namespace = namespace()?;
             let dataset = self.dataset_of(namespace, &claim).await?;
@@ -136,6 +142,8 @@ impl JoinService for Gate {
             let admitted = self.admit(admission).await?;
             return Ok(Response::new(v1::JoinResponse { dataset: dataset_json.into(), ..admitted }));
         }
+
+        // A node agent may join only as the node on which it runs.
         let machine = machine(&user, &self.account)?;
         if node != machine {
             return Err(Status::permission_denied(format!("the pod runs on node \"{machine}\", not on \"{node}\"")));

@@ -34,13 +34,13 @@ pub const NODES_PORT: u16 = 7462;
 
 /// The label on the namespace `kube-system` that holds the name under which the cluster asks to join.
 const NAME_LABEL: &str = "fluvial.io/cluster-name";
-/// The service account token for the hub.
+/// The path of the projected service account token with which the agent can authenticate to the hub.
 const TOKEN_FILE: &str = "/var/run/secrets/fluvial-hub/token";
 
 const KEY: &str = "key.pem";
 /// The identity files. `agent.json` comes last, because its presence implies the others.
 const FILES: [&str; 4] = [KEY, "ca.pem", "cert.pem", "agent.json"];
-/// Poll interval for certificate renewal. The old certificate stays valid for hours afterwards.
+/// How often the agent checks for a renewed certificate to save. The old one stays valid for hours after a renewal.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why an installation cannot be used.
@@ -86,13 +86,16 @@ impl Installation {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// Fills an empty data directory with the stored identity, or joins to get one.
+    /// Gives an empty data directory the agent's identity: restores it from the agent's Secret or, if that has none
+    /// yet, joins the fleet and stores the new identity there.
     pub async fn identify(&self, data_dir: &Path) -> Result<(), Error> {
         let dir = DataDir::open(data_dir).map_err(Error::Identity)?;
         if dir.agent().map_err(Error::Identity)?.is_some() {
             // The container restarted: the local identity is at least as recent as the Secret.
             return Ok(());
         }
+
+        // Restore the identity files that the Secret has. `agent.json` is among them only after a completed join.
         let secret = self.secrets().get(MEMBER).await.map_err(api("read the agent's Secret"))?;
         let stored: BTreeMap<String, String> = secret.data.unwrap_or_default().into_iter().filter_map(text).collect();
         for name in FILES {
@@ -103,6 +106,8 @@ impl Installation {
         if stored.contains_key("agent.json") {
             return Ok(());
         }
+
+        // Otherwise the agent must join, with the settings in the Secret.
         let setting = |key| stored.get(key).filter(|text| !text.is_empty()).cloned().ok_or(Error::Incomplete { key });
         let hub = setting("hub")?;
         let token = setting("token");
@@ -116,6 +121,8 @@ impl Installation {
         let system = Api::<Namespace>::all(self.client.clone()).get("kube-system").await;
         let system = system.map_err(api("look up the namespace kube-system"))?;
         let cluster = setting("cluster").ok().or_else(|| system.labels().get(NAME_LABEL).cloned());
+
+        // Save the private key before contacting the hub, so that a pod that dies while joining can retry with it.
         let key = dir.key().map_err(Error::Identity)?.to_pem();
         self.patch_secret(&json!({ KEY: key.expose_secret() })).await?;
         let token = SecretString::from(token);
@@ -141,7 +148,7 @@ impl Installation {
         Ok(Some(given.into_iter().chain([("ca.pem", authorities)]).collect()))
     }
 
-    /// The current sidecar configuration for reader pods.
+    /// The current configuration of the sidecars through which pods read datasets. `None` until the agent has joined.
     pub fn sidecar(
         &self,
         data_dir: &Path,
@@ -172,7 +179,8 @@ impl Installation {
         result.map(drop).map_err(api("publish the nodes' join settings"))
     }
 
-    /// Saves the identity after each renewal, and sets the owner references. Never returns.
+    /// Saves the identity to the Secret after each certificate renewal. Also makes the agent's namespace own the
+    /// cluster-scoped objects, retrying until that succeeds. Never returns.
     pub async fn keep(&self, data_dir: &Path) {
         let mut saved_certificate = None;
         let mut has_set_owners = false;
@@ -191,7 +199,7 @@ impl Installation {
                 }
             }
             if !has_set_owners {
-                match self.own().await {
+                match self.set_namespace_as_owner().await {
                     Ok(()) => has_set_owners = true,
                     Err(error) => {
                         let error = &error as &dyn std::error::Error;
@@ -203,8 +211,8 @@ impl Installation {
         }
     }
 
-    /// Makes the namespace own the cluster-scoped objects, so that they are deleted with it.
-    async fn own(&self) -> Result<(), Error> {
+    /// Makes the agent's namespace the owner of the chart's cluster-scoped objects, so that they are deleted with it.
+    async fn set_namespace_as_owner(&self) -> Result<(), Error> {
         let namespaces = Api::<Namespace>::all(self.client.clone());
         let namespace = namespaces.get(&self.namespace).await.map_err(api("look up the agent's namespace"))?;
         let owner = json!({

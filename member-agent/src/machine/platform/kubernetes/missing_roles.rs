@@ -12,15 +12,20 @@ use serde_json::json;
 use super::{Kubernetes, api_problem, problem};
 
 impl Kubernetes {
+    /// Builds the problem for a failed read of a Secret.
     pub(super) fn secret_problem(&self, error: &kube::Error, namespace: &str, name: &str) -> Problem {
         self.not_granted(error, namespace, &format!("its Secret {name}"), false)
     }
 
+    /// Builds the problem for a failed read of a pod's log.
     pub(super) fn log_problem(&self, error: &kube::Error, namespace: &str) -> Problem {
         self.not_granted(error, namespace, "the logs of its pods", true)
     }
 
-    /// The problem for a failed read. If the read was forbidden, the message has the command that grants it.
+    /// Builds the problem for a failed read of `what` in a namespace. If the API server forbade it to an in-cluster
+    /// agent, the message has the command that grants access.
+    ///
+    /// With `jobs`, that command also grants the logs of pods, and the problem is not retried.
     fn not_granted(&self, error: &kube::Error, namespace: &str, what: &str, jobs: bool) -> Problem {
         if self.installation.is_none() || !matches!(error, kube::Error::Api(status) if status.code == 403) {
             return api_problem(error);

@@ -21,7 +21,7 @@ use super::{Kubernetes, api_problem, problem, refused};
 /// Maximum log bytes to read. Longer logs must be read from the cluster directly.
 const MAX_LOG: u64 = 64 << 20;
 
-/// Whether a job names one of the chart's service accounts.
+/// Whether a job asks to run under the service account of the cluster's agent or of the node agents.
 fn runs_as_agent(work: &ProcessWork) -> bool {
     let processor = json!(work.processor);
     let pod = &processor["job"]["podSpec"];
@@ -35,7 +35,8 @@ impl Kubernetes {
         Api::namespaced_with(self.client.clone(), namespace, &kind)
     }
 
-    /// Reconciles a job and returns its status. A job that has started is never recreated.
+    /// Creates or updates the local DataProcess for a job of the hub, and returns its status. A job that has started is
+    /// never recreated.
     ///
     /// # Errors
     /// The problem that blocks the job.
@@ -56,6 +57,8 @@ impl Kubernetes {
             let message = format!("DataProcess {name} was deleted from the cluster while it was running");
             return Err(problem(Reason::Deleted, message, false));
         }
+
+        // Apply the DataProcess if it is missing, must still be cancelled, or must be resumed after a pause.
         let is_up_to_date = |existing: &DynamicObject| {
             let spec = &existing.data["spec"];
             (!work.cancel || spec["cancel"] == true) && spec["pause"] != true
@@ -67,6 +70,8 @@ impl Kubernetes {
                 applied.map_err(|error| refused(&error))?
             }
         };
+
+        // Convert its status to a report for the hub.
         let object =
             serde_json::to_value(&existing).map_err(|error| problem(Reason::Internal, error.to_string(), false))?;
         let process =
@@ -109,7 +114,8 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// Returns the logs of a job's pods, starting at `offset`.
+    /// Returns up to `length` bytes from `offset` of a job's log, which is the logs of its pods joined in order of
+    /// creation. Only the first `MAX_LOG` bytes can be read.
     pub async fn process_log(&self, operation: &str, offset: u64, length: u32) -> Result<Vec<u8>, Problem> {
         let selector = ListParams::default().labels(&format!("{OPERATION}={operation}"));
         // Read the pods as untyped objects, because the parser for `Pod` adds much code and only one field is needed.
@@ -134,7 +140,7 @@ impl Kubernetes {
                     let read = std::pin::pin!(log).read_to_end(&mut text).await;
                     read.map_err(|error| problem(Reason::Unreachable, format!("read a pod's log: {error}"), true))?;
                 }
-                // The pod has not started, or is gone.
+                // The pod has not started or is gone, so it has no log to add.
                 Err(kube::Error::Api(status)) if [400, 404].contains(&status.code) => {}
                 Err(error) => return Err(self.log_problem(&error, &namespace)),
             }
@@ -163,7 +169,7 @@ fn desired_object(work: &ProcessWork) -> serde_json::Value {
     if work.cancel {
         spec["cancel"] = json!(true);
     }
-    // A hub of an earlier release names only the main dataset.
+    // Add the main dataset, because a hub of an earlier release does not list it in `datasets`.
     let mut datasets = work.datasets.clone();
     datasets.insert(work.dataset.name.clone(), work.dataset.uid.clone());
     json!({

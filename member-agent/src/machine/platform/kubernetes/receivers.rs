@@ -18,7 +18,8 @@ use super::{Kubernetes, RETRY_DELAY, problem};
 const SWEEP_INTERVAL: Duration = Duration::from_mins(5);
 
 impl Kubernetes {
-    /// Starts the pod of a sync, or moves or stops it if other pods need the claim.
+    /// Starts the receiver pod through which a sync writes to a PVC, or moves or stops that pod if other pods need the
+    /// PVC.
     ///
     /// # Errors
     /// Why the pod does not run.
@@ -28,6 +29,8 @@ impl Kubernetes {
             let why = "its agent must run inside the cluster, as the Helm chart installs it";
             return Err(problem(Reason::Unsupported, explain(why), false));
         };
+
+        // Find out whether a DataMigrate in this cluster asks for the sync: one with the same target and dataset.
         let migrations: Vec<DataMigrate> = self.all(&work.dataset.namespace).await?;
         let same_target = migrations.iter().filter(|migration| self.has_target_of(migration, work));
         let hub_name = |(namespace, name): (&str, &str)| {
@@ -61,7 +64,7 @@ impl Kubernetes {
         Some(claims.iter().flat_map(|claim| claim_sharing::applications_of(claim, &users)).map(str::to_owned).collect())
     }
 
-    /// Stops the pod of a sync.
+    /// Stops the receiver pod through which a sync writes to a PVC. Only an in-cluster agent has such pods.
     pub async fn remove_receiver(&self, work: &MigrateWork) -> Result<(), Problem> {
         if self.installation.is_none() {
             return Ok(());
@@ -69,7 +72,8 @@ impl Kubernetes {
         receiver::remove(&self.client, work).await.map_err(|error| problem(Reason::Unreachable, chain(&error), true))
     }
 
-    /// Keeps removing the pods of syncs that are not assigned. A sync that is assigned later starts its pod again.
+    /// Periodically removes the receiver pods of syncs that are no longer assigned. A sync that is assigned later
+    /// starts its pod again. Never returns.
     pub(super) async fn sweep_receivers(&self) {
         if self.installation.is_none() {
             return std::future::pending().await;

@@ -106,8 +106,9 @@ pub(super) fn is_forbidden(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 403)
 }
 
-/// Makes the cluster-scoped objects dependents of the namespace, so that deleting the namespace leaves none of them
-/// behind.
+/// Makes the chart's cluster-scoped objects dependents of the agent's namespace, so that they are deleted with it.
+///
+/// `namespace` is the owner reference. Objects that the agent may not patch are skipped.
 pub(super) async fn tie_to_namespace(client: &Client, namespace: &Value) -> kube::Result<()> {
     for object in OF_CLUSTER.into_iter().chain([ROLE, ROLE_BINDING]) {
         match object.set_owner(client, namespace).await {
@@ -120,6 +121,7 @@ pub(super) async fn tie_to_namespace(client: &Client, namespace: &Value) -> kube
 
 /// Removes the chart's objects, and with them this agent.
 pub(super) async fn remove(client: &Client) -> kube::Result<()> {
+    // The objects that the agent needs until the end become dependents of its ClusterRole, which is deleted last.
     let role = ROLE.api(client).get(ROLE.name).await?;
     let owner = json!(role.owner_ref(&ROLE.resource()));
     for object in NEEDED_TO_THE_END {
