@@ -20,7 +20,7 @@ use crate::state::identity;
 use crate::state::ledger::Ledger;
 use crate::uplink::UplinkState;
 
-/// What a scrape reads.
+/// The parts of the agent from which the metrics are read.
 pub(crate) struct Sources {
     pub started: Timestamp,
     pub data_dir: std::path::PathBuf,
@@ -34,6 +34,7 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
+    /// Collects all metrics, and returns them in Prometheus' text format.
     async fn scrape(&self) -> String {
         let leaf = identity::verified(&self.credentials.current().bundle, &self.trust_domain);
         let status = tokio::fs::read_to_string("/proc/self/status").await.unwrap_or_default();
@@ -49,6 +50,7 @@ impl Sources {
         scrape.into_text()
     }
 
+    /// Adds the cache's hits and misses, and the bytes fetched and served, by where they came from.
     fn reads(&self, scrape: &mut Scrape) {
         scrape.sample(&families::CACHE_OPENS, &["hit"], self.engine.hits());
         scrape.sample(&families::CACHE_OPENS, &["miss"], self.engine.misses());
@@ -60,6 +62,7 @@ impl Sources {
         }
     }
 
+    /// Adds the state of the connection to the hub: 1 for the current state, and 0 for each of the others.
     fn connection(&self, scrape: &mut Scrape) {
         let current = match *self.state.borrow() {
             UplinkState::Connecting | UplinkState::Stopped => "connecting",

@@ -37,7 +37,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct Config {
     pub listen: SocketAddr,
-    /// Holds the bearer token. It is read at every scrape, so it can be replaced without a restart.
+    /// The file with the bearer token. It is read at every scrape, so the token can be replaced without a restart.
     pub token_file: Option<PathBuf>,
 }
 
@@ -132,6 +132,7 @@ impl Endpoint {
         ([(header::CONTENT_TYPE, CONTENT_TYPE)], self.sources.scrape().await).into_response()
     }
 
+    /// Whether the request has the bearer token from the token file. If no token file is configured, all requests pass.
     async fn is_authorized(&self, request: &Parts) -> bool {
         let Some(file) = &self.token_file else { return true };
         let sent =

@@ -52,7 +52,7 @@ impl Denials {
         self.list.clone()
     }
 
-    /// Notifies whenever the list changes.
+    /// Returns a watch on a counter that grows whenever the deny list changes.
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
@@ -67,7 +67,8 @@ impl Denials {
         v1::Denied { identities: current.identities.iter().map(identity).collect() }
     }
 
-    /// Adds denials, which take effect before they are persisted. Blocks on a disk write if the list changed.
+    /// Merges denied identities into the list; the later cutoff time of an identity wins. The change takes effect
+    /// before it is saved. Blocks on a disk write if the list changed.
     pub fn add(&self, denied: &v1::Denied) {
         let mut updated = (*self.list.current()).clone();
         for v1::DeniedIdentity { identity, before_ns } in &denied.identities {

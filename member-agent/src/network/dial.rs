@@ -22,9 +22,10 @@ use crate::network::connect::{self, CONNECT_TIMEOUT, Destination};
 use crate::network::denied::Denials;
 use crate::network::splices::Splices;
 
-/// HTTP/2 window sizes. A stream's window holds a whole part. A connection's window allows 1 Gbit/s at 250 ms of
-/// latency, so that TCP's window is the limit. Callers reserve the memory for the data that they request.
+/// The HTTP/2 window of a stream, which holds a whole part of a file. Callers reserve the memory for the data that they
+/// request.
 const STREAM_WINDOW: u32 = 8 << 20;
+/// The HTTP/2 window of a connection. It allows 1 Gbit/s at 250 ms of latency, so that TCP's window is the limit.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 /// The HTTP/2 frame size. Each frame costs its sender a system call, so this is larger than the default of 16 KiB.
 const MAX_FRAME: u32 = 64 << 10;
@@ -48,7 +49,8 @@ impl Dialler {
         Self { credentials, trust_domain, denied, destination: Destination::OwnCluster, splices: Splices::default() }
     }
 
-    /// The same dialler for the agents of other clusters.
+    /// A copy of this dialler for the agents of other clusters, whose connections go through the HTTPS proxy if one is
+    /// set.
     pub fn for_other_clusters(&self) -> Self {
         Self { destination: Destination::Outside, ..self.clone() }
     }
@@ -95,13 +97,15 @@ impl Dialler {
         tokio::time::timeout(CONNECT_TIMEOUT, self.handshake(stream, &expected, ALPN_H2)).await?
     }
 
-    /// The serving agent's end of [`Self::dial_through_hub`].
+    /// Opens the serving agent's end of a connection that a hub splices together. The other agent has requested it with
+    /// [`Self::dial_through_hub`], and `ticket` identifies that request.
     pub(crate) async fn join_splice(&self, ticket: SpliceTicket) -> io::Result<Stream> {
         let request = SpliceRequest { ticket: Some(ticket), ..SpliceRequest::default() };
         splice::join(self.dial_hub().await?, &request.encode_to_vec()).await
     }
 
-    /// Opens a TLS connection for a splice to the hub that has last accepted this agent's session.
+    /// Opens a TLS connection over which a hub relays bytes between two agents (a splice). It goes to the hub that last
+    /// accepted this agent's session.
     async fn dial_hub(&self) -> io::Result<TlsStream<Stream>> {
         let address = self.splices.hub().ok_or_else(|| io::Error::other("this agent has not reached a hub yet"))?;
         let name = connect::server_name(&address).map_err(io::Error::other)?;

@@ -16,10 +16,11 @@ pub use self::pod::{Joins, PodConfig, join_again, join_as_pod};
 pub use self::exchange::{Error, Joined};
 pub use self::register::{JoinConfig, Registration, register};
 
-/// Joins, or joins again (after the certificate has expired, or because a reply was lost).
+/// Exchanges a join token for an identity, and stores it in the data directory. It can be repeated after the
+/// certificate has expired, or if a reply was lost.
 ///
 /// # Errors
-/// See [`Error`]; nothing but the key has been written then.
+/// See [`Error`]. After a failure, only the private key has been written to the data directory.
 pub fn join(config: JoinConfig) -> BoxFuture<'static, Result<Joined, Error>> {
     async move { register::ask(&config, &Registration::default()).await }.boxed()
 }

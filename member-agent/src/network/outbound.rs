@@ -58,6 +58,8 @@ impl Proxy {
             let connected = tokio::time::timeout(DIRECT_TIMEOUT, fluvial_runtime::connect(address)).await;
             connected.unwrap_or_else(|_| Err(io::Error::other("no answer")))
         };
+        // Give the proxy a head start. If it fails or is still pending then, try directly; if that fails too, wait for
+        // a pending proxy.
         let (proxy_error, direct_error) = match tokio::time::timeout(HEAD_START, &mut proxied).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(proxy_error)) => match direct.await {
@@ -76,7 +78,7 @@ impl Proxy {
     }
 }
 
-/// Asks the proxy for a connection to `address`.
+/// Opens a tunnel to `address` through the proxy, with an HTTP `CONNECT` request.
 async fn tunnel(proxy: &Intercept, address: &str) -> io::Result<Stream> {
     let url = proxy.uri();
     let proxy_address = format!("{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(80));

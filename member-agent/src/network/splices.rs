@@ -7,7 +7,8 @@ use fluvial_model::poison::Locked as _;
 use fluvial_proto::v1::{SpliceRequest, SpliceTicket};
 use tokio::sync::mpsc;
 
-/// The most splice tickets that can be queued for one relay. It exceeds the number of connections that a reader opens.
+/// How many requests for connections through a hub (splice tickets) can be queued for one relay. It exceeds the number
+/// of connections that a reader opens.
 const MAX_QUEUED_TICKETS: usize = 64;
 
 #[derive(Debug, Default)]
@@ -18,7 +19,8 @@ struct State {
     relays: HashMap<(String, String), Vec<mpsc::Sender<SpliceTicket>>>,
 }
 
-/// Connects the session, over which tickets arrive, with the relays that this agent serves. Clones share state.
+/// Routes a hub's requests for spliced connections (tickets) from the agent's session to the relays that this agent
+/// serves. Clones share state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Splices(Arc<Mutex<State>>);
 
@@ -36,7 +38,8 @@ impl Splices {
         self.state().hub = Some(address.to_owned());
     }
 
-    /// Accepts tickets for the connections of `reader`, until the receiver is dropped.
+    /// Subscribes to the tickets with which a hub asks this agent to open a connection for the cluster `reader` and
+    /// this operation. The subscription ends when the receiver is dropped.
     pub(crate) fn tickets(&self, reader: &str, operation: &str) -> mpsc::Receiver<SpliceTicket> {
         let (sender, receiver) = mpsc::channel(MAX_QUEUED_TICKETS);
         let mut state = self.state();
@@ -48,7 +51,8 @@ impl Splices {
         receiver
     }
 
-    /// Hands a hub's ticket to its relay. Returns false if no such relay may go through a hub.
+    /// Passes a hub's ticket for a spliced connection to the relay that has subscribed to its cluster and operation.
+    /// Returns false if the request has no ticket, or no relay accepts it.
     pub(crate) fn deliver(&self, SpliceRequest { cluster, operation, ticket }: SpliceRequest) -> bool {
         let state = self.state();
         let mut senders = state.relays.get(&(cluster, operation)).into_iter().flatten();

@@ -37,6 +37,8 @@ impl Inspector {
         let (hubs, listening, (nodes, silent_nodes)) = tokio::join!(hubs, listening, self.nodes.describe_machines());
         let (hubs, proxies): (Vec<_>, Vec<_>) =
             hubs.into_iter().map(|hub| (hub.direct_failure, hub.proxy_failure)).unzip();
+
+        // Measure this machine, and add the results of the connection tests.
         let own = machine::measure(&self.node, &self.directories, self.caches).await;
         let leaf = identity::verified(&self.credentials.current().bundle, &agent.trust_domain);
         Machine {

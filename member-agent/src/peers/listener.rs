@@ -42,7 +42,8 @@ use crate::peers::relay::reverse::{CONNECTIONS, ReverseConnections};
 
 /// Initial redial backoff.
 const INITIAL_DIAL_DELAY: Duration = Duration::from_millis(100);
-/// Maximum redial backoff: one TLS handshake per ten seconds when no connection is needed.
+/// The maximum delay between attempts to open a reverse connection. An unneeded one thus costs about one TLS handshake
+/// in ten seconds.
 const MAX_DIAL_DELAY: Duration = Duration::from_secs(10);
 /// The most connections at once. Each node of the cluster needs one, or two while it reconnects. Peers add more.
 const MAX_CONNECTIONS: usize = 4096;
@@ -189,7 +190,8 @@ impl RequestHandler for AgentHandler {
         })
     }
 
-    /// Accepts a reverse connection from another cluster's agent, if one is expected for the operation `purpose`.
+    /// Accepts a reverse connection, over which this agent sends the requests although another cluster's agent has
+    /// dialled. `None` unless one is expected from that agent for the operation `purpose`.
     fn reversed(&self, peer: &Peer, purpose: &str) -> Option<DuplexStream> {
         match &peer.verified.as_ref()?.identity {
             Identity::Cluster { name } => self.awaited.take(name, purpose),
@@ -227,10 +229,13 @@ impl Drop for DialledHandler {
     }
 }
 
-/// Dials the agent of `cluster` at `address` for one operation, and serves its requests indefinitely. The first
-/// connection is always redialled. The additional ones are redialled only while that agent reads batches over a reverse
-/// connection: an older agent, or one that dials this agent itself, does not expect them.
+/// Keeps reverse connections open to the agent of `cluster` at `address`, and serves its requests for one operation
+/// over them. Never returns.
+///
+/// The first connection is always redialled. The additional ones are redialled only while that agent reads batches over
+/// a reverse connection, because an older agent, or one that dials this agent itself, does not expect them.
 pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &str, address: &str, operation: &str) {
+    // The number of reverse connections over which the other agent reads batches.
     let batching = watch::Sender::new(0);
     let mut dialling = JoinSet::new();
     for number in 0..CONNECTIONS {
@@ -244,8 +249,8 @@ pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &
             let authenticator = Arc::new(handler.authenticator.clone());
             let mut backoff = Backoff::new(INITIAL_DIAL_DELAY, MAX_DIAL_DELAY);
             let mut count = batching.subscribe();
-            // If this agent has no port, every reverse connection is certain to be needed. So dial at once: waiting for
-            // the first batch would cost three round trips.
+            // If this agent has no port, every reverse connection is certain to be needed. So dial immediately: waiting
+            // for the first batch would cost three round trips.
             let mut dials_unasked = number == 0 || !handler.awaited.port;
             while count.wait_for(|count| dials_unasked || *count > 0).await.is_ok() {
                 dials_unasked = number == 0;

@@ -75,8 +75,8 @@ struct Shared {
     table: Mutex<Table>,
     /// Bumped on every node report, connect and disconnect.
     changed: watch::Sender<u64>,
-    /// Asks the sessions for their nodes' machines. Each session passes the question to its node, and sends the answer
-    /// to the channel that it receives here.
+    /// Broadcasts requests for diagnostics to all sessions. Each session asks its node to measure its machine, and
+    /// sends the answer to the channel in the request.
     machine_questions: broadcast::Sender<mpsc::Sender<Machine>>,
     /// The list of the nodes that share their caches, including this machine.
     sharing: watch::Sender<Vec<Node>>,
@@ -111,13 +111,14 @@ struct Table {
     readers: BTreeMap<u64, String>,
     /// This machine's unmerged cache and load reports with their generations, by assignment.
     own: HashMap<String, (u64, Report)>,
-    /// A token that changes whenever local pods write, by the dataset's cache assignment.
+    /// For each cache assignment, an opaque string that changes whenever local pods write to its dataset.
     written: BTreeMap<String, String>,
     /// The reads of local pods that fail or wait.
     failed_reads: FailedReads,
-    /// The results of this agent's probes, by cache assignment.
+    /// Whether this agent can reach each of the sources that it was asked to test, by cache assignment and source id.
     reach: HashMap<String, BTreeMap<String, Reach>>,
-    /// The holds that this machine's writable volumes have confirmed. `None` if this machine serves no volumes.
+    /// The holds (requests to stop writing) that this machine's writable volumes have confirmed. `None` if this machine
+    /// serves no volumes.
     holds: Option<watch::Receiver<VolumeHolds>>,
 }
 
@@ -223,6 +224,8 @@ impl Nodes {
 
     /// Chooses the connected node that scans a dataset's folders for this agent. The node must have the folders, and
     /// preferably has no taints.
+    ///
+    /// `None` if this machine caches data itself, or if no node qualifies yet.
     pub fn scanner(&self, work: &ScanWork) -> Option<String> {
         if self.shared.caches {
             return None;
@@ -230,7 +233,7 @@ impl Nodes {
         let workers = self.shared.workers.as_ref()?;
         let has_operator = self.shared.kubernetes.as_ref().is_some_and(Kubernetes::serves_datasets);
         let unmet = workers.subscribe_unmet().borrow().clone();
-        // The operator has not evaluated the nodes' rules yet.
+        // Choose no node until the operator has evaluated which nodes meet the rules.
         if has_operator && unmet.is_none() {
             return None;
         }
@@ -244,7 +247,7 @@ impl Nodes {
     /// Waits until the dataset has no reader pods.
     pub async fn until_no_readers(&self, uid: &str) {
         if !self.shared.caches {
-            // Readers may not have reconnected yet.
+            // After a restart of this agent, first give the reader pods time to reconnect.
             tokio::time::sleep_until(self.shared.began + RECONNECT_WINDOW).await;
         }
         let mut changed = self.changed();
@@ -269,7 +272,8 @@ impl Nodes {
         self.table().nodes.contains_key(node)
     }
 
-    /// Records this machine's report `own` and writes the merged cluster report.
+    /// Writes this machine's report `own` to the ledger. A cache or load report is remembered and first merged with the
+    /// nodes' reports; any other is written as it is.
     pub fn publish(&self, ledger: &Ledger, id: &str, generation: u64, mut own: Report) -> Result<(), ledger::Error> {
         match &mut own {
             Report::Cache(report) => {
@@ -300,6 +304,7 @@ impl Nodes {
                 let mut merged = self.table().merge_caches(id, own, self.shared.caches);
                 merged.writers = self.volume_writers(ledger, id).map(Box::new);
                 self.add_claims(ledger, id, &mut merged);
+                // The cache is not ready while any node's agent is too old to receive the assignment.
                 if let Some(problem) = self.too_old(id, |_| true) {
                     merged.problem.get_or_insert(problem);
                     if merged.phase == CachePhase::Ready {
@@ -309,6 +314,7 @@ impl Nodes {
                 Report::Cache(merged)
             }
             Report::Load(own) => {
+                // A load is merged over the nodes that cache its dataset, unless Fluid runs it.
                 let workers = self.shared.workers.as_ref();
                 let work = ledger.assignment(id).map(|assignment| assignment.work);
                 Report::Load(match workers.zip(work) {
@@ -329,7 +335,7 @@ impl Nodes {
         ledger.report(id, generation, &merged)
     }
 
-    /// Adds the state of a cache's claims to its report, if this agent creates claims.
+    /// Adds the state of a cache's PVCs to its report, if this agent creates PVCs.
     fn add_claims(&self, ledger: &Ledger, id: &str, report: &mut CacheReport) {
         let Some(claims) = self.shared.kubernetes.as_ref().and_then(Kubernetes::claims) else { return };
         let claims = claims.borrow().get(id).cloned().unwrap_or_default();
@@ -340,7 +346,8 @@ impl Nodes {
         report.rescan_requested = claims.rescan_requested;
     }
 
-    /// Reports a cache again whenever the state of its claims changes.
+    /// Rewrites a cache's report whenever the state of its PVCs changes. Returns immediately if this agent creates no
+    /// PVCs.
     pub async fn report_claims(&self) {
         let Some(mut claims) = self.shared.kubernetes.as_ref().and_then(Kubernetes::claims) else { return };
         let mut reported = HashMap::new();
@@ -359,21 +366,27 @@ impl Nodes {
         }
     }
 
-    /// The nodes on which pods may write to the dataset. Pods can start and write on a node that is disconnected too,
-    /// so each report keeps the nodes of the previous report, unless Kubernetes has deleted them.
+    /// Lists the nodes on which pods may write to a cache's dataset, and whether all have stopped writing on request.
+    /// `None` if the dataset is not writable.
+    ///
+    /// Pods can also write on a disconnected node, so the list keeps the nodes of the previous report unless Kubernetes
+    /// has deleted them.
     fn volume_writers(&self, ledger: &Ledger, id: &str) -> Option<VolumeWriters> {
         let entry = ledger.entry(id)?;
         let Work::Cache(work) = &entry.assignment.work else { return None };
-        // A dataset without write targets has no writers.
-        work.write_targets.first()?;
+        if work.write_targets.is_empty() {
+            return None;
+        }
         let earlier = entry.last_report.as_deref().and_then(writers_of).into_iter().flat_map(|writers| &writers.nodes);
         let exists = |node: &&String| !self.shared.workers.as_ref().is_some_and(|workers| workers.is_deleted(node));
         let earlier = earlier.filter(exists).cloned().collect();
         Some(self.table().merge_writers(id, work.hold.as_ref(), earlier))
     }
 
-    /// Updates the cluster's reports whenever local volumes confirm or release a hold, until the channel closes. The
-    /// holds count from this call on, even before the returned future is polled.
+    /// Updates the cluster's reports whenever local volumes confirm or release a hold (a request to stop writing),
+    /// until the channel closes.
+    ///
+    /// Reports take the holds into account from this call on, even before the returned future is polled.
     pub fn follow_holds(self, mut holds: watch::Receiver<VolumeHolds>) -> impl Future<Output = ()> {
         self.table().holds = Some(holds.clone());
         let mut before = holds.borrow_and_update().clone();
@@ -414,14 +427,15 @@ impl Nodes {
         }
     }
 
-    /// Sets the probes that a cache's reports have from now on.
+    /// Replaces the results of reachability checks that the reports of the cache `id` carry from now on.
     pub(crate) fn set_probes(&self, id: &str, probes: BTreeMap<String, Reach>) {
         let mut table = self.table();
         table.reach.remove(id);
         table.reach.extend((!probes.is_empty()).then(|| (id.to_owned(), probes)));
     }
 
-    /// Reports the result of one of a cache's probes.
+    /// Records the result of the reachability check `key` of the cache `id`, and rewrites that cache's report. A check
+    /// that `set_probes` has not listed is ignored.
     pub(crate) async fn record_probe(&self, id: &str, key: &str, reach: Reach) {
         if let Some(recorded) = self.table().reach.get_mut(id).and_then(|probes| probes.get_mut(key)) {
             *recorded = reach;
@@ -472,7 +486,8 @@ impl Nodes {
         self.shared.ledger.call(remerge_reports).await
     }
 
-    /// Publishes the peer list if it changed.
+    /// Rebuilds the list of peers that share their caches (this machine, the connected nodes and the PVC exporters),
+    /// and publishes it if it changed.
     fn share(&self) {
         let own = self.shared.own.locked().clone();
         let node = |(name, state): (&String, &NodeState)| {
@@ -512,6 +527,7 @@ impl Table {
         nodes.extend(self.nodes.keys().cloned());
         let held_by = |node: &str| writers_of(self.nodes.get(node)?.reports.get(id)?)?.held.as_ref();
         let waiting_for = nodes.iter().find(|node| hold.is_some() && held_by(node) != hold).cloned();
+        // This machine needs to confirm only if it has a writable volume of the dataset.
         let own = self.holds.as_ref().and_then(|holds| holds.borrow().get(id).cloned());
         let is_held = waiting_for.is_none() && own.is_none_or(|own| own.as_ref() == hold);
         VolumeWriters { nodes, held: if is_held { hold.cloned() } else { None }, waiting_for }
@@ -529,7 +545,7 @@ impl Table {
         own.reach = self.reach.get(id).cloned().unwrap_or_default();
         let mut others = others.peekable();
         if !caches && others.peek().is_some() {
-            // This machine does not cache, so it must not delay readiness.
+            // This machine does not cache, so its own report counts as ready and cannot delay the cluster's.
             let mark_ready = |cache: &mut CacheReport| {
                 if cache.problem.is_none() && cache.phase == CachePhase::Filling {
                     cache.phase = CachePhase::Ready;
@@ -549,7 +565,7 @@ impl Table {
         let reported = |node: &Node| match self.nodes.get(&node.name).and_then(|state| state.reports.get(id)) {
             _ if node.is_cluster_agent => own.clone(),
             Some(StoredReport { report: Report::Load(load), generation: at, .. }) if *at == generation => load.clone(),
-            // The node has not started the load.
+            // The node has not started this generation of the load, so it counts with an empty report.
             _ => LoadReport::default(),
         };
         merge_loads(&own.root, &workers.iter().map(reported).collect::<Vec<_>>())

@@ -33,7 +33,8 @@ pub(crate) use self::client::UNRESPONSIVE_BACKOFF;
 
 /// Bytes per response message.
 const CHUNK: usize = 1 << 20;
-/// How long to wait for a version, which this node may be assigned slightly later than the requester.
+/// How long a request waits for this node to be assigned the requested version, which may arrive slightly later here
+/// than at the requester.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -65,11 +66,12 @@ impl RangeServer {
     }
 }
 
+/// Converts an error of the cache to a gRPC status for the requesting peer.
 fn status(error: &EngineError) -> Status {
     let message = chain(error);
     match error {
         EngineError::Stopped { .. } => Status::unavailable(message),
-        // No other node would have a missing path or a superseded version either.
+        // `NotFound` tells the reader not to retry: no other node would have a missing path or a superseded version.
         EngineError::NotFound { .. } | EngineError::Superseded { .. } => Status::not_found(message),
         _ => Status::failed_precondition(message),
     }

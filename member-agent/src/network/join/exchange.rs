@@ -77,7 +77,7 @@ impl JoiningAgent {
         let cluster = cluster.or_else(|| known.as_ref().map(|known| known.cluster.clone()));
         let newcomer = Self { dir, known, cluster, node };
         if let Some(asked) = &newcomer.cluster {
-            newcomer.is_of(asked)?;
+            newcomer.check_cluster(asked)?;
         }
         if let Some(known) = &newcomer.known
             && known.node != newcomer.node
@@ -93,7 +93,7 @@ impl JoiningAgent {
     }
 
     /// Refuses a directory that belongs to another cluster.
-    fn is_of(&self, cluster: &str) -> Result<(), Error> {
+    fn check_cluster(&self, cluster: &str) -> Result<(), Error> {
         match &self.known {
             Some(known) if known.cluster != cluster => Err(Error::OtherCluster {
                 dir: self.dir.path().display().to_string(),
@@ -109,15 +109,18 @@ impl JoiningAgent {
     }
 }
 
-/// Validates and persists the join response. Its roots must include a CA with the key `pin`. `member` is the cluster
-/// agent's address, if known.
+/// Validates the response to a join, and stores the new identity in the data directory.
+///
+/// If `pin` is given, the response's root certificates must include a CA with that key. `member` is the address of the
+/// cluster's agent, if known.
 pub(super) fn persist_response(
     newcomer: JoiningAgent,
     pin: Option<SpkiPin>,
     member: Option<String>,
     answer: JoinResponse,
 ) -> Result<Joined, Error> {
-    newcomer.is_of(&answer.cluster)?;
+    // The response must be for the expected cluster, and from the pinned CA.
+    newcomer.check_cluster(&answer.cluster)?;
     let JoiningAgent { dir, known, cluster, node } = newcomer;
     let unusable = |why: &str| Error::Answer { why: why.to_owned() };
     if cluster.is_some_and(|asked| asked != answer.cluster) {
@@ -127,6 +130,8 @@ pub(super) fn persist_response(
     if pin.is_some_and(|pin| pin.find_in(&roots).is_none()) {
         return Err(unusable("the pinned authority is not among its roots"));
     }
+
+    // Build the agent's record. A repeated join keeps the instance id.
     let is_repeated = known.is_some();
     let member = member.or_else(|| known.as_ref().and_then(|known| known.member.clone()));
     let instance = known.map_or_else(|| uuid::Uuid::new_v4().to_string(), |known| known.instance);
@@ -135,6 +140,8 @@ pub(super) fn persist_response(
     let reads = reads.map_err(|_| unusable("its dataset cannot be read"))?;
     let claims_of = Some(namespace).filter(|namespace| !namespace.is_empty());
     let agent = AgentFile { cluster, trust_domain, hubs, instance, node, member, reads, claims_of };
+
+    // Store the certificate first and the record last.
     let former_roots = dir.bundle().ok().map(|bundle| bundle.roots().to_vec());
     dir.set_certificate(&agent, &certificate, &ca).map_err(Error::Identity)?;
     // A repeated join may be to another fleet, so leave a marker that makes the agent forget its position in the hubs'

@@ -92,7 +92,8 @@ pub async fn join_again(config: &PodConfig) -> Result<JoinResponse, Error> {
     Ok(answer)
 }
 
-/// Sends the join request to the cluster agent, and returns its address with the response.
+/// Sends a pod's join request to the cluster's agent. Returns the pod's opened data directory, that agent's address,
+/// and the response.
 async fn request_join(
     PodConfig { given, data_dir, joins }: &PodConfig,
 ) -> Result<(JoiningAgent, String, JoinResponse), Error> {
@@ -104,6 +105,8 @@ async fn request_join(
     let cluster = read(given, "cluster")?;
     let trust_domain = read(given, "trust-domain")?;
     let newcomer = JoiningAgent::new(data_dir, Some(cluster.clone()), Some(node.to_owned()))?;
+
+    // Connect to the cluster's agent, and verify it against the CA from the join settings.
     let wrong = |why: &str| Error::Answer { why: why.to_owned() };
     let roots = bundle::parse_roots(&read(given, "ca.pem")?).map_err(|_| wrong("its roots cannot be read"))?;
     let trust_domain = TrustDomain::new(trust_domain).map_err(|_| wrong("its trust domain is invalid"))?;

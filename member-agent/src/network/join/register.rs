@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::exchange::{Error, Joined, JoiningAgent, persist_response};
 use crate::network::connect;
 
-/// The first and the longest pause between two requests.
+/// The initial and the maximum delay between two join requests.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
 
 /// Parameters of a join.
@@ -39,7 +39,7 @@ pub struct JoinConfig {
 pub struct Registration {
     /// A permanent id of the cluster, from which the hub may derive the cluster's name.
     pub cluster_uid: String,
-    /// In place of the join token: the file with a service account token, and the pin of the hub's CA.
+    /// Credentials that replace the join token: the path of a service account token, and the pin of the hub CA's key.
     pub service_account: Option<(PathBuf, SpkiPin)>,
     /// How long to wait for approval. `None` waits forever, even for a hub that cannot be reached yet.
     pub timeout: Option<Duration>,
@@ -65,10 +65,11 @@ pub fn register(
             };
             let should_retry = match &error {
                 Error::AwaitsApproval { .. } => true,
-                // With a deadline, a user is probably watching the command. So fail at once if the first request cannot
-                // reach the hub, since the address may be wrong.
+                // With a deadline, a user is probably watching the command. So fail immediately if the first request
+                // cannot reach the hub, since the address may be wrong.
                 Error::Connect(connect::Error::Connect { .. }) | Error::NoAnswer(_) => {
-                    deadline.is_none() || !reason.is_empty()
+                    let is_first_request = reason.is_empty();
+                    deadline.is_none() || !is_first_request
                 }
                 _ => false,
             };
@@ -89,6 +90,7 @@ pub fn register(
 
 /// Sends one join request, and stores the identity if the hub grants it.
 pub(super) async fn ask(config: &JoinConfig, registration: &Registration) -> Result<Joined, Error> {
+    // Authenticate with the service account's token or the join token. Either comes with the pin of the hub's CA.
     let (token, pin) = match &registration.service_account {
         // Read the file for each request, because the kubelet replaces it before its token expires.
         Some((file, pin)) => {
@@ -100,6 +102,8 @@ pub(super) async fn ask(config: &JoinConfig, registration: &Registration) -> Res
             (token.text().expose_secret().to_owned(), token.pin())
         }
     };
+
+    // Send the request, but only to a hub whose CA matches the pin.
     let address = connect::address(&config.hub).map_err(Error::Connect)?;
     let newcomer = JoiningAgent::new(&config.data_dir, config.cluster.clone(), config.node.clone())?;
     let csr = newcomer.csr()?;

@@ -36,8 +36,10 @@ pub(crate) struct CopyClient {
 }
 
 impl CopyClient {
-    /// Returns `None` if only this machine can do the copy. `limit` is the rate limit of this machine's reads; the
-    /// nodes' reads are charged to it too.
+    /// Builds the client that spreads a copy over the cluster's nodes. Returns `None` if only this machine can do the
+    /// copy.
+    ///
+    /// `limit` is the rate limit of this machine's reads; the nodes' reads are charged to it too.
     pub(crate) fn of(
         work: &MigrateWork,
         secrets: &Secrets,
@@ -75,6 +77,7 @@ impl Cluster for CopyClient {
         let address = report.address;
         let why = move |status: Status| format!("the call to {address} failed: {}", status.message());
 
+        // Send the copy's description with its secrets first, and then the orders.
         let start = Start { sources: self.sources.clone(), target: self.target.clone(), settings };
         let secrets = self.secrets.0.clone().into_iter().collect();
         let start = v1::CopyMessage { secrets, ..wire::encode(&start).map_err(&why)? };

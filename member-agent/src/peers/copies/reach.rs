@@ -10,7 +10,8 @@ use reqwest::Url;
 /// Whether a copy can be spread over nodes. Every machine must see the same files at the sources, and the target must
 /// accept parts that stay invisible until they are joined.
 pub(super) fn can_be_shared(sources: &[Endpoint], target: &Endpoint) -> bool {
-    // A kept version is read through its manifest, which nodes do not have.
+    // A source that names a retained version is read through that version's manifest, which nodes do not have. So such
+    // a copy is not spread.
     let is_remote = |source: &Endpoint| !source.uri.is_local() && source.version.is_none();
     target.uri.is_object_store() && !sources.is_empty() && sources.iter().all(is_remote)
 }
@@ -36,6 +37,7 @@ pub(super) fn obstacle<'a>(
     if node.address.is_empty() {
         return Some("it does not listen: run it with --listen".to_owned());
     }
+    // A source or target at a loopback address is reachable only for a node on this same machine.
     let loopback_end = ends.find(|end| is_loopback(end.server()) || is_loopback(end.uri.authority()))?;
     (!is_loopback(&node.address)).then(|| {
         format!("{} is at a loopback address, which on another machine means another server", loopback_end.uri)

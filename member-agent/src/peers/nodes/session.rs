@@ -38,11 +38,13 @@ const OUTBOUND: usize = 16;
 const HELLO: Duration = Duration::from_secs(10);
 /// Send timeout, after which a node is considered dead.
 const SEND_TIMEOUT: Duration = Duration::from_secs(15);
-/// Minimum interval between peer list updates, per listed node. With 1,000 nodes that is 10 s, and 10 MB/s in total.
+/// The minimum interval between peer list updates is this times the number of listed nodes. With 1,000 nodes that is 10
+/// s, which keeps all updates together at about 10 MB/s.
 const NODE_LIST_DELAY_PER_NODE: Duration = Duration::from_millis(10);
 /// Poll interval for changes to the cluster's Secrets.
 const SECRETS_INTERVAL: Duration = Duration::from_secs(15);
-/// Size limit for the exported PVC list, which any pod can add to: a quarter of a node's message size limit.
+/// The size limit in bytes of the list of exported PVCs, to which any pod can add. It is a quarter of a node's message
+/// size limit.
 const MAX_EXPORT_LIST_BYTES: usize = 1 << 20;
 
 /// An authenticated caller from this cluster.
@@ -157,6 +159,7 @@ impl AgentService for Nodes {
     }
 
     async fn report_usage(&self, request: Request<v1::UsageReport>) -> Result<Response<v1::UsageStored>, Status> {
+        // A reader pod may report only the usage of its own dataset.
         let only = match caller(&self.shared.cluster, &request)? {
             Caller::Node(_) => None,
             Caller::Reader(dataset) => Some(dataset),
@@ -203,8 +206,8 @@ struct Session {
     /// The node name, or a description of the pod.
     node: String,
     out: mpsc::Sender<Result<v1::HubMessage, Status>>,
-    /// The generation and secrets last sent, by assignment id. An entry without secrets could not be sent in this
-    /// session, but the node may have that assignment from an earlier session.
+    /// The generation and secrets last sent, by assignment id. `None` for the secrets marks an assignment that could
+    /// not be sent in this session; the node may still have it from an earlier one.
     sent: HashMap<String, (u64, Option<Secrets>)>,
     number: u64,
     /// The ledger cursor up to which changes have been sent.
@@ -229,6 +232,7 @@ impl Session {
 
     /// Greets a node or pod, sends it all its assignments, and then keeps it up to date until the session ends.
     async fn serve(&mut self, mut inbound: Streaming<v1::AgentMessage>) -> Result<(), Status> {
+        // Receive the hello, and register the caller.
         let first = tokio::time::timeout(HELLO, inbound.message()).await;
         let Ok(Ok(Some(v1::AgentMessage { message: Some(Inbound::Hello(hello)) }))) = first else {
             return Err(Status::invalid_argument("the first message must be a hello"));
@@ -242,6 +246,7 @@ impl Session {
         }
         self.features.clone_from(&report.features);
         self.enter(report)?;
+
         // Subscribe before anything is sent, so that no change is missed while the first messages go out.
         let mut changes = shared.ledger.changes();
         let mut sharing = shared.sharing.subscribe();
@@ -251,7 +256,7 @@ impl Session {
         denied.mark_changed();
         let mut machine_questions = shared.machine_questions.subscribe();
         let position = shared.ledger.position();
-        // Nodes compare generations only within an epoch, so pass on the hub's.
+        // Pass on the hub's epoch, because nodes compare the generations of assignments only within one epoch.
         self.publish(Outbound::Welcome(v1::Welcome {
             epoch: position.epoch,
             full: true,
@@ -267,6 +272,8 @@ impl Session {
         // The node drops every assignment that a full sync has not mentioned, so name those that could not be sent.
         let kept = self.withheld();
         self.publish(Outbound::Synced(v1::Synced { revision: position.cursor, kept })).await?;
+
+        // From now on, send each change as it happens, and handle the caller's messages.
         let mut secrets = tokio::time::interval_at(Instant::now() + SECRETS_INTERVAL, SECRETS_INTERVAL);
         let silence = tokio::time::sleep(UNREACHABLE_AFTER);
         tokio::pin!(silence);
@@ -309,7 +316,7 @@ impl Session {
         }
     }
 
-    /// The assignments that could not be sent.
+    /// The ids of the assignments that could not be sent in this session.
     fn withheld(&self) -> Vec<String> {
         self.sent.iter().filter(|(_, (_, secrets))| secrets.is_none()).map(|(id, _)| id.clone()).collect()
     }
@@ -412,7 +419,8 @@ impl Session {
         self.publish(Outbound::Nodes(nodes.into())).await
     }
 
-    /// Returns the node's part of an assignment, if any.
+    /// Returns the form of an assignment that this session's node or pod should receive, or `None` if it should not
+    /// have it.
     fn part(&self, assignment: &Assignment) -> Option<Assignment> {
         // A non-caching cluster agent keeps an unassigned cache until it has no readers, so its nodes keep it too.
         let is_kept = !self.nodes.shared.caches && matches!(assignment.work, Work::Cache(_) | Work::Engine(_));
@@ -428,7 +436,8 @@ impl Session {
         }
     }
 
-    /// Sends the node its assignment updates.
+    /// Sends the node or pod the assignments in `scope` that have changed, and withdraws those that it should no longer
+    /// have.
     async fn assign(&mut self, scope: Scope) -> Result<(), Status> {
         let ledger = self.nodes.shared.ledger.clone();
         let mut changed = ledger.changed_since(if scope == Scope::All { 0 } else { self.seen });
@@ -436,6 +445,8 @@ impl Session {
         if scope == Scope::ChangesAndScans {
             changed.entries.extend(ledger.with_prefix("scan/"));
         }
+
+        // Sort the assignments into those to withdraw and those to send.
         let is_forgotten = |id: &&String| changed.forgotten && ledger.entry(id).is_none();
         let mut gone: Vec<String> = self.sent.keys().filter(is_forgotten).cloned().collect();
         let mut wanted = Vec::new();
@@ -469,6 +480,7 @@ impl Session {
             if self.nodes.shared.kubernetes.as_ref().is_some_and(|kubernetes| kubernetes.has_foreign_template(&work)) {
                 continue;
             }
+            // Add the values of the cluster's own Secrets.
             if self.is_node()
                 && let Some(kubernetes) = &self.nodes.shared.kubernetes
                 && let Err(problem) = kubernetes.complete(&work, &mut secrets).await
@@ -478,6 +490,7 @@ impl Session {
                 tracing::warn!(id, node = self.node, reason = problem.reason.as_str(), "{}", problem.message);
                 continue;
             }
+            // Send the assignment, unless this generation with these secrets was sent already.
             let sending = (generation, Some(secrets.clone()));
             if self.sent.get(&id) == Some(&sending) {
                 continue;
@@ -565,8 +578,8 @@ fn read_report(json: &[u8]) -> Result<AgentReport, Status> {
         .map_err(|error| Status::invalid_argument(format!("the node's report cannot be read: {error}")))
 }
 
-/// Builds a reader pod's assignment for dataset `uid`: the version, without sources or credentials. The pod reads its
-/// data from the nodes.
+/// Builds a reader pod's copy of the cache assignment for dataset `uid`: its versions, without sources or credentials,
+/// because the pod reads from the nodes. `None` for any other assignment.
 fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
     match &assignment.work {
         Work::Cache(cache) if cache.dataset.uid == uid => {

@@ -35,7 +35,8 @@ pub struct NodesBackend {
     root: Root,
     /// This machine's cache, if it is read instead of the other nodes.
     own: Option<Arc<NodeCache>>,
-    /// The tag of all files. Within a cluster none is needed, since a file is immutable within a dataset version.
+    /// The version tag that all files get. It is empty within a cluster, because a file never changes within a dataset
+    /// version.
     tag: Tag,
 }
 
@@ -46,9 +47,10 @@ impl NodesBackend {
         Self { name, sharing, blocks, uid: dataset.uid.clone(), root, own: None, tag: Tag(String::new()) }
     }
 
-    /// Adapts the backend to serve another cluster, from this machine's cache `own` if it has one. The files get the
-    /// version's root as their tag. No source accepts that tag, so a download that began here cannot be resumed from a
-    /// source, where the file may have changed.
+    /// Adapts the backend to serve another cluster. It reads from this machine's cache `own`, if that is given.
+    ///
+    /// Every file gets the version's root hash as its tag. No source accepts that tag, so a download that began here
+    /// cannot be resumed from a source, where the file may have changed.
     #[must_use]
     pub fn for_another_cluster(self, own: Option<Arc<NodeCache>>) -> Self {
         Self { own, tag: Tag(self.root.to_string()), ..self }
@@ -64,7 +66,8 @@ impl NodesBackend {
         Ok(item.ok_or_else(missing)?.entry())
     }
 
-    /// Reads a part-aligned range, retrying across nodes.
+    /// Reads a part-aligned range from this machine's cache if `own` is set. Otherwise asks the node that owns the
+    /// range, and retries for up to `WAIT_TIMEOUT`; a node that fails to respond is replaced.
     async fn ask(&self, range: &SharedRange) -> Result<Bytes, TransferError> {
         if let Some(own) = &self.own {
             let failed =
@@ -147,6 +150,8 @@ impl Source for NodesBackend {
             data.extend_from_slice(&self.ask(&range).await?);
             at += range.length;
         }
+
+        // Cut the requested bytes out of the parts.
         let index_of =
             |at: u64| usize::try_from(at.saturating_sub(aligned_start)).unwrap_or(usize::MAX).min(data.len());
         let from = index_of(offset);

@@ -24,10 +24,10 @@ use crate::network::connect;
 use crate::network::dial::{self, Dialler};
 use crate::state::workers::Workers;
 
-/// How long the owner may take until the first byte: it may have to fetch 8 MiB from a slow source.
-const FIRST: Duration = Duration::from_secs(15);
+/// How long to wait for a node's first chunk. The node may first have to fetch 8 MiB from a slow source.
+const FIRST_CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout between chunks.
-const NEXT: Duration = Duration::from_secs(5);
+const NEXT_CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an unresponsive node is excluded.
 pub(crate) const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(10);
 /// How long a node that returned corrupt data is excluded.
@@ -71,7 +71,8 @@ impl Sharing {
         *left_out = until.max(*left_out);
     }
 
-    /// The range's owner among reachable nodes, or `None` if it is this node.
+    /// Chooses the node that is responsible for caching a range, among the dataset's reachable workers. `None` if that
+    /// is this node, or if there is no such worker.
     fn owner(&self, range: &SharedRange) -> Option<Node> {
         let now = Instant::now();
         let candidates: Vec<Node> = {
@@ -98,6 +99,7 @@ impl Sharing {
             return Some(channel.clone());
         }
         let cluster = self.cluster.clone();
+        // An exporter pod lists its PVCs as `NAMESPACE/CLAIM`, and its certificate names that namespace.
         let identity = match node.claims.first().and_then(|folder| folder.split_once('/')) {
             Some((namespace, _)) => Identity::Claims { cluster, namespace: namespace.to_owned() },
             None if node.is_cluster_agent => Identity::Cluster { name: cluster },
@@ -136,7 +138,8 @@ impl Sharing {
         self.workers.changed().borrow().iter().any(|node| node.name == name && node.filters)
     }
 
-    /// Whether the node or exporter pod of this name can list all links, and report what a copy loses.
+    /// Whether the node or exporter pod of this name supports exact mirrors: it can list all symbolic links, and report
+    /// what a copy cannot preserve.
     pub(crate) fn keeps_links(&self, name: &str) -> bool {
         self.workers.changed().borrow().iter().any(|node| node.name == name && node.keeps_links)
     }
@@ -147,7 +150,8 @@ impl Sharing {
         Some((node.name.clone(), self.channel(&node)?))
     }
 
-    /// The name of and a channel to some other reachable node that meets these rules, and if possible has no taints.
+    /// Chooses another reachable node that meets all these placement rules, preferring one without taints. Returns its
+    /// name and a channel to it.
     pub(crate) fn machine(&self, rules: &[String]) -> Option<(String, Channel)> {
         let now = Instant::now();
         let machine = {
@@ -192,17 +196,17 @@ impl Sharing {
             length: range.length,
         };
         let mut client = ShareServiceClient::new(channel);
-        let call = tokio::time::timeout(FIRST, client.read_shared(request));
-        let mut chunks = call.await.map_err(|_| late(FIRST))??.into_inner();
+        let call = tokio::time::timeout(FIRST_CHUNK_TIMEOUT, client.read_shared(request));
+        let mut chunks = call.await.map_err(|_| late(FIRST_CHUNK_TIMEOUT))??.into_inner();
         let length = usize::try_from(range.length).unwrap_or(usize::MAX);
         let mut data = BytesMut::with_capacity(length);
-        let mut within = FIRST;
+        let mut within = FIRST_CHUNK_TIMEOUT;
         while let Some(chunk) = tokio::time::timeout(within, chunks.message()).await.map_err(|_| late(within))?? {
             if data.len() + chunk.data.len() > length {
                 return Err(Status::data_loss("received more bytes than were asked for"));
             }
             data.extend_from_slice(&chunk.data);
-            within = NEXT;
+            within = NEXT_CHUNK_TIMEOUT;
         }
         Ok(data.freeze())
     }

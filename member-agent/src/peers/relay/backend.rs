@@ -70,7 +70,7 @@ impl RelayBackend {
         }
     }
 
-    /// Names the operation, if the connections are shared with others.
+    /// Sets the operation that requests name. It is needed if the connections are shared between several operations.
     #[must_use]
     pub fn with_operation(self, operation: &str) -> Self {
         Self { operation: operation.to_owned(), ..self }
@@ -168,7 +168,7 @@ impl RelayBackend {
         next.map_err(|status| self.failed(op, path, &status))
     }
 
-    /// Makes a call that changes a claim.
+    /// Sends one write call to the pod that mounts a PVC, and waits for its result.
     pub(super) async fn write(
         &self,
         call: &Call,
@@ -216,11 +216,13 @@ impl RelayBackend {
             else {
                 return Ok(None);
             };
+            // A read of one chunk needs no copying.
             if length <= CHUNK {
                 return Ok(Some(piece));
             }
             data.reserve_exact(length as usize - data.len());
             data.extend_from_slice(&piece);
+            // A short chunk means that the file has ended.
             if result.length < CHUNK {
                 break;
             }
@@ -228,7 +230,8 @@ impl RelayBackend {
         Ok(Some(data.into()))
     }
 
-    /// Like [`Self::read_batched`], for a whole file with its metadata.
+    /// Reads a whole file with its entry and attributes in batches, and fails if it no longer has `tag`. `None` if the
+    /// other agent does not support batches.
     async fn read_listed_batched(
         &self,
         path: &RelativePath,
@@ -275,6 +278,7 @@ impl RelayBackend {
                 let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))?;
                 found = Some((entry, self.attributes_of(chunk.attributes)));
             }
+            // If the first chunk has all the data, return it without copying.
             if data.is_empty() && chunk.data.len() == length {
                 return Ok((found, chunk.data));
             }
@@ -394,6 +398,7 @@ impl Source for RelayBackend {
             self.skipped.extend(page.skipped.into_iter().map(skipped_from_wire));
             for entry in page.entries {
                 let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, &root))?;
+                // Remember the modes of an object store's directories, which an older agent sends only in listings.
                 if let Entry::Directory { mode } = entry.entry
                     && mode != DIRECTORY_MODE
                     && self.is_object_store()
@@ -416,8 +421,8 @@ impl Source for RelayBackend {
         match self.stat_entry(path, true).await {
             Ok(Found { entry: Entry::Directory { mode }, .. }) => Ok(Some(mode)),
             Err(error) if error.is_transient() => Err(error),
-            // Other errors are not passed on: not every source has directories, and a source that cannot be read at all
-            // fails in its listing.
+            // After any other outcome, use the mode from the last listing. Errors are not passed on: not every source
+            // has directories, and a source that cannot be read at all fails in its listing.
             _ => Ok(self.listed_modes.locked().get(path).copied()),
         }
     }

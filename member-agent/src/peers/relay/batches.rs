@@ -54,13 +54,17 @@ impl Batches {
     }
 }
 
-/// Gathers reads into batches. `empty` is the request for a batch without ranges.
+/// Gathers reads into batches, and sends each batch when a connection has room. Runs until the queue closes. `empty` is
+/// the request to which a batch's ranges are added.
 async fn dispatch(connections: Arc<Connections>, empty: v1::RelayBatchRequest, mut reads: mpsc::Receiver<Read>) {
     let mut calls = JoinSet::new();
+    // A read that did not fit into the previous batch, and so begins the next one.
     let mut left_over = None;
     while let Some(first) = if left_over.is_some() { left_over.take() } else { reads.recv().await } {
         let Some(slot) = connections.slot().await else { return };
         while calls.try_join_next().is_some() {}
+
+        // Gather more reads until the batch is full, waiting one millisecond for each batch in flight.
         let deadline = Instant::now() + Duration::from_millis(calls.len() as u64).min(MAX_GATHERING);
         let mut bytes = first.0.length;
         let mut batch = vec![first];
@@ -71,6 +75,8 @@ async fn dispatch(connections: Arc<Connections>, empty: v1::RelayBatchRequest, m
             bytes += read.0.length;
             if bytes > CHUNK { left_over = Some(read) } else { batch.push(read) }
         }
+
+        // Drop the reads whose callers have gone, and charge the estimated size to the rate limit before sending.
         batch.retain(|(_, caller)| !caller.is_closed());
         if !batch.is_empty() {
             let charged = with_framing(batch.iter().map(|(range, _)| range.length + RESULT_BYTES).sum());
@@ -80,7 +86,8 @@ async fn dispatch(connections: Arc<Connections>, empty: v1::RelayBatchRequest, m
     }
 }
 
-/// Makes the call for a batch, and answers its callers.
+/// Sends a batch, and passes each range's answer to its caller; if the call fails, all callers get that error. Corrects
+/// the estimate `charged` on the rate limit with the bytes that arrived.
 async fn send(connections: Arc<Connections>, slot: Slot, empty: v1::RelayBatchRequest, batch: Vec<Read>, charged: u64) {
     let (ranges, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
     let request = v1::RelayBatchRequest { ranges, ..empty };
@@ -94,7 +101,8 @@ async fn send(connections: Arc<Connections>, slot: Slot, empty: v1::RelayBatchRe
     }
 }
 
-/// Returns an answer for each range, and the bytes that they took on the wire.
+/// Requests a batch and decodes the streamed response. Returns an answer for each range, and the response's size on the
+/// wire in bytes.
 async fn receive(
     connections: &Connections,
     mut client: RelayServiceClient,
@@ -108,6 +116,7 @@ async fn receive(
     let mut arrived = 0;
     while let Some(mut frame) = connections.wait(SILENCE, response.message()).await? {
         arrived += size_on_wire(&frame);
+        // The first frame has the results of all ranges. The frames' data together is the ranges' contents, in order.
         results.get_or_insert(std::mem::take(&mut frame.results));
         let data = frames::decode(frame).filter(|data| contents.len() + data.len() <= max_bytes);
         contents.extend_from_slice(&data.ok_or_else(malformed)?);
@@ -116,7 +125,7 @@ async fn receive(
 }
 
 /// Splits the data of a batch into one answer for each range. `asked` has the requested lengths. Fails if the results
-/// fit neither those nor the data.
+/// do not match those lengths or the size of the data.
 fn divide(asked: &[u64], results: Vec<v1::RelayResult>, mut contents: Bytes) -> Result<Vec<Answer>, Status> {
     if results.len() != asked.len()
         || results.iter().zip(asked).any(|(result, asked)| result.length > *asked)

@@ -28,11 +28,12 @@ use super::wire::tag_from_wire;
 use super::writes::Call;
 use crate::state::memory::CHUNK;
 
-/// A directory in a claim that is updated in place.
+/// A directory in a PVC, as the target of a sync. It can only be updated in place.
 pub struct ClaimTarget {
     pod: RelayBackend,
 }
 
+/// Converts the pod's answer to a write into its last result, as a tag. `None` if the answer has no result.
 fn written(mut answer: v1::RelayWritten) -> Option<Written> {
     Some(Written { tag: Tag(answer.results.pop()?), checked: answer.checked })
 }
@@ -48,7 +49,8 @@ impl ClaimTarget {
         self.pod.write(&call, path, None, Bytes::new()).await.map(drop)
     }
 
-    /// Makes a call that has one result: a tag, an upload's id or a receipt.
+    /// Makes a call that has one result: a file's tag, an upload's id or a part's receipt. Whichever it is, it is
+    /// returned in the field `tag`.
     async fn ask(
         &self,
         call: Call,
@@ -333,7 +335,7 @@ impl StorageBackend for ClaimTarget {
     }
 
     async fn sync(&self, paths: &[RelativePath]) -> Result<(), TransferError> {
-        // Without paths, the pod syncs the whole file system.
+        // If there are too many paths for one call, send none, which makes the pod sync the whole file system.
         let paths = if paths.len() > BATCH { Vec::new() } else { paths.iter().map(ToString::to_string).collect() };
         self.run(Call::Sync { paths }, &RelativePath::root()).await
     }

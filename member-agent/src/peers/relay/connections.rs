@@ -28,8 +28,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(1);
 const MAX_PROBE_DELAY: Duration = Duration::from_secs(60);
-/// Reads are charged to the rate limit before compression, and the bytes saved become credit. This is the most credit
-/// that is kept.
+/// The most credit, in bytes, that is kept for later reads. Reads are charged to the rate limit at their uncompressed
+/// size, and the bytes that compression saves become credit.
 const MAX_CREDIT: u64 = 4 * CHUNK;
 
 /// The connections in use. The reference count of each client shows how many batches are in flight on it.
@@ -63,7 +63,7 @@ pub struct Connections {
     further: Mutex<Vec<Channel>>,
     serves_batches: OnceCell<bool>,
     turn: AtomicUsize,
-    /// Responses so far, on any connection.
+    /// How many responses have arrived so far, on any connection.
     responses: AtomicU64,
     next_heartbeat: Mutex<Instant>,
     limit: OnceLock<Limit>,
@@ -136,6 +136,7 @@ impl Connections {
             return;
         }
         let connections = self.clone();
+        // Ask whether the other agent supports batches. If it does not, the attempts below are cancelled.
         fluvial_runtime::spawn(async move { connections.serves_batches().await });
         for channel in further {
             let opening = open(RelayServiceClient::new(channel), self.operation.clone(), self.open.clone());
@@ -167,13 +168,15 @@ impl Connections {
         }
     }
 
-    /// Sends a heartbeat on each connection if one is due, and returns when the next is due. Without heartbeats, the
-    /// serving agent would hear nothing and send a ping. On a slow line that ping would queue behind the agent's own
-    /// data and time out, which closes the connection.
+    /// Sends a heartbeat (an empty batch) on each connection if one is due, and returns when the next is due.
+    ///
+    /// Without heartbeats, the serving agent would hear nothing and send a ping. On a slow link that ping would queue
+    /// behind the agent's own data and time out, which closes the connection.
     fn send_heartbeats(&self) -> Instant {
         let mut due = self.next_heartbeat.locked();
         if *due <= Instant::now() {
             *due = Instant::now() + HEARTBEAT_INTERVAL;
+            // Only an agent that supports batches gets heartbeats.
             for client in self.open.clients().iter().filter(|_| self.serves_batches.get() == Some(&true)) {
                 let client = RelayServiceClient::clone(client);
                 let operation = self.operation.clone();
@@ -192,10 +195,11 @@ impl Connections {
         self.wire_bytes.load(Ordering::Relaxed)
     }
 
-    /// Counts another `bytes`, and waits until the Link's rate limit allows them.
+    /// Adds `bytes` to the count of bytes on the wire, and waits until the rate limit, if there is one, allows them.
     pub(super) async fn charge(&self, bytes: u64) {
         self.wire_bytes.fetch_add(bytes, Ordering::Relaxed);
         let Some(limit) = self.limit.get() else { return };
+        // Pay from the credit of earlier overestimates first, and keep what is left of it.
         let credit = self.credit.swap(0, Ordering::Relaxed).min(MAX_CREDIT);
         self.credit.fetch_add(credit.saturating_sub(bytes), Ordering::Relaxed);
         limit.take(bytes.saturating_sub(credit)).await;

@@ -18,10 +18,10 @@ use super::reverse::{CONNECTIONS, Rank, ReverseConnections};
 use crate::network::connect;
 use crate::network::dial::{self, Dialler};
 
-/// How long a direct connection is awaited if the last one failed. It is still tried, since the network may have
-/// recovered.
+/// How long a direct connection is tried before falling back to a hub, if the previous direct connection failed. It is
+/// still tried, because the network may have recovered.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout of HTTP/2 pings. It is very long, because the connection's [`Line`] decides when it is dead.
+/// The timeout of HTTP/2 pings. It is very long, because dead connections are detected by [`Line`] instead.
 const PING_TIMEOUT: Duration = Duration::from_hours(1);
 
 impl ReverseConnections {
@@ -80,10 +80,13 @@ impl PeerConnector {
     /// that. After a direct failure, the direct attempt gets only a short time.
     async fn connect(self: Arc<Self>, rank: Rank) -> io::Result<Box<dyn Connection>> {
         let cluster = &self.relay.cluster;
+        // If neither agent can dial the other, only a hub can connect them.
         if self.address.is_none() && self.relay.never_dials {
             self.awaited.set_direct_failure(cluster, None);
             return self.through_hub().await;
         }
+
+        // Try a direct connection, but only briefly if the last one failed or went silent and a hub can take over.
         let cut = || self.direct_line.is_cut().then(|| format!("the direct connections to {cluster} went silent"));
         let direct = match self.awaited.direct_failure(cluster).or_else(cut) {
             Some(earlier) if self.relay.through_hub => {

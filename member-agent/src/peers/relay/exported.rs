@@ -98,19 +98,22 @@ impl ExportedBackend {
         Ok(Self { request: Some(ExportRequest { path: self.path.clone(), selection, skip_unsupported }), ..self })
     }
 
-    /// Encodes the request for this exporter. The include and exclude patterns are sent only for listings, because the
-    /// exporter compiles them for each call.
+    /// Encodes the request for this exporter, leaving out what an older one does not support. Fails if it is too old
+    /// for a filter or limit that is needed.
+    ///
+    /// The include and exclude patterns are sent only for listings, because the exporter compiles them for each call.
     fn request_for(&self, exporter: &str, is_listing: bool) -> Result<String, TransferError> {
         let mut request = self.request.clone().unwrap_or_default();
         let Some(selection) = &mut request.selection else { return Ok(self.path.clone()) };
-        // Send `folder_access` only if it limits the user to granted folders. An older exporter refuses any request
-        // with that field, which is right only if there is a limit that it would fail to enforce.
+        // An older exporter refuses any request with `folder_access`. That is wanted only if the field limits the user
+        // to granted folders, which such an exporter would not enforce. So send it only then.
         let is_limited = selection.folder_access.granted().is_some();
         if !is_limited {
             selection.folder_access = Default::default();
         }
         if !self.sharing.keeps_links(exporter) {
-            // An older exporter would refuse these fields. Without them, it names the links that it leaves out.
+            // An older exporter would refuse these two fields, so clear them. It then reports the symbolic links that
+            // it skips.
             selection.keeps_links = false;
             selection.reports_losses = false;
         }
@@ -157,8 +160,9 @@ impl ExportedBackend {
         ask: impl Fn(RelayBackend) -> F + Send + Sync,
     ) -> Result<T, TransferError> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
+        let is_listing = false;
         loop {
-            let (exporter, answer) = match self.relay(false) {
+            let (exporter, answer) = match self.relay(is_listing) {
                 Ok((exporter, relay)) => (Some(exporter), ask(relay).await),
                 Err(error) => (None, Err(error)),
             };
@@ -197,7 +201,8 @@ impl Source for ExportedBackend {
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         // A listing is not retried here, because entries that were sent cannot be taken back. The caller starts it
         // again.
-        let (_exporter, relay) = self.relay(true)?;
+        let is_listing = true;
+        let (_exporter, relay) = self.relay(is_listing)?;
         relay.list(detail, found).await
     }
 
