@@ -12,6 +12,7 @@ use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, Prog
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+/// Builds the location for `uri`, with S3 options and keys from the `AWS_` variables.
 fn location(uri: &str) -> Location {
     let mut location = Location::new(uri);
     let variable = |name: &str| std::env::var(name).ok();

@@ -27,14 +27,14 @@ use crate::access::metadata_services::Resolver;
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// How long an unused connection stays open.
 const IDLE_LIMIT: Duration = Duration::from_secs(20);
-/// The longest file of certificates, settings or tokens.
+/// The maximum size in bytes of a file of certificates, settings or tokens.
 const MAX_FILE: u64 = 4 << 20;
 
 /// The certificates that a client trusts: the system's, and those given by a location or a profile.
 #[derive(Clone, Default)]
 pub(crate) struct Trust {
     given: Vec<CertificateDer<'static>>,
-    /// Only a cache, so comparisons and hashes ignore it.
+    /// The system's CA certificates. This is only a cache, so comparisons and hashes ignore it.
     system: Arc<SystemRoots>,
 }
 
@@ -91,7 +91,8 @@ impl Trust {
         (usable > 0).then(|| self.given.extend(certificates))
     }
 
-    /// Returns a recently built client if there is one, so that a copy reuses the connections that its scan has opened.
+    /// Returns a recently built HTTP client with the same trusted certificates, or else builds one. A copy thus reuses
+    /// the connections that its scan has opened.
     pub(crate) fn shared_client(&self, context: &TransferContext) -> Result<reqwest::Client, String> {
         let Ok(runtime) = Handle::try_current().map(|handle| handle.id()) else {
             return self.client(|builder| builder);
@@ -107,12 +108,14 @@ impl Trust {
         Ok(client)
     }
 
-    /// A client with connections of its own. It follows no redirect unless `adjust` says so.
+    /// Builds an HTTP client that trusts these certificates and has its own connection pool. It follows no redirects;
+    /// `adjust` can change that and other settings.
     pub(crate) fn client(
         &self,
         adjust: impl FnOnce(reqwest::ClientBuilder) -> reqwest::ClientBuilder,
     ) -> Result<reqwest::Client, String> {
-        // The first provider that is installed stays; every crate of the workspace installs this one.
+        // Installing a crypto provider fails if one is already installed. That is harmless, because every crate of the
+        // workspace installs this same one.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let tls = rustls::ClientConfig::builder();
         let mut roots = self.system.current();
@@ -162,8 +165,9 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         match self.chains.verify_server_cert(own, intermediates, name, ocsp, now) {
-            // An expired certificate is not accepted here: its validity is checked earlier, and fails with a different
-            // error.
+            // The chain check rejects a CA certificate that a server uses as its own. Accept it if it is one of the
+            // given certificates and names the server. An expired certificate fails earlier with a different error, so
+            // it stays rejected.
             Err(rustls::Error::InvalidCertificate(CertificateError::Other(_))) if self.given.contains(own) => {
                 verify_server_name(&ParsedCertificate::try_from(own)?, name).map(|()| ServerCertVerified::assertion())
             }
@@ -212,7 +216,8 @@ pub(crate) fn read_small_file(path: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// An error's root cause, which is the informative part and omits the URL with its signature or token.
+/// Returns the text of an error's root cause, with advice if the server's certificate is untrusted. The outer errors
+/// are left out, because they may show a URL with its signature or token.
 pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
     let mut deepest = error;
     while let Some(source) = deepest.source() {

@@ -92,7 +92,10 @@ fn resolve(settings: &mut Settings<'_>, cloud: Cloud, bucket: &str) -> Result<Re
     }
 }
 
-/// The plain options that a command's variables and files select, and that the location does not have yet.
+/// Returns the non-secret options, such as endpoint and region, that follow from the environment variables and cloud
+/// configuration files of the user's command.
+///
+/// Options that the location already has are left out.
 pub(crate) async fn selected_options(
     location: &Location,
     cloud: Cloud,
@@ -112,8 +115,9 @@ pub(crate) async fn selected_options(
     let defaults = if is_agent || has_hidden_server { None } else { resolve(&mut settings, cloud, "").ok() };
     let defaults = defaults.map(Resolved::into_options).unwrap_or_default();
 
+    // Resolve the location again, now with the command's environment.
     settings.host.environment = environment;
-    // The user may have signed in as somebody else since the last command.
+    // Drop cached credentials, because the user may have signed in as somebody else since the last command.
     Slot::forget_all(&settings.host, &location.context);
     let mut options = resolve(&mut settings, cloud, "").map_err(failed)?.into_options();
     if cloud == Cloud::Aws {

@@ -40,6 +40,7 @@ pub(super) fn resolve(settings: &Settings<'_>, bucket: &str) -> Result<Resolved,
         (None, Some(region)) => format!("https://oss-{}.aliyuncs.com", plain("region", region, "-")?),
         (None, None) => return Err(Failure::invalid("option `region` or `endpoint` is needed")),
     };
+    // Find the Security Token Service (STS), at which roles are assumed.
     let sts = settings.url("sts_endpoint")?.or(url_var(host, &["ALIBABA_CLOUD_STS_ENDPOINT"], "https")?);
     let sts = sts.unwrap_or_else(|| match host.var("ALIBABA_CLOUD_STS_REGION") {
         Some(region) if host.is_true("ALIBABA_CLOUD_VPC_ENDPOINT_ENABLED") => {
@@ -48,6 +49,8 @@ pub(super) fn resolve(settings: &Settings<'_>, bucket: &str) -> Result<Resolved,
         Some(region) => format!("https://sts.{region}.aliyuncs.com"),
         None => "https://sts.aliyuncs.com".to_owned(),
     });
+    // Use stored keys, or else the agent's own identity if the location asks for it. A role is assumed on top of
+    // either.
     let stored = Keys::find(["access_key_id", "access_key_secret", "security_token"], |name| settings.option(name));
     let stored =
         stored.map_err(|_| Failure::invalid("`access_key_id` and `access_key_secret` must be given together"))?;
@@ -56,7 +59,7 @@ pub(super) fn resolve(settings: &Settings<'_>, bucket: &str) -> Result<Resolved,
         None if settings.option("security_token").is_some() => {
             return Err(Failure::invalid("`security_token` is given without keys"));
         }
-        None if settings.is_agent() => Some(agent(host, settings.option("profile"), &sts)?),
+        None if settings.is_agent() => Some(agent_source(host, settings.option("profile"), &sts)?),
         None => None,
     };
     if let Some((base, role)) = settings.role(source.as_ref())? {
@@ -79,9 +82,9 @@ fn region_of(endpoint: &str) -> Option<String> {
 
 /// Chooses the source of the agent's own credentials: the named profile, or else the first source that is configured on
 /// its machine.
-fn agent(host: &Host, profile: Option<String>, sts: &str) -> Result<Source, Failure> {
+fn agent_source(host: &Host, profile: Option<String>, sts: &str) -> Result<Source, Failure> {
     if profile.is_none()
-        && let Some(source) = variables(host, sts)?
+        && let Some(source) = source_in_variables(host, sts)?
     {
         return Ok(source);
     }
@@ -100,7 +103,7 @@ fn agent(host: &Host, profile: Option<String>, sts: &str) -> Result<Source, Fail
 }
 
 /// The credentials that environment variables configure: keys or an OIDC token, and the role to assume with them.
-fn variables(host: &Host, sts: &str) -> Result<Option<Source>, Failure> {
+fn source_in_variables(host: &Host, sts: &str) -> Result<Option<Source>, Failure> {
     const TOKEN_FILE: &str = "ALIBABA_CLOUD_OIDC_TOKEN_FILE";
     const ARN: &str = "ALIBABA_CLOUD_ROLE_ARN";
     let role = |arn| Role::new(arn, host.var("ALIBABA_CLOUD_ROLE_SESSION_NAME"), host.var("ALIBABA_CLOUD_EXTERNAL_ID"));
@@ -154,6 +157,7 @@ fn instance(role: Option<String>) -> Provider {
     })
 }
 
+/// Returns the provider that fetches keys from the URL `uri`.
 fn credentials_uri(uri: String) -> Provider {
     Provider::new("Alibaba Cloud credentials URI", uri, |host, uri| async move {
         host.ask(CredentialsUriCredentialProvider::new().with_uri(uri)).await
@@ -168,8 +172,12 @@ struct Profiles {
 }
 
 impl Profiles {
-    /// Loads the first file that has the profile. A profile that is `named` must exist.
+    /// Loads the profiles of the first file that has the chosen profile: the CLI's JSON file, or else the SDKs' INI
+    /// file.
+    ///
+    /// Returns `None` if neither has it, or an error if the profile was `named` explicitly.
     fn load(host: &Host, named: Option<String>) -> Result<Option<Self>, Failure> {
+        // Reads the file that `variable` names, which must exist, or else the optional file at `default`.
         let read = |variable: &str, default: &str| match host.var(variable) {
             Some(path) => host.read(&path).map(|text| Some((path, text))).map_err(|failure| failure.of(variable)),
             None => Ok(host.read_if_present(default)?.map(|text| (default.to_owned(), text))),
@@ -184,6 +192,7 @@ impl Profiles {
         {
             let config: Value =
                 serde_json::from_str(&text).map_err(|_| Failure::refused(format!("{path} is not JSON")))?;
+            // Each profile becomes a section of its non-empty string fields.
             let sections = config["profiles"].as_array().into_iter().flatten().filter_map(|profile| {
                 let texts = profile
                     .as_object()?

@@ -58,6 +58,7 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
         }
         (None, None) => endpoints::of_aws("s3", plain("region", &region, "-")?, variant),
     };
+    // Configure the Security Token Service (STS), at which roles are assumed.
     let mut sts = Sts {
         url: settings.url("sts_endpoint")?.or(profiles.endpoint(host, "sts")?),
         region: profile_region.unwrap_or_else(|| region.clone()),
@@ -68,12 +69,13 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
             .unwrap_or_else(|| profiles.variant(host, "sts")),
     };
     let region = if endpoints::is_r2_without(&endpoint, &region) { endpoints::R2_REGION.to_owned() } else { region };
+    // Choose the credentials: a named profile, or else the agent's own identity, or else stored keys.
     let stored = Keys::find(["access_key_id", "secret_access_key", "session_token"], |name| settings.option(name));
     let mut source = stored.map_err(Failure::invalid)?.map(|keys| Source::Fixed(Secret::Keys(keys)));
     if settings.option("profile").is_some() {
         source = Some(Source::Renewed(profiles.provider(sts.clone())));
     } else if settings.is_agent() {
-        source = Some(agent(host, &profiles, sts.clone())?);
+        source = Some(agent_source(host, &profiles, sts.clone())?);
     }
     // A role is assumed last, with whichever credentials were found above.
     if let Some((base, role)) = settings.role(source.as_ref())? {
@@ -104,7 +106,10 @@ pub(super) fn connection_options(settings: &Settings<'_>) -> Result<Vec<(&'stati
     Ok(options)
 }
 
-/// The instance's own region and its endpoint, if the instance role signs and nothing else names a region or a server.
+/// Returns the options `endpoint` and `region` for the region of this EC2 instance.
+///
+/// The list is empty if the settings already name a region or a server, or if an identity other than the instance role
+/// is configured.
 pub(super) async fn instance_options(settings: &Settings<'_>) -> Result<Vec<(&'static str, String)>, Failure> {
     let host = &settings.host;
     let profiles = Profiles::load(host, settings.option("profile"))?;
@@ -117,13 +122,15 @@ pub(super) async fn instance_options(settings: &Settings<'_>) -> Result<Vec<(&'s
         return Ok(Vec::new());
     }
     let url = profiles.metadata_endpoint(host)?.unwrap_or_else(|| providers::METADATA.to_owned());
-    // If this machine is no instance, the first request reports that it has no identity.
+    // Ignore a failure: if this machine is not an EC2 instance, the first request to the store reports the missing
+    // identity.
     let Ok(region) = providers::instance_region(host, &url).await else { return Ok(Vec::new()) };
     Ok(vec![("endpoint", endpoints::of_aws("s3", &region, profiles.variant(host, "s3"))), ("region", region)])
 }
 
-/// The first source of credentials that is configured on the agent's machine.
-fn agent(host: &Host, profiles: &Profiles, sts: Sts) -> Result<Source, Failure> {
+/// Returns the first source of credentials that is configured on the agent's machine, in the SDKs' order: keys in
+/// variables, web identity, profile, container role, instance role.
+fn agent_source(host: &Host, profiles: &Profiles, sts: Sts) -> Result<Source, Failure> {
     if let Some(keys) = providers::variables(host)? {
         return Ok(keys);
     }

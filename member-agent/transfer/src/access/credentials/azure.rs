@@ -102,6 +102,7 @@ impl Connection {
         })
     }
 
+    /// Whether both connections name a storage account, and the names differ.
     fn is_other_account(&self, other: &Self) -> bool {
         self.name().zip(other.name()).is_some_and(|(one, other)| one != other)
     }
@@ -133,6 +134,8 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
             ));
         }
     };
+    // Choose the credentials. A client or tenant id selects a Microsoft Entra identity, so account keys and SAS tokens
+    // are then ignored.
     let names_application = settings.option("client_id").or_else(|| settings.option("tenant_id")).is_some();
     let source = match (given.key.or(defaults.key), given.sas.or(defaults.sas)) {
         _ if let Some(secret) = settings.option("client_secret") => {
@@ -147,7 +150,7 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
         (_, Some(sas)) if !names_application => {
             Some(Source::Fixed(Secret::Sas(sas.trim().trim_start_matches('?').to_owned())))
         }
-        _ if settings.is_agent() => Some(Source::Renewed(agent(settings)?)),
+        _ if settings.is_agent() => Some(Source::Renewed(agent_provider(settings)?)),
         _ if names_application => {
             return Err(Failure::invalid("`client_id` and `tenant_id` need `client_secret` or `credentials=agent`"));
         }
@@ -165,8 +168,9 @@ struct Application {
 }
 
 impl Application {
-    /// Reads the application's tenant and client from the settings. `proof` names the setting with the application's
-    /// credential, for the error if one of them is missing.
+    /// Reads the application's tenant and client ids from the options or, with the agent's identity, from variables.
+    ///
+    /// `proof` is the name of the setting with the application's credential; it appears only in error messages.
     fn of(settings: &Settings<'_>, proof: &str) -> Result<Self, Failure> {
         let need = |option: &str, variable: &str| match settings.option(option) {
             Some(value) => Ok(value),
@@ -185,7 +189,7 @@ impl Application {
 
 /// Chooses the first Microsoft Entra identity that is configured on the agent's machine, among the kinds that
 /// `AZURE_TOKEN_CREDENTIALS` allows.
-fn agent(settings: &Settings<'_>) -> Result<Provider, Failure> {
+fn agent_provider(settings: &Settings<'_>) -> Result<Provider, Failure> {
     let host = &settings.host;
     let tenant = settings.option("tenant_id");
     tenant.iter().try_for_each(|tenant| plain("tenant_id", tenant, "-.").map(drop))?;
@@ -195,6 +199,7 @@ fn agent(settings: &Settings<'_>) -> Result<Provider, Failure> {
     if matches!(allowed_kind.as_deref(), Some("dev" | "azureclicredential")) {
         return Ok(cli);
     }
+    // First try the identities that a variable configures: each row has the kind, the variable and its provider.
     let proofs = [
         ("environmentcredential", "AZURE_CLIENT_SECRET", service_principal as fn(_, _) -> _),
         ("environmentcredential", "AZURE_CLIENT_CERTIFICATE_PATH", certificate),
@@ -210,6 +215,8 @@ fn agent(settings: &Settings<'_>) -> Result<Provider, Failure> {
     if !allows("managedidentitycredential") {
         return Ok(Provider::none("AZURE_TOKEN_CREDENTIALS names no source that is configured"));
     }
+    // Then try a managed identity: at a configured endpoint, or else at the default metadata service, with the login of
+    // the Azure CLI as a fallback.
     let client = settings.option("client_id").or_else(|| host.var("AZURE_CLIENT_ID"));
     if let Some(url) = host.var("IDENTITY_ENDPOINT") {
         return Ok(managed_identity(url, Some(host.required_var("IDENTITY_HEADER", "IDENTITY_ENDPOINT")?), client));
@@ -217,20 +224,21 @@ fn agent(settings: &Settings<'_>) -> Result<Provider, Failure> {
     if let Some(url) = url_var(host, &["AZURE_POD_IDENTITY_AUTHORITY_HOST", "AZURE_IMDS_ENDPOINT"], "http")? {
         return Ok(managed_identity(format!("{}{METADATA_PATH}", url.trim_end_matches(METADATA_PATH)), None, client));
     }
-    let login = format!("{}/azureProfile.json", host.var("AZURE_CONFIG_DIR").as_deref().unwrap_or("~/.azure"));
-    let uses_login = client.is_none() && allowed_kind.is_none() && host.read_if_present(&login)?.is_some();
+    let login_file = format!("{}/azureProfile.json", host.var("AZURE_CONFIG_DIR").as_deref().unwrap_or("~/.azure"));
+    let uses_login = client.is_none() && allowed_kind.is_none() && host.read_if_present(&login_file)?.is_some();
     let fallback = if uses_login { cli } else { Provider::none(ADVICE) };
     Ok(managed_identity(format!("{METADATA}{METADATA_PATH}"), None, client).unless_absent(fallback))
 }
 
-/// The login of `az login`. `reqsign`'s provider is not used, because it cannot name a tenant.
+/// Returns a provider that gets a token from the Azure CLI, for the user of `az login`. `reqsign`'s provider is not
+/// used, because it cannot name a tenant.
 fn azure_cli(tenant: Option<String>) -> Provider {
     Provider::new("Azure CLI", tenant, |host, tenant| async move {
         let mut arguments = vec!["account", "get-access-token", "--resource", RESOURCE, "--output", "json"];
         arguments.extend(tenant.iter().flat_map(|tenant| ["--tenant", tenant]));
         let output = host.run("az", &arguments).await?;
         let answer: Value = serde_json::from_slice(&output).map_err(|_| Failure::malformed("JSON"))?;
-        // Before version 2.54, the program gives the end of the token only in local time.
+        // Before version 2.54, the CLI prints the token's expiry only in local time.
         let local_end = answer["expiresOn"].as_str().and_then(|time| time.parse::<DateTime>().ok());
         let local_end = local_end.and_then(|time| TimeZone::system().to_timestamp(time).ok());
         let end = answer["expires_on"].as_i64().or(local_end.map(jiff::Timestamp::as_second));
@@ -238,6 +246,7 @@ fn azure_cli(tenant: Option<String>) -> Provider {
     })
 }
 
+/// Returns a provider that signs in as `application` with a client secret.
 fn service_principal(application: Application, secret: String) -> Provider {
     Provider::new("Azure service principal", (application, secret), |host, (app, secret)| async move {
         let provider = ClientSecretCredentialProvider::new().with_tenant_id(app.tenant).with_client_id(app.client);
@@ -245,6 +254,7 @@ fn service_principal(application: Application, secret: String) -> Provider {
     })
 }
 
+/// Returns a provider that signs in as `application` with the client certificate in `file`.
 fn certificate(application: Application, file: String) -> Provider {
     Provider::new("Azure client certificate", (application, file), |host, (app, file)| async move {
         let provider =
@@ -254,6 +264,7 @@ fn certificate(application: Application, file: String) -> Provider {
     })
 }
 
+/// Returns a provider that signs in as `application` with the federated token in `file`.
 fn workload_identity(application: Application, file: String) -> Provider {
     Provider::new("Azure workload identity", (application, file), |host, (app, file)| async move {
         let provider = WorkloadIdentityCredentialProvider::new().with_tenant_id(app.tenant).with_client_id(app.client);
@@ -261,8 +272,10 @@ fn workload_identity(application: Application, file: String) -> Provider {
     })
 }
 
-/// The managed identity of a virtual machine or, with a `header`, that of App Service and Container Apps, which
-/// `reqsign` does not support.
+/// Returns a provider that requests a managed identity's token from `url`.
+///
+/// `header` is the secret that App Service and Container Apps require, which `reqsign` does not support. It is `None`
+/// on a virtual machine. `client` selects a user-assigned identity.
 fn managed_identity(url: String, header: Option<String>, client: Option<String>) -> Provider {
     Provider::new("Azure managed identity", (url, header, client), |host, (url, header, client)| async move {
         let (version, name, value) = match &header {

@@ -23,10 +23,13 @@ use crate::access::context::TransferContext;
 
 /// How many identities are cached. An open backend keeps its own credential even if the cache evicts it.
 const IDENTITIES: usize = 1024;
-/// Renewal starts at half of a credential's life, but no earlier than this before its end.
+/// How long before its expiry a credential is renewed. A short-lived credential is renewed at half of its lifetime
+/// instead.
 const RENEW_AHEAD: Duration = Duration::from_mins(5);
-/// A credential must still be valid when its request arrives. So the last tenth of its life, but no more than this, is
-/// used only if renewal fails.
+/// The time before its expiry in which a credential is used only if renewal fails, since it might expire while a
+/// request is under way.
+///
+/// For a short-lived credential it is a tenth of the lifetime instead.
 const LAST_RESORT: Duration = Duration::from_secs(30);
 /// How often a credential that never expires is read again.
 const REREAD: Duration = Duration::from_mins(5);
@@ -35,7 +38,7 @@ const REREAD: Duration = Duration::from_mins(5);
 const DOUBTFUL_LIFE: Duration = Duration::from_secs(10);
 /// The pauses after failed exchanges.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
-/// A store that refuses every credential causes no more than one exchange in this time.
+/// The minimum interval between fetches of new credentials that a store's refusals trigger.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 type Fetch = dyn Fn(Host) -> BoxFuture<'static, Result<Credential, Failure>> + Send + Sync;
@@ -48,8 +51,11 @@ pub(super) struct Provider {
 }
 
 impl Provider {
-    /// `fetch` is a function pointer instead of a closure, so that it can depend only on the host and `input`. Its
-    /// errors are prefixed with `name`.
+    /// Creates a provider that obtains credentials by calling `fetch` with `input`, and prefixes its errors with
+    /// `name`.
+    ///
+    /// `name` and `input` identify the provider in the cache. `fetch` is a function pointer instead of a closure, so
+    /// that it cannot depend on anything else but the host.
     pub(super) fn new<I, F>(name: impl Into<String>, input: I, fetch: fn(Host, I) -> F) -> Self
     where
         I: Hash + Clone + Send + Sync + 'static,
@@ -64,8 +70,10 @@ impl Provider {
         Self { fingerprint, fetch: Arc::new(fetch) }
     }
 
-    /// Falls back to `otherwise` if this metadata service, which may not exist on this machine, is silent or has no
-    /// identity. The fallback ends once the service has returned a credential.
+    /// Returns a provider that tries this one, a metadata service that may not exist on this machine, and uses
+    /// `otherwise` if the service is silent or has no identity.
+    ///
+    /// Once the service has returned a credential, `otherwise` is never used again.
     pub(super) fn unless_absent(self, otherwise: Self) -> Self {
         let fingerprint = fingerprint(&(&self, &otherwise));
         let exists = Arc::new(AtomicBool::new(false));
@@ -120,7 +128,8 @@ impl Hash for Provider {
     }
 }
 
-/// A collision-resistant hash. A collision would give one user another user's token.
+/// Hashes a value with BLAKE3, for use as a key of the credential cache. The hash must resist collisions, since one
+/// would give a user another user's token.
 fn fingerprint(value: &impl Hash) -> blake3::Hash {
     struct Digest(blake3::Hasher);
     impl Hasher for Digest {
@@ -175,7 +184,7 @@ struct State {
     lease: Option<Lease>,
     /// Set if the last exchange failed: the failure, its time, and the number of failures before it.
     failed: Option<(Failure, SystemTime, u32)>,
-    /// When a store's refusal last ended a lease.
+    /// When a credential was last dropped because a store refused it.
     refused: Option<Instant>,
 }
 
@@ -189,7 +198,7 @@ impl State {
             self.failed.as_ref().filter(|(_, failed_at, failures)| since(*failed_at) < BACKOFF.delay_after(*failures));
         if let Some(Lease { secret, obtained, life }) = &self.lease {
             let age = since(*obtained);
-            // The end of a credential's life is used only after a renewal has failed.
+            // Stop using a credential shortly before it expires, unless its renewal has failed.
             let margin =
                 |life: Duration| if self.failed.is_some() { Duration::ZERO } else { LAST_RESORT.min(life / 10) };
             if life.is_none_or(|life| age < life - margin(life)) {
@@ -256,7 +265,8 @@ impl Slot {
         slot
     }
 
-    /// Makes backends that are opened from now on obtain new credentials for this host's variables.
+    /// Removes the cached credentials that were obtained with this host's environment variables. Backends that are
+    /// opened from now on obtain new ones.
     pub(super) fn forget_all(host: &Host, context: &TransferContext) {
         context.state::<Slots>().0.retain(|_, slot| slot.host.environment != host.environment);
     }
@@ -304,7 +314,9 @@ impl Slot {
         state.record(result, SystemTime::now())
     }
 
-    /// Forgets a secret that a store has refused. Returns whether the next request will get a different secret.
+    /// Forgets a secret that a store has refused, and returns whether the next request will get a different one.
+    ///
+    /// If a secret was already forgotten within `REFUSAL_PAUSE`, this one is kept and the result is false.
     pub(super) fn refused(&self, secret: &Arc<Secret>) -> bool {
         let mut state = self.state();
         if state.lease.as_ref().is_some_and(|lease| Arc::ptr_eq(&lease.secret, secret)) {

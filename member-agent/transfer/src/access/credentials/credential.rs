@@ -106,6 +106,7 @@ impl Failure {
         Self { kind: Kind::Transient, why: why.into() }
     }
 
+    /// A transient failure for a response that lacks a valid value for `missing`.
     pub(super) fn malformed(missing: &str) -> Self {
         Self::transient(format!("the answer has no valid {missing}"))
     }

@@ -53,6 +53,7 @@ pub(crate) fn all(environment: &Environment, home: Option<&Path>) -> Vec<PathBuf
         .flatten()
         .filter_map(expanded)
         .collect();
+    // Add the files that the configuration files name, and the well-known paths and those in variables.
     let indirect: Vec<_> = config_files.iter().flat_map(|file| named_in(file)).collect();
     let direct =
         IN_HOME.map(in_home).into_iter().chain(VARIABLES.map(in_variable)).chain([gcloud, Some(PROJECTED.into())]);

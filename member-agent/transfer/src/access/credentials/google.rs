@@ -53,7 +53,7 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
     let endpoint = settings.url("endpoint")?.or(configured).unwrap_or_else(|| STORAGE.to_owned());
     let scope = if target.is_some() { PLATFORM_SCOPE } else { STORAGE_SCOPE };
     let mut source = if settings.is_agent() {
-        Some(Source::Renewed(agent(host, scope)?))
+        Some(Source::Renewed(agent_provider(host, scope)?))
     } else if let Some(text) = settings.option("credential") {
         let input = (stored_key(&text).map_err(Failure::invalid)?, scope);
         Some(Source::Renewed(Provider::new("Google service account key", input, |host, (key, scope)| async move {
@@ -62,6 +62,7 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
     } else {
         settings.option("token").map(|token| Source::Fixed(Secret::Bearer(token.trim().to_owned())))
     };
+    // To impersonate a service account, exchange the credentials found above for a token of that account.
     if let Some(target) = target {
         let base =
             source.ok_or_else(|| Failure::invalid(format!("`{IMPERSONATE}` needs a key or `credentials=agent`")))?;
@@ -93,13 +94,18 @@ fn stored_key(text: &str) -> Result<Value, &'static str> {
     Ok(key)
 }
 
-/// The first source of credentials that is configured on the agent's machine.
-fn agent(host: &Host, scope: &'static str) -> Result<Provider, Failure> {
+/// Returns the provider of the agent's own credentials: the file that `GOOGLE_APPLICATION_CREDENTIALS` names, or else
+/// gcloud's login file, or else the metadata server.
+fn agent_provider(host: &Host, scope: &'static str) -> Result<Provider, Failure> {
     const VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
     let named = host.var(VARIABLE);
     let gcloud = host.var("CLOUDSDK_CONFIG");
-    let login = format!("{}/application_default_credentials.json", gcloud.as_deref().unwrap_or("~/.config/gcloud"));
-    let (name, path) = named.clone().map_or(("Google application default credentials", login), |path| (VARIABLE, path));
+    let login_file =
+        format!("{}/application_default_credentials.json", gcloud.as_deref().unwrap_or("~/.config/gcloud"));
+    let (name, path) = match &named {
+        Some(path) => (VARIABLE, path.clone()),
+        None => ("Google application default credentials", login_file),
+    };
     // The file's text is part of the cached identity, so that new work uses a new login immediately.
     let text = host.read_if_present(&path).map_err(|failure| failure.of(name))?;
     if named.is_some() || text.is_some() {
@@ -123,11 +129,13 @@ fn agent(host: &Host, scope: &'static str) -> Result<Provider, Failure> {
     })
 }
 
+/// Whether the agent runs in a Kubernetes pod on a Google machine.
 fn is_on_gke(host: &Host) -> bool {
     host.var("KUBERNETES_SERVICE_HOST").is_some()
         && host.read("/sys/class/dmi/id/product_name").is_ok_and(|name| name.starts_with("Google"))
 }
 
+/// Returns a non-empty string field of a JSON credential file, or an error that names the field.
 fn field<'a>(file: &'a Value, name: &str) -> Result<&'a str, Failure> {
     let value = file[name].as_str().filter(|value| !value.is_empty());
     value.ok_or_else(|| Failure::refused(format!("the file has no `{name}`")))
@@ -136,6 +144,7 @@ fn field<'a>(file: &'a Value, name: &str) -> Result<&'a str, Failure> {
 /// Exchanges one of the agent's own credential files for a token.
 async fn from_file(host: &Host, file: &Value, scope: &str) -> Result<Credential, Failure> {
     const TARGET: &str = "service_account_impersonation_url";
+    // Some types yield the final token directly. The others yield a `base` token for impersonating a service account.
     let base = match field(file, "type")? {
         "service_account" => return service_account(host, file, scope).await,
         "authorized_user" => {
@@ -144,7 +153,8 @@ async fn from_file(host: &Host, file: &Value, scope: &str) -> Result<Credential,
                 fields.push((name, field(file, name)?));
             }
             return grant(host, file, form(fields)).await.map_err(|failure| match failure.kind {
-                // An organization's limit on the length of sessions ends a login in this way.
+                // The refresh token is refused when, for example, an organization limits the length of sessions, so ask
+                // the user to log in again.
                 Kind::Refused => {
                     Failure::refused(format!("{}; run `gcloud auth application-default login`", failure.why))
                 }
@@ -187,7 +197,8 @@ async fn service_account(host: &Host, key: &Value, scope: &str) -> Result<Creden
     grant(host, key, form).await
 }
 
-/// Calls `generateAccessToken`, with the delegates and the lifetime that `file` asks for.
+/// Exchanges the token `base` for a service account's token, by calling `generateAccessToken` at `url`. The delegates
+/// and the lifetime come from the credential `file`, which may be null.
 async fn impersonate(
     host: &Host,
     base: Credential,
@@ -208,7 +219,8 @@ async fn impersonate(
     Ok(Credential::new(Secret::Bearer(token.to_owned()), expires))
 }
 
-/// Performs workload identity federation as far as obtaining a token from Google's STS.
+/// Exchanges the external identity that `file` describes for a token from Google's Security Token Service (workload
+/// identity federation). Any impersonation is left to the caller.
 async fn federated(host: &Host, file: &Value) -> Result<Credential, Failure> {
     let audience = field(file, "audience")?;
     let kind = field(file, "subject_token_type")?;
@@ -243,6 +255,7 @@ async fn federated(host: &Host, file: &Value) -> Result<Credential, Failure> {
 /// Builds a signed GetCallerIdentity request, from which Google learns who the agent is in AWS. `reqsign`'s version is
 /// not used, because it leaves the payload unsigned, which only S3 allows, and is not URL-encoded.
 async fn aws_proof(host: &Host, source: &Value, audience: &str) -> Result<String, Failure> {
+    // Take the AWS keys from variables, or else from the metadata service at the base of the file's `url`.
     let keys = match aws::variables(host)? {
         Some(keys) => keys,
         None => Source::Renewed(aws::instance(field(source, "url")?.split("/latest/").take(1).collect())),
@@ -262,6 +275,7 @@ async fn aws_proof(host: &Host, source: &Value, audience: &str) -> Result<String
             host.text(zone, String::new()).await?.trim().trim_end_matches(char::is_alphabetic).to_owned()
         }
     };
+    // Sign the request, and encode it as the JSON that Google's STS expects.
     let url = field(source, "regional_cred_verification_url")?.replace("{region}", &region);
     let request = Request::post(&url).header("x-goog-cloud-target-resource", audience);
     let request = request.header("x-amz-content-sha256", reqsign_aws_v4::EMPTY_STRING_SHA256);

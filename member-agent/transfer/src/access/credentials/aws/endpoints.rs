@@ -4,7 +4,8 @@ use fluvial_base::backends::{self, Api};
 
 use crate::access::credentials::settings::domain_of;
 
-/// The scheme and the domain of each vendor whose endpoints are `SCHEME.REGION` in a domain of its own.
+/// Returns the URI scheme and the domain of each S3-compatible vendor whose hosts are named `SCHEME.REGION` followed by
+/// its domain.
 fn vendors() -> impl Iterator<Item = (&'static str, &'static str)> {
     backends::ALL.iter().filter_map(|backend| match backend.store?.api {
         Api::S3 { vendor_domain } => Some((backend.scheme, vendor_domain?)),
@@ -12,6 +13,7 @@ fn vendors() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
+/// The domain of the S3-compatible vendor that has this URI scheme, if there is one.
 pub(super) fn vendor_domain(scheme: &str) -> Option<&'static str> {
     vendors().find(|(known, _)| *known == scheme).map(|(_, domain)| domain)
 }
@@ -19,8 +21,8 @@ pub(super) fn vendor_domain(scheme: &str) -> Option<&'static str> {
 /// The region with which requests to Cloudflare R2 are signed.
 pub(crate) const R2_REGION: &str = "auto";
 
-/// AWS's partitions: how their regions begin, their domain, and the domain of their dual-stack endpoints. The first
-/// that fits applies. The source is `partitions.json` of AWS's SDKs.
+/// AWS's partitions, each as the prefix of its regions, its domain, and the domain of its dual-stack endpoints. The
+/// first matching prefix applies. The source is `partitions.json` of AWS's SDKs.
 const PARTITIONS: [(&str, &str, &str); 7] = [
     ("cn-", "amazonaws.com.cn", "api.amazonwebservices.com.cn"),
     ("eusc-", "amazonaws.eu", "api.amazonwebservices.eu"),
@@ -62,6 +64,7 @@ pub(crate) fn of_aws(service: &str, region: &str, variant: Variant) -> String {
     }
 }
 
+/// Whether the endpoint's host is in the domain of one of AWS's partitions.
 pub(crate) fn is_aws(endpoint: &str) -> bool {
     let host = domain_of(endpoint);
     PARTITIONS.iter().any(|(_, domain, _)| host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.')))
@@ -93,6 +96,7 @@ pub(super) fn region_of(endpoint: &str) -> Option<String> {
     if !is_aws(endpoint) {
         return vendor_region(endpoint);
     }
+    // A region is a label such as `eu-west-1`: it has at least two hyphens and ends in a digit.
     let is_region =
         |label: &&str| label.matches('-').count() >= 2 && label.ends_with(|last: char| last.is_ascii_digit());
     domain_of(endpoint).rsplit('.').map(|label| label.trim_start_matches("s3-")).find(is_region).map(str::to_owned)

@@ -55,6 +55,7 @@ impl Profiles {
         }
     }
 
+    /// Returns the setting `name` from the section with the heading `[kind section]`, such as `[profile default]`.
     fn setting(&self, kind: &str, section: &str, name: &str) -> Option<String> {
         self.sections.get(&format!("{kind} {section}"))?.get(name).cloned()
     }
@@ -64,8 +65,8 @@ impl Profiles {
         self.setting("profile", &self.chosen, name)
     }
 
-    /// Returns a setting of the chosen profile, unless its variable overrides it: `AWS_CA_BUNDLE` for `ca_bundle`, and
-    /// so on.
+    /// Returns a setting from its environment variable (`AWS_CA_BUNDLE` for `ca_bundle`, and so on), or else from the
+    /// chosen profile.
     pub(super) fn overridden(&self, host: &Host, name: &str) -> Option<String> {
         host.var(&format!("AWS_{}", name.to_ascii_uppercase())).or_else(|| self.get(name))
     }
@@ -109,13 +110,15 @@ impl Profiles {
         url.map(|url| server_url("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url, "http")).transpose()
     }
 
+    /// Whether the chosen profile has any setting that supplies credentials.
     pub(super) fn has_credentials(&self) -> bool {
         SOURCES.iter().any(|name| self.get(name).is_some())
     }
 
-    /// Returns the provider of the chosen profile's credentials. The contents of the files are part of its identity in
-    /// the cache, so that new work sees a change immediately. Each renewal reads the files again, so that running work
-    /// gets rotated keys.
+    /// Returns the provider of the chosen profile's credentials.
+    ///
+    /// The files' contents are part of its key in the credential cache, so new work sees an edit immediately. Each
+    /// renewal reads the files again, so running work gets rotated keys.
     pub(super) fn provider(&self, sts: Sts) -> Provider {
         Provider::new(format!("AWS profile {:?}", self.chosen), (self.clone(), sts), |host, (opened, sts)| async move {
             let current = Self::load(&host, Some(opened.chosen))?;
@@ -129,6 +132,7 @@ impl Profiles {
         let keys = Keys::find(KEYS, get).map_err(Failure::refused)?;
         // If a source profile has both keys and a role, its keys are used. That lets a profile be its own source.
         let role = if through.is_empty() || keys.is_none() { get("role_arn") } else { None };
+        // Without a role, the profile supplies credentials directly.
         let Some(arn) = role else {
             return match (keys, get("credential_process")) {
                 _ if get("sso_account_id").is_some() => self.single_sign_on(host, name).map(Source::Renewed),
@@ -147,6 +151,7 @@ impl Profiles {
             return Err(Failure::refused("an agent cannot ask for the code of `mfa_serial`; use `credential_process`"));
         }
         let role = Role::new(arn, get("role_session_name"), get("external_id"));
+        // Find the credentials with which the role is assumed.
         let base = match (get("web_identity_token_file"), get("source_profile"), get("credential_source")) {
             (Some(file), None, None) => return Ok(Source::Renewed(providers::web_identity(file, role, sts.clone()))),
             (None, Some(next), None) => self.source(host, &next, sts, &[through, &[name]].concat())?,
@@ -193,17 +198,18 @@ impl Profiles {
         let portal = self.endpoint(host, "sso")?.unwrap_or_else(|| endpoints::of_aws("portal.sso", &region, variant));
         // The provider uses the start URL only to find the token's file. With an SSO session, that file is named after
         // the session instead.
-        let file = session.clone().map_or_else(|| need("sso_start_url"), Ok)?;
+        let token_key = session.clone().map_or_else(|| need("sso_start_url"), Ok)?;
         let oidc = self.endpoint(host, "sso_oidc")?.unwrap_or_else(|| endpoints::of_aws("oidc", &region, variant));
-        let input = [need("sso_account_id")?, need("sso_role_name")?, region, file, portal, oidc];
+        let input = [need("sso_account_id")?, need("sso_role_name")?, region, token_key, portal, oidc];
         Ok(Provider::new(
             "the session of `aws sso login`",
             input,
-            |host, [account, role, region, file, portal, oidc]| async move {
-                Box::pin(sso::refresh(&host, &file, &oidc)).await?;
+            |host, [account, role, region, token_key, portal, oidc]| async move {
+                Box::pin(sso::refresh(&host, &token_key, &oidc)).await?;
                 let provider =
                     SSOCredentialProvider::new().with_account_id(account).with_role_name(role).with_region(region);
-                host.ask(provider.with_start_url(file).with_endpoint(format!("{portal}/federation/credentials"))).await
+                host.ask(provider.with_start_url(token_key).with_endpoint(format!("{portal}/federation/credentials")))
+                    .await
             },
         ))
     }

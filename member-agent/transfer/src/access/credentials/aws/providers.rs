@@ -37,10 +37,12 @@ pub(super) struct Sts {
 }
 
 impl Sts {
+    /// Returns the configured URL, or else that of AWS's own service in the region.
     fn url(&self) -> Result<String, Failure> {
-        self.url
-            .clone()
-            .map_or_else(|| Ok(endpoints::of_aws("sts", plain("region", &self.region, "-")?, self.variant)), Ok)
+        match &self.url {
+            Some(url) => Ok(url.clone()),
+            None => Ok(endpoints::of_aws("sts", plain("region", &self.region, "-")?, self.variant)),
+        }
     }
 }
 
@@ -56,6 +58,7 @@ struct Issued {
 }
 
 impl Issued {
+    /// Converts the issued keys to a credential. Returns `None` if their expiration time cannot be parsed.
     fn into_credential(self) -> Option<Credential> {
         let Self { access_key_id, secret_access_key, session_token, expiration, .. } = self;
         let expires_in = expiration.map(|time| time.parse()).transpose().ok()?;
@@ -78,8 +81,9 @@ pub(super) fn web_identity(file: String, role: Role, sts: Sts) -> Provider {
     })
 }
 
-/// Assumes a role through STS. `reqsign`'s AssumeRole is not used, because it accepts only AWS's own endpoints and role
-/// names.
+/// Returns a provider that assumes `role` through STS with the credentials of `base`, for `seconds` if given.
+///
+/// `reqsign`'s AssumeRole is not used, because it accepts only AWS's own endpoints and role names.
 pub(super) fn assumed_role(base: Source, role: Role, seconds: Option<String>, sts: Sts) -> Provider {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
@@ -114,7 +118,8 @@ pub(super) fn process(command: String) -> Provider {
     program("credential_process".to_owned(), command)
 }
 
-/// The session of `aws login`. The AWS CLI, which has begun the session, also renews it.
+/// Returns a provider that gets the keys of an `aws login` session by running the AWS CLI, which also renews the
+/// session.
 pub(super) fn console_login(profile: &str) -> Provider {
     let command =
         shell_words::join(["aws", "configure", "export-credentials", "--profile", profile, "--format", "process"]);
@@ -135,7 +140,7 @@ fn program(name: String, command: String) -> Provider {
     })
 }
 
-/// The task role of ECS, or the pod identity of EKS.
+/// Returns the provider for the task role of ECS or the pod identity of EKS, or `None` if their variables are not set.
 pub(super) fn container(host: &Host) -> Result<Option<Provider>, Failure> {
     let relative = host.var("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
     let relative = relative.map(|path| format!("{TASK_METADATA}/{}", path.trim_start_matches('/')));

@@ -32,6 +32,7 @@ pub(super) async fn refresh(host: &Host, session: &str, oidc: &str) -> Result<()
     }
 }
 
+/// Reads the JSON object in an SSO token's cache file. If it is missing or invalid, the error asks the user to log in.
 fn read(host: &Host, path: &str) -> Result<Value, Failure> {
     let token = host.read_if_present(path)?.and_then(|text| serde_json::from_str(&text).ok());
     token.filter(Value::is_object).ok_or_else(|| Failure::refused(format!("{path} has no token; {LOG_IN}")))
